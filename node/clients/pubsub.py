@@ -48,6 +48,8 @@ class PubSub:
         self._buffered: list[EncodedReply] = []
         self._woken_client: Client | None = None
         self._held: list[EncodedReply] = []
+        self.held_broadcasts = 0
+        """The number of messages for other nodes that wait for a commit (`Node.broadcast_message`)."""
 
     # Subscriptions ----------------------------------------------------------------------------------------------------
 

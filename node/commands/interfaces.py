@@ -50,7 +50,7 @@ class Node(interfaces.Node, Protocol):
         An active pause is never shortened or made less strict.
         """
 
-    def broadcast_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
+    def broadcast_message(self, channel: bytes, message: bytes, sharded: bool, *, is_atomic: bool) -> None:
         """Send a pub/sub message over the cluster bus, for other nodes' subscribers. Does nothing on a standalone server.
 
         `sharded` is true for SPUBLISH.

@@ -34,7 +34,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.gate import ReplyGate
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.output_labels import add_label
+from hashslot.node.engine.output_labels import Reveals, add_label
 from hashslot.node.engine.pause import PauseState
 from hashslot.node.engine.propagation import REPL_ALL, REPL_AOF, REPL_REPLICA, select_for_target
 from hashslot.node.engine.registry import Args, CommandTable
@@ -503,27 +503,30 @@ class Node:
 
     def deliver_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
         """Deliver a pub/sub `message` from another node to local subscribers of `channel`, a shard channel if `sharded`."""
-        self.pubsub.publish(channel, message, sharded)
+        self.pubsub.publish(channel, message, sharded, Reveals.NOTHING)
 
-    def broadcast_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
+    def broadcast_message(self, channel: bytes, message: bytes, sharded: bool, *, is_atomic: bool) -> None:
         """Send a pub/sub `message` over the cluster bus to all other nodes, or only to this shard's nodes if `sharded`.
 
-        In a synchronous shard, the message waits until the writes before it, such as those of its own transaction, are
-        committed. Does nothing on a standalone server.
+        In a synchronous shard, a message from a transaction or script (`is_atomic`) waits until the writes before it are
+        committed, and is dropped if they are not. Any other waits only so as not to overtake those, and is never dropped.
+        Does nothing on a standalone server.
         """
         cluster, held = self.cluster, self.replication.held_replies
         if cluster is None:
             return
 
-        def publish(is_committed: bool) -> None:
-            """Send the message, unless the writes before it may be lost."""
-            if is_committed:
+        def release(is_committed: bool) -> None:
+            """Send the held message, unless it may announce a write that is lost."""
+            self.pubsub.held_broadcasts -= 1
+            if is_committed or not is_atomic:
                 self.io.apply_effects(cluster.publish(channel, message, sharded))
 
-        if held.is_synchronous and cluster.myself.is_primary:
-            self.io.call_soon(lambda: held.call_when_released(self.replication.offset, publish))
+        if self.pubsub.held_broadcasts or (is_atomic and held.is_synchronous and cluster.myself.is_primary):
+            self.pubsub.held_broadcasts += 1
+            self.io.call_soon(lambda: held.call_when_released(self.replication.offset, release))
         else:
-            publish(True)
+            self.io.apply_effects(cluster.publish(channel, message, sharded))
 
     def on_slots_changed(self) -> None:
         """Update the subsystems after slot ownership, or this node's right to serve its slots, may have changed.

@@ -7,6 +7,7 @@ from hashslot.node.commands.context import Context
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine.client import SubscriptionKind
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.glob import compile_glob
@@ -111,9 +112,10 @@ def _publish_message(ctx: Context, args: Args, sharded: bool) -> int:
     The message is also forwarded: over the cluster bus in cluster mode, otherwise to the replicas.
     """
     node = ctx.node
-    receivers = node.pubsub.publish(args[1], args[2], sharded)
+    is_atomic = not ctx.may_block  # In a transaction or script, the message may announce a write.
+    receivers = node.pubsub.publish(args[1], args[2], sharded, Reveals.WRITE if is_atomic else Reveals.NOTHING)
     if node.cluster is not None:
-        node.broadcast_message(args[1], args[2], sharded)
+        node.broadcast_message(args[1], args[2], sharded, is_atomic=is_atomic)
     else:
         ctx.propagate(*args)
     return receivers

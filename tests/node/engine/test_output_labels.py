@@ -141,3 +141,32 @@ def test_subscriber_is_disconnected_if_a_message_about_a_write_is_dropped(served
     served.connect().execute(*requests)
     give_up(served)
     assert subscriber.take() == b"" and subscriber.ended
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_messages_from_the_bus_and_from_plain_publish_wait_for_no_commit(served, protocol):
+    subscriber, encode = subscribe(served, protocol, "news")
+    served.node.deliver_message(b"news", b"remote", sharded=False)
+    assert served.connect().execute("PUBLISH news local") == b":1\r\n"
+    assert subscriber.take() == encode(b"remote") + encode(b"local")
+
+
+def test_message_behind_a_dropped_reply_is_delivered(served):
+    subscriber, encode = subscribe(served, 3, "news")
+    assert subscriber.execute("GET k", "PUBLISH news own") == b""
+    served.node.deliver_message(b"news", b"remote", sharded=False)
+    give_up(served)
+    assert subscriber.take() == UNCONFIRMED_READ + b":1\r\n" + encode(b"own") + encode(b"remote")
+
+
+@pytest.mark.parametrize(("end_wait", "sent"), [(commit, [b"atomic", b"behind"]), (give_up, [b"behind"])])
+def test_plain_message_for_other_nodes_keeps_its_place_and_is_never_dropped(served, monkeypatch, end_wait, sent):
+    node, messages = served.node, []
+    monkeypatch.setattr(type(node.cluster), "publish", lambda self, channel, text, sharded: messages.append(text) or [])
+    for text in (b"first", b"atomic", b"behind"):
+        node.broadcast_message(b"news", text, False, is_atomic=text == b"atomic")
+    for callback in served.harness.io.pending_callbacks:
+        callback()
+    assert messages == [b"first"]
+    end_wait(served)
+    assert messages[1:] == sent

@@ -203,14 +203,16 @@ cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
     if (<Engine *>call).dispatcher == NULL or buffer_reserve(call.out, 24) == NULL:
         return DECLINED
     cdef Dispatcher dispatcher = get_dispatcher(call)
-    cdef int64_t count = dispatcher.pubsub.publish(&r.argv[1], &r.argv[2], sharded, REVEALS_WRITE)
+    cdef bint is_atomic = dispatcher.engine.atomic_depth > 0
+    cdef int reveals = REVEALS_WRITE if is_atomic else REVEALS_NOTHING
+    cdef int64_t count = dispatcher.pubsub.publish(&r.argv[1], &r.argv[2], sharded, reveals)
     if dispatcher.pubsub.cluster_nodes is None:
         call.rewritten_count = 1
     elif len(dispatcher.pubsub.cluster_nodes) > 1:
         dispatcher.service.needs_event_loop = True
         try:
             channel, message = r.argv[1].data[: r.argv[1].size], r.argv[2].data[: r.argv[2].size]
-            dispatcher.node.broadcast_message(channel, message, sharded)
+            dispatcher.node.broadcast_message(channel, message, sharded, is_atomic=is_atomic)
         except Exception:
             log.exception("Internal error while forwarding a pub/sub message")
     return reply_integer(call, count)
