@@ -157,7 +157,8 @@ class Executor:
                 encode = client.encode
                 append(encode(reply) if transaction is None else self._label_in_multi(client, transaction, encode(reply)))
             except CommandError as error:
-                append(self._encode_error(client, error))
+                data = self._encode_error(client, error)
+                append(data if transaction is None else self._label_in_multi(client, transaction, data))
             except Postponed:
                 raise
             except Exception:
@@ -185,7 +186,7 @@ class Executor:
         """Label the encoded `reply` to a request that `client` has sent while it was queueing commands in `transaction`."""
         if not self._replication.held_replies.is_synchronous or type(reply) is not bytes:
             return reply
-        has_run = client.transaction is not transaction
+        has_run = client.transaction is not transaction and not reply.startswith(b"-")
         return add_label(reply, get_transaction_label(transaction.queued or ()) if has_run else Reveals.NOTHING)
 
     def _encode_internal_error(self, client: Client, args: Args) -> bytes:

@@ -170,3 +170,17 @@ def test_plain_message_for_other_nodes_keeps_its_place_and_is_never_dropped(serv
     assert messages == [b"first"]
     end_wait(served)
     assert messages[1:] == sent
+
+
+@pytest.mark.parametrize("setup", ["PING", "CLIENT TRACKING ON"])
+@pytest.mark.parametrize("queued_before", [0, 1, 2])
+def test_transaction_that_is_refused_gets_its_refusal_at_once(served, setup, queued_before):
+    client, requests = served.connect(), ["MULTI", "INCR n", "EXEC"]
+    client.execute(setup)
+    replies = client.execute(*requests[:queued_before]) if queued_before else b""
+    served.connect().execute("CLUSTER DELSLOTSRANGE 0 16383")
+    replies += client.execute(*requests[queued_before:])
+    codes = [line.split()[0] for line in replies.splitlines()]
+    assert codes == (
+        [b"+OK", b"+QUEUED", b"-CLUSTERDOWN"] if queued_before == 2 else [b"+OK", b"-CLUSTERDOWN", b"-EXECABORT"]
+    )
