@@ -516,7 +516,17 @@ class ClusterBus:
         """
         self._node.pause_for_failover(effect.until_ms)
         # Report only after the remaining effects are applied, because they were decided first.
-        self._loop.call_soon(self._report_writes_paused)
+        self._loop.call_soon(self._wait_for_held_replies)
+
+    def _wait_for_held_replies(self) -> None:
+        """Report the pause of a manual failover once no reply waits for a commit, because stepping down would drop it."""
+        replication = self._node.replication
+        if replication.held_replies.is_synchronous and replication.held_replies:
+            replication.held_replies.call_when_released(
+                replication.offset, lambda kept: self._loop.call_soon(self._report_writes_paused)
+            )
+        else:
+            self._report_writes_paused()
 
     def _report_writes_paused(self) -> None:
         """Report to the cluster state machine the replication offset at which a manual failover paused client writes."""

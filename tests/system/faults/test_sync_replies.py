@@ -175,6 +175,22 @@ def test_replica_reveals_a_write_only_after_the_commit(nodes, connect):
     assert reader.read_response() == b"new"
 
 
+def test_planned_failover_begins_after_the_held_writes_are_committed(nodes, connect):
+    writer = connect()
+    nodes.signal(SECOND_REPLICA, signal.SIGSTOP)
+    send(nodes, writer, "SET k new")
+    nodes.execute(REPLICA, "CLUSTER", "FAILOVER")
+    until(lambda: nodes.info(PRIMARY, "clients")["paused_actions"] == "write", "paused")
+    for node in (REPLICA, PRIMARY) * 10:  # More round trips than a failover takes.
+        assert nodes.info(node)["role"] == ("master" if node == PRIMARY else "slave")
+    nodes.signal(SECOND_REPLICA, signal.SIGCONT)
+    assert writer.read_response() == b"OK"
+    until(lambda: nodes.info(REPLICA).get("sync_replicas") == 2 and nodes.info(PRIMARY)["role"] == "slave", "failed over")
+    nodes.until_healthy()
+    nodes.execute(PRIMARY, "CLUSTER", "FAILOVER")
+    until(lambda: nodes.info(PRIMARY)["role"] == "master", "failed back")
+
+
 # Errors ---------------------------------------------------------------------------------------------------------------
 
 
