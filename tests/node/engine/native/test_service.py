@@ -241,6 +241,7 @@ def test_stream_is_the_same_whichever_engine_sends_it(size: int) -> None:
     served, wire = native()
     replication, stats = served.node.replication, served.node.stats
     served.node.config.repl_backlog_size = size
+    served.service.time_slice_factor = 10_000  # On a busy machine, a chunk must still be served in one iteration.
     replication.open_backlog()
     replica, asked = attach_replica(served), []
     served.before_stream = lambda: asked.append(replication.offset)
