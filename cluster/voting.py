@@ -223,11 +223,12 @@ def _unblock_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 def _has_voted_for(core: ClusterCore, candidate: Member, header: BusHeader) -> bool:
     """Return whether this node has already voted for `candidate` in the epoch of its request, and that epoch is still
-    current.
+    current. An inherited or restored vote does not count: this node's own vote in that epoch may have gone elsewhere.
     """
     last = None if candidate.primary is None else core.votes.get(candidate.primary.id)
     return (
         last is not None
+        and last.granted_ms > 0
         and (last.candidate, last.epoch) == (candidate.id, header.current_epoch)
         and (core.last_vote_epoch == core.current_epoch == header.current_epoch)
     )

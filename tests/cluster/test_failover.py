@@ -22,7 +22,7 @@ from hashslot.cluster.events import (
     SendMessage,
     Tick,
 )
-from hashslot.cluster.failover_state import DataOrigin, ElectionStage, RecoveryStage, ReplicationLinkState
+from hashslot.cluster.failover_state import DataOrigin, ElectionStage, RecoveryStage, ReplicationLinkState, Vote
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.manual_failover import OUTCOME_WAIT_MS, FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
@@ -299,6 +299,14 @@ def test_only_one_vote_per_epoch_even_after_a_restart() -> None:
     finish(again)
     assert request_vote(again, E, new_epoch=False) == (False, f"Failover auth denied to {E} (): already voted for epoch 4")
     assert request_vote(again, E)[0], "a vote in the next epoch is allowed"
+
+
+def test_inherited_vote_is_not_sent_as_a_second_vote_in_its_epoch() -> None:
+    """A promoted voter has inherited a vote for D, and has given its own vote in that epoch to another shard's replica."""
+    cluster = make_voter()
+    cluster.votes[B] = Vote(D, 0, 4, NOW + T)
+    cluster.current_epoch = cluster.last_vote_epoch = 4
+    assert request_vote(cluster, D, new_epoch=False) == (False, f"Failover auth denied to {D} (): already voted for epoch 4")
 
 
 def test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts() -> None:

@@ -60,6 +60,9 @@ def granting(condition):
 DISABLED = {
     # Elections and leases
     "test_only_one_vote_per_epoch_even_after_a_restart": [granting("core.last_vote_epoch >=")],
+    "test_inherited_vote_is_not_sent_as_a_second_vote_in_its_epoch": [
+        without(voting, "_has_voted_for", "last.granted_ms > 0", "True")
+    ],
     "test_vote_is_denied_for_a_stale_epoch_or_claim": [returning(voting, "_stale_claim_reason", "")],
     "test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts": [granting("last is not None")],
     "test_vote_is_denied_if_the_request_names_a_different_primary": [granting("header.primary !=")],
