@@ -309,6 +309,11 @@ class SimNode:
         self._send_to_primary(None)
         self.sync_connection = None
 
+    def drop_silent_link(self, since_ms: int) -> None:
+        """End this replica's connection in synchronous mode if it has not reached its primary since `since_ms`."""
+        if self.link_heard_ms is not None and self.link_heard_ms < since_ms:
+            self._close_sync_connection()
+
     def send_sync_ack(self) -> None:
         """In synchronous mode, acknowledge this replica's offset to its primary."""
         self._send_to_primary(len(self.writes))
@@ -435,8 +440,7 @@ class SimNode:
             case events.RequestReplicaAcks():
                 self._request_replica_acks()
             case events.DropSilentLink():
-                if self.link_heard_ms is not None and self.link_heard_ms < effect.since_ms:
-                    self._close_sync_connection()
+                self.drop_silent_link(effect.since_ms)
             case events.ResumeWrites():
                 self.paused_writes = False
             case events.SlotsLost():

@@ -220,6 +220,10 @@ class FaultRunNode(ServingNode):
         if stream is not None:
             stream.end(None)
 
+    def drop_silent_link(self, since_ms: int) -> None:
+        if self.stream is None:  # A link on a real socket stays open, and would never report a new connection.
+            super().drop_silent_link(since_ms)
+
     def on_primary_write(self) -> None:
         """Replicate the primary's new write at once instead of at the next tick, unless this replica is slowed or paused."""
         is_reading = self.running and self.paused_events is None and self.rate is None and self.link_heard_ms is not None
