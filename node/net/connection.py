@@ -285,7 +285,10 @@ class Connection(asyncio.Protocol):
         if len(data) >= node.command_log.reply_bytes:
             node.command_log.record_large_replies(self.client, requests, replies)
         if data and self._held_replies.is_synchronous:
-            for part in self._join_replies(requests, replies):
+            parts = self._join_replies(requests, replies)
+            if len(parts) > 1:  # One of them waits, and all are sent in one write.
+                self._delay_until_stream_sent()
+            for part in parts:
                 self._write_in_order(part)
         else:
             self._delay_output_if_needed()
