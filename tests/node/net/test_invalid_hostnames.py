@@ -49,7 +49,8 @@ def test_replica_link_to_an_invalid_hostname_is_retried() -> None:
 
     async def connect() -> None:
         rehearsal = SimpleNamespace(is_partitioned_from=lambda host, port: False)
-        node = SimpleNamespace(config=SimpleNamespace(repl_timeout=1, tls_replication=False), fault_injection=rehearsal)
+        config = SimpleNamespace(repl_timeout=1, tls_replication=False, cluster_enabled=False)
+        node = SimpleNamespace(config=config, fault_injection=rehearsal)
         link = SimpleNamespace(
             replica_side=SimpleNamespace(on_connecting=lambda: None),
             node=node,
