@@ -159,6 +159,7 @@ class BusyScript:
                     result: tuple[Reply, Exception | None] = work(), None
                 except Exception as error:
                     result = None, error
+                del work  # It refers to the request, which may be large.
                 work = getcurrent().parent.switch(result)
 
         self._worker = worker = greenlet(serve)
