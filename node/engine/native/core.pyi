@@ -198,6 +198,7 @@ class NativeService:
     """Serves the requests of all clients of a node."""
 
     fixed_time_ms: int
+    fixed_guard_ns: int
     check_after_bytes: int
     client_bytes_max: int
     time_slice_factor: int

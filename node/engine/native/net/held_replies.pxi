@@ -39,7 +39,7 @@ cdef class ReplySender:
         """Send the output of `links`, except what must wait. The replication stream must have been sent."""
         cdef NativeTransport link
         guard = self.service.guard
-        cdef int64_t now_ns = 0 if guard is None else clock_ns(self.service.clock)
+        cdef int64_t now_ns = 0 if guard is None else self.service.read_guard_clock()
         cdef int64_t limit = self.tracker.offset
         if guard is not None and now_ns >= attr_get_time_ns(guard, &GUARD, WRITE_REPLIES_UNTIL):
             self.service.needs_event_loop = True  # the guard steps the cluster state machine

@@ -81,7 +81,7 @@ cdef class ReplicationFeed:
             return False
         if self.database.index != replication._selected:
             return False
-        if guard is not None and clock_ns(service.clock) >= attr_get_time_ns(guard, &GUARD, REPORT_WRITES_AT):
+        if guard is not None and service.read_guard_clock() >= attr_get_time_ns(guard, &GUARD, REPORT_WRITES_AT):
             return False
         for candidate in replica_links:
             if not isinstance(candidate, SocketTransport) or not (<SocketTransport>candidate).is_drained():

@@ -33,6 +33,7 @@ cdef class NativeService:
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
     cdef public size_t client_bytes_max  # maxmemory-clients, which Python enforces on a longer request
     cdef public int64_t check_after_bytes  # bytes that clients may send and receive before memory usage is checked again
+    cdef public int64_t fixed_guard_ns  # the time of the guard's clock, set by a test; 0 uses the system clock
     cdef public int64_t time_slice_factor  # multiplies each client's time slice: 1, except in tests (0 gives the minimum)
     cdef public int64_t counters_lag_ms  # how long statistics may stay unflushed between iterations
     cdef int64_t counters_flushed_ms
@@ -231,9 +232,13 @@ cdef class NativeService:
         costs.replica_count = self.node.replication.replica_count
         return True
 
+    cdef inline int64_t read_guard_clock(self) noexcept:
+        """Return the time in ns on the clock that the guard uses."""
+        return self.fixed_guard_ns or clock_ns(self.clock)
+
     cdef int update_lease(self, int64_t until_ns) except -1:
         """Record a new end of the lease, the time until which this node may serve."""
-        cdef int64_t left_ns = until_ns - clock_ns(self.clock)
+        cdef int64_t left_ns = until_ns - self.read_guard_clock()
         self.lease_end_ns = until_ns
         self.lease_end_ticks = 0
         if left_ns > 0:
