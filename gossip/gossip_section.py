@@ -100,7 +100,7 @@ def _update_pong_time(gossip: Gossip, member: Member, entry: GossipEntry, now_ms
     """
     if not member.ping_sent_ms and not (member.failure_reports and count_reports(member, now_ms, gossip.timeout_ms)):
         pong_ms = entry.pong_received_s * 1000 - gossip.wall_ahead_ms
-        if member.pong_received_ms < pong_ms <= now_ms + FUTURE_TOLERANCE_MS:
+        if entry.pong_received_s and member.pong_received_ms < pong_ms <= now_ms + FUTURE_TOLERANCE_MS:
             member.pong_received_ms = pong_ms
 
 

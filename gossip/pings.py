@@ -32,8 +32,8 @@ def build_gossip_entry(member: Member, wall_ahead_ms: int) -> GossipEntry:
     """
     address, cached = member.address, member.cached_entry
     ping_ms, pong_ms = member.ping_sent_ms, member.pong_received_ms
-    ping_s = (ping_ms + wall_ahead_ms) // 1000 if ping_ms else 0
-    pong_s = (pong_ms + wall_ahead_ms) // 1000 if pong_ms else 0
+    ping_s = max(0, ping_ms + wall_ahead_ms) // 1000 if ping_ms else 0
+    pong_s = max(0, pong_ms + wall_ahead_ms) // 1000 if pong_ms else 0
     if (
         cached is not None
         and cached.pong_received_s == pong_s

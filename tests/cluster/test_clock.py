@@ -77,3 +77,14 @@ def test_suspension_is_detected_even_if_the_wall_clock_was_set_back() -> None:
     world.now_ms += 3 * T
     world.cluster.check_lease(world.now_ms)
     assert world.until_ms() == 0
+
+
+def test_member_that_has_never_answered_keeps_no_pong_time_while_the_wall_clock_is_behind() -> None:
+    """A time derived from "never" would become negative when the clock is set back again, and could not be sent."""
+    world = running_with_clock_offset(-1000)
+    member = world.cluster.members[C]
+    member.pong_received_ms = 0
+    message = ping(HEADERS[B], kind=MessageType.PONG)
+    entry = build_gossip_entry(member, 0)._replace(ping_sent_s=0)
+    world.send_from(B, Ping(message.type, message.header, (entry,), message.extensions))
+    assert build_gossip_entry(member, -2000).pong_received_s == member.pong_received_ms == 0
