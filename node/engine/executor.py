@@ -306,15 +306,11 @@ class Executor:
     def execute_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]]) -> list[Reply]:
         """Run the requests queued by MULTI (EXEC), and return the reply or error of each.
 
-        The transaction has already passed the admission checks as a whole; only ACL permissions are checked again for
-        each request.
-
-        Raises: CommandError if this node no longer serves the keys' slot, or the keys are in different slots.
+        The transaction has already passed the admission checks and `route_transaction` as a whole; only ACL permissions
+        are checked again for each request.
         """
         node = self._node
         slow_path_flags = client.slow_path_flags | node.slow_path_flags
-        if self._clustered:
-            self._route_transaction(client, queued, slow_path_flags)
         replies: list[Reply] = []
         budget, call = ReplyBudget(node, client), self._call_returning_error
         context = self._context
@@ -462,14 +458,14 @@ class Executor:
         elif self._node.slow_path_flags & _MEASURED:
             self._metering.record_unblocked(client, command, args, reply, began_ns)
 
-    def _route_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]], slow_path_flags: int) -> None:
+    def route_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]]) -> None:
         """Check that all keys of the `queued` MULTI commands are in one slot, and that this node may serve that slot.
 
         A transaction from the primary or the AOF always passes: it may hold the writes of a script to several slots.
 
         Raises: CommandError (CROSSSLOT, MOVED, ASK, TRYAGAIN or CLUSTERDOWN) otherwise.
         """
-        if client.is_primary:
+        if client.is_primary or not self._clustered:
             return
         keyed = [(command, args, command.get_keys(args)) for command, args in queued if command.key_index]
         keys = [key for _, _, command_keys in keyed for key in command_keys]
@@ -482,7 +478,8 @@ class Executor:
         if not self._served[slot]:
             node = self._node
             writes = any(get_request_flags(node, client, command, args) & Flag.WRITE for command, args in queued)
-            check_routing(node, client, keyed[0][0], keys, slot, writes=writes, asking=bool(slow_path_flags & _ASKING))
+            asking = bool(client.slow_path_flags & _ASKING)
+            check_routing(node, client, keyed[0][0], keys, slot, writes=writes, asking=asking)
 
     def _should_suppress_reply(self, client: Client, command: Command) -> bool:
         """Return whether `client` must get no reply to `command`.
@@ -574,7 +571,7 @@ class Executor:
         if not self._clustered:
             return
         if command.name == "exec" and client.transaction is not None:
-            self._route_transaction(client, client.transaction.queued or (), slow_path_flags)
+            self.route_transaction(client, client.transaction.queued or ())
         elif command.key_index:
             self.bind_context(client, command, args, slow_path_flags)
 

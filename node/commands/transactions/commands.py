@@ -41,7 +41,7 @@ def multi(ctx: Context, args: Args) -> Reply:
 def exec_(ctx: Context, args: Args) -> Reply:
     """Run EXEC: execute the queued commands and reply with their results, or nil if a watched key changed.
 
-    Raises: CommandError outside MULTI, or EXECABORT if a command could not be queued.
+    Raises: CommandError outside MULTI, for a redirect, or with EXECABORT if a command could not be queued.
     """
     client, node = ctx.client, ctx.node
     transaction = client.transaction
@@ -49,6 +49,7 @@ def exec_(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR EXEC without MULTI")
     queued, aborted, changed = transaction.queued, transaction.aborted, node.watches.has_watched_key_changed(client)
     node.watches.end(client)
+    node.executor.route_transaction(client, queued)  # First, because a slot that moves away changes its watched keys.
     if aborted:
         raise CommandError("EXECABORT Transaction discarded because of previous errors.")
     if changed:

@@ -140,6 +140,16 @@ def test_transaction_is_limited_to_one_slot() -> None:
     assert redis.run("EXISTS", "a") == 0
 
 
+def test_exec_is_routed_before_its_watches_are_checked() -> None:
+    redis = Harness(clustered=True)
+    redis.run("WATCH", "a")
+    run_as_other_client(redis, "SET", "a", 1)
+    redis.run("MULTI")
+    redis.run("SET", "a", 1)
+    redis.run("SET", "b", 1)
+    assert redis.error("EXEC").startswith("CROSSSLOT")
+
+
 # State changes between MULTI and EXEC ---------------------------------------------------------------------------------
 
 DISCARDED = "EXECABORT Transaction discarded because of: "
