@@ -185,9 +185,7 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 def _may_ignore_fence(core: ClusterCore) -> bool:
     """Return whether this primary may take a sync epoch without holding the last: it is forced, or has no keys."""
-    slotmap = core.slotmap
-    has_keys_to_lose = core.myself.slot_count or slotmap.importing or slotmap.accepted_grants
-    return core.sync.is_forced or not has_keys_to_lose
+    return core.sync.is_forced or not sync_state.may_have_keys(core)
 
 
 def _update_stage(core: ClusterCore) -> None:

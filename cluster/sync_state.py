@@ -162,6 +162,11 @@ def is_wanted(core: ClusterCore) -> bool:
     return core.settings.sync_eligible and core.settings.target_sync_replicas != 0
 
 
+def may_have_keys(core: ClusterCore) -> bool:
+    """Return whether this primary owns slots or is receiving some."""
+    return bool(core.myself.slot_count or core.slotmap.importing or core.slotmap.accepted_grants)
+
+
 def needs_confirmation(core: ClusterCore) -> bool:
     """Return whether this node, as a primary, must pass the fence before it serves: it or its shard is synchronous."""
     return is_wanted(core) or is_synchronous_epoch(core.sync.get_record(core.shard_name).accepted)
