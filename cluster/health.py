@@ -70,7 +70,7 @@ def update_cluster_state(core: ClusterCore, now_ms: int) -> None:
         ok = False
         if size:
             core.last_minority_ms = now_ms
-    if is_primary and lease.has_expired(core, now_ms):
+    if is_primary and lease.is_lost(core, now_ms):
         ok = False
         if core.ok or core.last_minority_ms is not None:
             core.last_minority_ms = now_ms

@@ -88,7 +88,7 @@ def can_commit(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this node can expect its committed offset to advance. If not, held replies have an unknown outcome."""
     if core.myself.is_replica:
         return core.sync.has_stream and core.replication_link.connected
-    return core.sync.stage is SyncStage.ACTIVE and not lease.has_expired(core, now_ms)
+    return core.sync.stage is SyncStage.ACTIVE and not lease.is_lost(core, now_ms)
 
 
 def on_ack(core: ClusterCore, link: int, offset: int) -> bool:

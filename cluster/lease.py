@@ -47,6 +47,8 @@ PING_WAIT_DIVISOR = 8
 REPLICA_WAIT_DIVISOR = 4
 """During revalidation, replicas are awaited for at most the node timeout divided by this."""
 CONTEST_WAIT_DIVISOR = 2
+SUCCESSOR_WAIT_DIVISOR = 4
+"""Clients wait for the outcome of other shards' elections for at most the node timeout divided by this."""
 SUSPEND_THRESHOLD_MS = 300
 """A longer gap between two ticks means that this process was suspended, not merely busy."""
 
@@ -95,9 +97,12 @@ def majority_acked_ms(core: ClusterCore) -> int:
     This node counts toward the majority. Requires at least one other voter.
     """
     # A voter that may have been replaced does not count (see `voting.py`).
-    acked_times = sorted(
-        (0 if voter.lease_blocked_until_ms else voter.acked_ping_ms for voter in other_voters(core)), reverse=True
-    )
+    return _find_majority_time(core, [voter for voter in other_voters(core) if not voter.lease_blocked_until_ms])
+
+
+def _find_majority_time(core: ClusterCore, voters: list[Member]) -> int:
+    """Return the latest time that enough of `voters` have acknowledged to form a majority with this node, or 0."""
+    acked_times = sorted((voter.acked_ping_ms for voter in voters), reverse=True)
     others_needed = quorum(core.slotmap.owner_count) - 1
     return acked_times[others_needed - 1] if len(acked_times) >= others_needed else 0
 
@@ -111,6 +116,24 @@ def has_expired(core: ClusterCore, now_ms: int) -> bool:
     if now_ms < core.myself.lease_blocked_until_ms:
         return True  # It has voted for its own successor, and withholds its lease like any other voter.
     return not core.lease.revalidating_since_ms and is_needed(core) and now_ms > expiry_ms(core)
+
+
+def is_lost(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this primary's lease has expired, and clients must get errors instead of waiting for its renewal.
+
+    They wait if it has lapsed only because this node has just voted to replace other voters, as when several shards fail
+    over at once. The successors count as soon as they announce themselves, usually within one round trip.
+    """
+    if not has_expired(core, now_ms):
+        return False
+    timeout_ms = core.settings.node_timeout_ms
+    recent_ms = now_ms - timeout_ms // SUCCESSOR_WAIT_DIVISOR
+    voters = [
+        voter
+        for voter in other_voters(core)
+        if not voter.lease_blocked_until_ms or core.votes[voter.id].granted_ms >= recent_ms
+    ]
+    return now_ms < core.myself.lease_blocked_until_ms or now_ms > _find_majority_time(core, voters) + timeout_ms
 
 
 def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
@@ -136,7 +159,8 @@ def serves_until_ms(core: ClusterCore) -> int | None:
         return None
     if core.lease.revalidating_since_ms:
         return 0
-    return core.lease.until_ms if core.lease.until_ms is not None else expiry_ms(core)
+    is_outdated = any(core.members[node].lease_blocked_until_ms for node in core.votes)  # A vote can end the lease.
+    return expiry_ms(core) if core.lease.until_ms is None or is_outdated else core.lease.until_ms
 
 
 def other_voters(core: ClusterCore) -> list[Member]:

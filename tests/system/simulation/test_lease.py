@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from hashslot.cluster import events, write_confirmation
+from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.messages import MessageType
 from hashslot.node.engine.gate import GuardVerdict, LeaseGuard
 from hashslot.simulation.network import NetworkFaults
@@ -342,6 +343,23 @@ def test_lease_never_nears_expiry_in_a_healthy_cluster(count: int, replicas: int
             least_ms = min(least_ms, until_ms - world.now_ms)
     print(f"{count} nodes, timeout {timeout_ms} ms: never less than {least_ms} ms left")
     assert least_ms >= timeout_ms / 4
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_primary_stays_up_while_the_other_two_shards_fail_over_at_once(seed: int) -> None:
+    world = CheckedWorld(5550 + seed, timeout_ms=T)
+    nodes = world.start_planned_cluster(6, 1)
+    world.run_until(world.has_converged, 1000)
+    world.set_network_faults(NetworkFaults(delay_ms=(2, 5)))
+    world.run(T)
+    client = GuardedWriter(world, nodes[0])
+    client.write_continuously(2 * T)
+    successors = [replicas_of(nodes, primary)[0] for primary in nodes[1:3]]
+    for node in successors:
+        node.apply_effects(node.cluster.operations.failover(FailoverMode.DEFAULT, node.now_ms))
+    world.run(3 * T)
+    assert all(node.cluster.myself.is_primary for node in successors)
+    assert client.acked and not client.refused and not client.unknown
 
 
 def test_one_primary_needs_no_lease() -> None:
