@@ -276,7 +276,7 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
     election = core.election
     late = now_ms - election.due_ms > voting.vote_validity_ms(core, election.is_manual)
     if core.gossip.caught_up_ms >= election.retry_ms:
-        if not late and (election.is_manual or not _has_rivals(core)) and election.epoch == core.current_epoch:
+        if not late and not _has_rivals(core) and election.epoch == core.current_epoch:
             # Keep the epoch. A Redis or Valkey voter grants no second vote for two node timeouts, and its first may
             # still be in flight.
             election.retry_ms = _next_retry_ms(core, now_ms)

@@ -345,9 +345,10 @@ def test_lease_never_nears_expiry_in_a_healthy_cluster(count: int, replicas: int
     assert least_ms >= timeout_ms / 4
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_primary_stays_up_while_the_other_two_shards_fail_over_at_once(seed: int) -> None:
-    world = CheckedWorld(5550 + seed, timeout_ms=T)
+@pytest.mark.parametrize("gap_ms", range(10))
+def test_primary_stays_up_while_the_other_two_shards_fail_over_at_once(gap_ms: int) -> None:
+    """Depending on the gap, the elections compete for one epoch, or both have the vote of this primary."""
+    world = CheckedWorld(5551, timeout_ms=T)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 1000)
     world.set_network_faults(NetworkFaults(delay_ms=(2, 5)))
@@ -357,9 +358,23 @@ def test_primary_stays_up_while_the_other_two_shards_fail_over_at_once(seed: int
     successors = [replicas_of(nodes, primary)[0] for primary in nodes[1:3]]
     for node in successors:
         node.apply_effects(node.cluster.operations.failover(FailoverMode.DEFAULT, node.now_ms))
+        world.run(gap_ms)
     world.run(3 * T)
     assert all(node.cluster.myself.is_primary for node in successors)
     assert client.acked and not client.refused and not client.unknown
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_both_of_two_shards_fail_over_although_they_split_the_first_votes(seed: int) -> None:
+    world = CheckedWorld(5570 + seed, timeout_ms=T)
+    nodes = world.start_planned_cluster(4, 1)
+    world.run_until(world.has_converged, 1000)
+    world.set_network_faults(NetworkFaults(delay_ms=(2, 3)))
+    world.run(T)
+    for node in nodes[2:]:
+        node.apply_effects(node.cluster.operations.failover(FailoverMode.DEFAULT, node.now_ms))
+    world.run(2 * T)
+    assert all(node.cluster.myself.is_primary for node in nodes[2:])
 
 
 def test_one_primary_needs_no_lease() -> None:
