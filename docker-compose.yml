@@ -24,7 +24,8 @@ x-environment: &environment
 x-node: &node
   image: hashslot
   pull_policy: never  # The image is in no registry. node-0 builds it.
-  command: ["--cluster-node-timeout", "5000", "--appendonly", "yes"]
+  # An image that was built before it knew HASHSLOT_SYNC must turn the mode on too.
+  command: ["--cluster-node-timeout", "5000", "--sync-eligible", "${HASHSLOT_SYNC:-no}", "--appendonly", "yes"]
 
 services:
   node-0:
