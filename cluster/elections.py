@@ -24,7 +24,7 @@ membership of the in-sync set replaces these conditions.
 
 from __future__ import annotations
 
-from hashslot.cluster import epochs, health, restarts, roles, sync_epochs, sync_state, voting
+from hashslot.cluster import epochs, health, lease, restarts, roles, sync_epochs, sync_state, voting
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
@@ -323,6 +323,8 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
     # later.
     core.lease.granted_ms = max(core.lease.granted_ms, election.due_ms)
     core.lease.needed = True
+    if election.is_manual:
+        lease.begin_handover(core, now_ms)
     promote(core, primary, now_ms)
 
 

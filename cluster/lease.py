@@ -48,7 +48,7 @@ REPLICA_WAIT_DIVISOR = 4
 """During revalidation, replicas are awaited for at most the node timeout divided by this."""
 CONTEST_WAIT_DIVISOR = 2
 SUCCESSOR_WAIT_DIVISOR = 4
-"""Clients wait for the outcome of other shards' elections for at most the node timeout divided by this."""
+"""Clients wait for a successor, in this shard or in others, for at most the node timeout divided by this."""
 SUSPEND_THRESHOLD_MS = 300
 """A longer gap between two ticks means that this process was suspended, not merely busy."""
 
@@ -67,6 +67,8 @@ class Lease(Struct):
     """When `check_and_renew` last ran. 0 if never."""
     wall_ahead_ms: int = 0
     """`Gossip.wall_ahead_ms` at `checked_ms`, kept to detect jumps of the wall clock."""
+    handover_until_ms: int = 0
+    """After winning a manual failover: until when clients wait, instead of getting errors, while the state is fail. Or 0."""
     revalidating_since_ms: int = 0
     """When revalidation began. 0 if the node is not revalidating. No client is served while it is nonzero."""
     round_started_ms: int = 0
@@ -152,15 +154,23 @@ def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
 def serves_until_ms(core: ClusterCore) -> int | None:
     """Return the time until which this primary's lease lets it execute client requests, or None for no limit.
 
-    Returns 0 while clients are on hold, after a suspension of the process, until a majority confirms this node's slots.
+    Returns 0 while clients are on hold: after a suspension of the process, until a majority confirms this node's slots,
+    and after a manual failover, until this node may serve.
     Returns None if this node needs no lease, or if the cluster state is fail, since slot routing then rejects requests.
     """
+    if core.lease.handover_until_ms and not core.ok:
+        return 0
     if not core.ok or not is_needed(core):
         return None
     if core.lease.revalidating_since_ms:
         return 0
     is_outdated = any(core.members[node].lease_blocked_until_ms for node in core.votes)  # A vote can end the lease.
     return expiry_ms(core) if core.lease.until_ms is None or is_outdated else core.lease.until_ms
+
+
+def begin_handover(core: ClusterCore, now_ms: int) -> None:
+    """Hold the clients of a node that has won a manual failover. In synchronous mode it needs a round before it serves."""
+    core.lease.handover_until_ms = now_ms + core.settings.node_timeout_ms // SUCCESSOR_WAIT_DIVISOR
 
 
 def other_voters(core: ClusterCore) -> list[Member]:
@@ -296,6 +306,8 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
         # This node has just received slots, or stopped being the only voter.
         lease.granted_ms = max(lease.granted_ms, now_ms)
     lease.needed = needed
+    if now_ms > lease.handover_until_ms:
+        lease.handover_until_ms = 0
     if not lease.revalidating_since_ms:
         return
     if not needed:

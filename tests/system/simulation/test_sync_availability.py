@@ -11,6 +11,7 @@ from hashslot.cluster import in_sync_set, sync_epochs, sync_waits
 from hashslot.cluster.events import ClusterError, DropSilentLink
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
+from hashslot.simulation.network import NetworkFaults
 from tests.system.simulation.fault_nodes import FaultRunNode
 from tests.system.simulation.shards import TIMEOUT_MS, Shard
 
@@ -54,6 +55,17 @@ def test_planned_failovers_need_no_answer_from_failed_replicas(shards: int) -> N
         shard.world.run_until(lambda hosts=successors: all(map(is_active, hosts)), 3 * TIMEOUT_MS)
         assert shard.write(successors[0]) and shard.has_all_acknowledged(successors[0])
         shard.world.run(3 * TIMEOUT_MS)
+
+
+def test_winner_of_a_manual_failover_holds_clients_until_it_serves(shard: Shard) -> None:
+    shard.world.set_network_faults(NetworkFaults(delay_ms=(5, 10)))
+    shard.fail_over(shard.replica)
+    winner, limits = shard.replica.cluster, set()
+    for _ in range(200):
+        shard.world.run(1)
+        if winner.myself.is_primary and not winner.ok:
+            limits.add(winner.serves_until_ms)
+    assert limits == {0} and is_active(shard.replica) and winner.serves_until_ms > shard.world.now_ms
 
 
 def test_standing_is_passed_on_after_the_old_primary_has_restarted() -> None:
