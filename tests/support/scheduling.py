@@ -14,6 +14,7 @@ WHOLE_DIRECTORIES = (
 LONGEST_FIRST = (
     "tests/deploy/containers/",
     "tests/system/simulation/test_fault_runs.py",
+    "tests/system/generated/",
     "tests/system/resources/test_complexity.py",
     "tests/system/faults/",
     "tests/system/applications/",

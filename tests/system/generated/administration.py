@@ -1,0 +1,143 @@
+"""The operator's view of the cluster, and the real `hashslot cluster` tool on the test's connections."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import Executor, Future
+from contextlib import nullcontext
+from importlib import import_module
+from pkgutil import iter_modules
+from typing import Any
+
+from click.testing import CliRunner
+from greenlet import getcurrent
+
+import hashslot.admin
+from hashslot.admin import connection as admin_connection
+from hashslot.admin.cli import cluster as cluster_command
+from hashslot.admin.connection import AdminConnection, AdminError, ConnectOptions, NodeUnreachable
+from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
+from tests.system.generated.actors import Finding
+from tests.system.generated.connection import ConnectionLost, ErrorReply
+from tests.system.generated.hosts import Host
+from tests.system.generated.world import PASSWORD, World
+
+_RECOVERY_S = 45.0
+_TOOL_MODULES = [import_module(f"hashslot.admin.{module.name}") for module in iter_modules(hashslot.admin.__path__)]
+
+
+class _InlineExecutor(Executor):
+    """Runs the tool's parallel work in turn, because threads would not replay."""
+
+    def __init__(self, max_workers: int = 0) -> None:
+        super().__init__()
+
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        future: Future[Any] = Future()
+        future.set_result(fn(*args, **kwargs))
+        return future
+
+
+class Operator:
+    """Administers the cluster of `world`. A process can have only one."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.observed = ObservedCluster({})
+        """The cluster as of the last `wait_until_healthy`."""
+        self._redirect_tool()
+
+    def _redirect_tool(self) -> None:
+        """Make the tool wait as an actor, and reach the nodes through the world's connections."""
+        world, main, sleep = self.world, getcurrent(), time.sleep
+
+        def execute_pipeline(connection: AdminConnection, requests: list[Any]) -> list[Any]:
+            host = world.find_host(connection.host.name, connection.host.port)
+            if host is None or not host.is_running:
+                raise NodeUnreachable(connection.host, "connection refused")
+            try:
+                # MIGRATE sends a TTL, not an expiry time, so the time in transit would be added to it.
+                with world.hold_clock() if any(request[0] == "MIGRATE" for request in requests) else nullcontext():
+                    replies = world.get_admin_connection(host).call_many(requests)
+            except ConnectionLost as error:
+                raise NodeUnreachable(connection.host, str(error)) from None
+            return [
+                admin_connection.ErrorReply(connection.host, request, str(reply).removeprefix("ERR "))
+                if isinstance(reply, ErrorReply)
+                else reply
+                for request, reply in zip(requests, replies, strict=True)
+            ]
+
+        AdminConnection._execute_pipeline = execute_pipeline
+        AdminConnection.resolve_ip = lambda connection: world.find_host(connection.host.name, connection.host.port).ip
+        time.sleep = lambda seconds: sleep(seconds) if getcurrent() is main else world.actors.sleep(seconds)
+        for module in _TOOL_MODULES:
+            if hasattr(module, "ThreadPoolExecutor"):
+                module.ThreadPoolExecutor = _InlineExecutor
+
+    def run_tool(self, command: str, *args: object) -> None:
+        """Run `hashslot cluster COMMAND ARGS`, which must succeed. A host stands for its address."""
+        words = [command, *(f"{arg.ip}:{arg.port}" if isinstance(arg, Host) else str(arg) for arg in args)]
+        self.world.note(f"hashslot cluster {' '.join(words)}")
+        words += ["--yes"] * (command != "check") + ["--user", "admin", "-a", PASSWORD] * self.world.features.acl
+        result = CliRunner().invoke(cluster_command, words)
+        if result.exception is not None and not isinstance(result.exception, SystemExit):
+            raise result.exception
+        if result.exit_code:
+            raise Finding(f"{command} failed", result.output[-1500:])
+
+    # Roles, as last observed ------------------------------------------------------------------------------------------
+
+    def _to_hosts(self, nodes: Iterable[ObservedNode]) -> list[Host]:
+        ids = {node.id for node in nodes}
+        return [host for host in self.world.list_members() if host.node_id in ids]
+
+    def list_primaries(self) -> list[Host]:
+        """Return the running primaries that own slots."""
+        return self._to_hosts(node for node in self.observed.primaries if self.observed.slots.get(node.id))
+
+    def list_replicas(self, primary: Host) -> list[Host]:
+        """Return the running replicas of `primary`."""
+        return self._to_hosts(self.observed.replicas_of(primary.node_id))
+
+    def list_owned_slots(self, primary: Host) -> list[int]:
+        return self.observed.slots.get(primary.node_id, [])
+
+    # Health -----------------------------------------------------------------------------------------------------------
+
+    def _find_problem(self) -> str:
+        """Observe the cluster, and return why its running members are not healthy; "" if they are."""
+        members = self.world.list_members()
+        try:
+            with RemoteCluster(HostPort(members[0].ip, members[0].port), ConnectOptions()) as cluster:
+                self.observed = observed = cluster.observed
+        except AdminError as error:
+            return str(error)
+        running = {host.node_id for host in members}
+        for host in members:
+            node = observed.members.get(host.node_id)
+            if node is None or node.view is None:
+                return f"{host.name} is not reachable at the address that {members[0].name} knows"
+            if node.state != "ok" or node.link_status not in ("", "up"):
+                return f"{host.name} has the cluster state {node.state!r} and the link status {node.link_status!r}"
+            for entry in node.view.nodes.values():
+                if (entry.id in running) == any(flag.startswith("fail") for flag in entry.flags):
+                    return f"{host.name} lists {entry.id[:8]} as {sorted(entry.flags)}"
+                if entry.id in running and entry.primary != observed.members[entry.id].entry.primary:
+                    return f"{host.name} has an outdated role of {entry.id[:8]}"
+            expected = ("active" if observed.slots.get(node.id) else node.sync_state) if node.is_primary else "in-sync"
+            is_in_empty_shard = not observed.slots.get(node.entry.primary or node.id)
+            if self.world.is_synchronous and not is_in_empty_shard and node.sync_state != expected:
+                return f"{host.name} has the sync state {node.sync_state!r}"
+        if absent := [node for node, slots in observed.slots.items() if slots and node not in running]:
+            return f"the stopped node {absent[0][:8]} owns slots"
+        return "" if all_nodes_agree(observed) else "the nodes disagree"
+
+    def wait_until_healthy(self) -> None:
+        """Wait until the running members serve all slots, without any intervention."""
+        self.world.platform.delay_data_links(0, only_new=False)
+        if not self.world.actors.poll(lambda: not self._find_problem(), _RECOVERY_S, 0.4):
+            raise Finding("no recovery", self._find_problem())
+        self.world.end_disruption()

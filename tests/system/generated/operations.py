@@ -1,0 +1,399 @@
+"""What happens to the cluster while the clients work. Each function starts on a healthy cluster.
+
+An operation that does not apply to the cluster as it is returns False.
+"""
+
+from __future__ import annotations
+
+import signal
+from random import Random
+
+from hashslot.cluster.slots import key_slot
+from tests.system.generated.actors import Finding
+from tests.system.generated.administration import Operator
+from tests.system.generated.connection import ErrorReply
+from tests.system.generated.hosts import Host
+from tests.system.generated.requests import build_library, build_single
+from tests.system.generated.router import ComparingClient
+
+_SETTINGS = {
+    "notify-keyspace-events": ("AKE", "KEAnm", "Ex"),
+    "hash-max-listpack-entries": ("2", "128"),
+    "zset-max-listpack-entries": ("2", "128"),
+    "list-max-listpack-size": ("3", "-2"),
+    "maxmemory-policy": ("allkeys-lfu", "volatile-lru", "noeviction"),
+    "cluster-slot-stats-enabled": ("yes",),
+    "lazyfree-lazy-user-del": ("yes",),
+    "lazyfree-lazy-expire": ("yes",),
+    "repl-diskless-sync": ("no",),
+    "repl-diskless-load": ("swapdb", "on-empty-db"),
+    "repl-backlog-size": ("16kb",),
+    "rdbcompression": ("no",),
+    "appendonly": ("yes",),
+    "shutdown-on-sigterm": ("failover",),
+    "slowlog-log-slower-than": ("0",),
+}
+
+
+class Operations(Operator):
+    """The operations, by the names that plans use."""
+
+    random: Random
+
+    def create_cluster(self) -> None:
+        world, features = self.world, self.world.features
+        world.start(world.oracle)
+        for _ in range(features.shards * (1 + features.replicas)):
+            self._start_new_host(features.upgrade_from)
+        self.run_tool("create", *world.hosts, "--replicas", features.replicas, "--allow-few")
+        for host in world.hosts:
+            host.is_member = True
+        self.wait_until_healthy()
+        self._broadcast("FUNCTION", "LOAD", build_library(0))
+
+    def _start_new_host(self, checkout: str = "") -> Host:
+        host = self.world.create_host()
+        host.checkout = checkout
+        self.world.start(host)
+        host.node_id = self.world.call(host, "CLUSTER", "MYID").decode()
+        return host
+
+    def _broadcast(self, *request: bytes | str | int) -> None:
+        """Run a command on the oracle and on every primary, including those without slots."""
+        ids = {node.id for node in self.observed.primaries}
+        for host in (self.world.oracle, *(host for host in self.world.list_members() if host.node_id in ids)):
+            self.world.call(host, *request)
+
+    def _list_stopped(self) -> list[Host]:
+        return [host for host in self.world.hosts if host.is_member and not host.is_running]
+
+    def start_stopped_nodes(self) -> None:
+        """Start the members that earlier operations have left down, and wait for them."""
+        if stopped := self._list_stopped():
+            for host in stopped:
+                self.world.start(host)
+            self.wait_until_healthy()
+
+    def _choose_replicated_primary(self) -> Host | None:
+        candidates = [host for host in self.list_primaries() if self.list_replicas(host)]
+        return self.random.choice(candidates) if candidates else None
+
+    def _slow_down_data_links(self) -> None:
+        """Sometimes delay replication and migration, until the operation has ended."""
+        delay_ms = self.random.choice((0, 10, 60, 300))
+        self.world.note(f"data links are delayed by {delay_ms} ms")
+        self.world.platform.delay_data_links(delay_ms, only_new=delay_ms > 100 or self.random.random() < 0.5)
+
+    # Moving slots -----------------------------------------------------------------------------------------------------
+
+    def _choose_move(self) -> tuple[Host, Host, list[int]] | None:
+        """Return a source, a target and some of the source's slots that hold the clients' keys."""
+        self.start_stopped_nodes()
+        primaries, used = self.list_primaries(), {key_slot(tag) for tag in self.world.tags}
+        sources = {host: sorted(used.intersection(self.list_owned_slots(host))) for host in primaries}
+        if len(primaries) < 2 or not used:
+            return None
+        source = self.random.choice([host for host in primaries if sources[host]])
+        target = self.random.choice([host for host in primaries if host is not source])
+        return source, target, [slot for slot in sources[source] if self.random.random() < 0.8] or sources[source]
+
+    def _reshard(self, method: str) -> bool:
+        if (move := self._choose_move()) is None:
+            return False
+        source, target, slots = move
+        self._slow_down_data_links()
+        options = ("--ranges", ",".join(map(str, slots)), "--method", method, "--pipeline", self.random.choice((1, 5, 100)))
+        self.run_tool("reshard", source, "--to", target, *options)
+        return True
+
+    def migrate_atomically(self) -> bool:
+        return self._reshard("atomic")
+
+    def migrate_key_by_key(self) -> bool:
+        return self._reshard("classic")
+
+    def import_atomically(self) -> bool:
+        """Move slots with the command of Redis 8, which the target receives."""
+        if (move := self._choose_move()) is None:
+            return False
+        world, (source, target, slots) = self.world, move
+        self._slow_down_data_links()
+        ranges = [end for slot in slots for end in (slot, slot)]
+        task = world.call(target, "CLUSTER", "MIGRATION", "IMPORT", *ranges)
+
+        def read_status() -> list[bytes]:
+            return world.call(target, "CLUSTER", "MIGRATION", "STATUS", "ID", task)[0]
+
+        if not world.actors.poll(lambda: b"completed" in read_status(), 40, 0.1):
+            raise Finding("import failed", str(read_status()))
+        self.wait_until_healthy()
+        world.call(source, "TRIMSLOTS", "RANGES", len(slots), *ranges)
+        return True
+
+    def rebalance(self) -> bool:
+        self.start_stopped_nodes()
+        if len(primaries := self.list_primaries()) < 2:
+            return False
+        self._slow_down_data_links()
+        weight = f"{self.random.choice(primaries).node_id}={self.random.choice((0.3, 2))}"
+        self.run_tool("rebalance", primaries[0], "--weight", weight, "--method", "atomic")
+        return True
+
+    # Changing roles and members ---------------------------------------------------------------------------------------
+
+    def _promote(self, replicas: list[Host]) -> bool:
+        world = self.world
+        self._slow_down_data_links()
+        for replica in replicas:
+            world.note(f"CLUSTER FAILOVER on {replica.name}")
+            world.call(replica, "CLUSTER", "FAILOVER")
+        for replica in replicas:
+            if not world.actors.poll(lambda one=replica: world.call(one, "ROLE")[0] == b"master", 12, 0.1):
+                raise Finding("failover failed", replica.name)
+        return bool(replicas)
+
+    def fail_over(self) -> bool:
+        if (primary := self._choose_replicated_primary()) is None:
+            return False
+        replica = self.random.choice(self.list_replicas(primary))
+        if self._list_stopped() or self.random.random() < 0.5:
+            return self._promote([replica])
+        self._slow_down_data_links()
+        self.run_tool("failover", primary, replica)
+        return True
+
+    def fail_over_all_shards(self) -> bool:
+        shards = [self.list_replicas(primary) for primary in self.list_primaries()]
+        return self._promote([self.random.choice(replicas) for replicas in shards if replicas])
+
+    def _add_node(self, *options: object) -> Host:
+        self.start_stopped_nodes()
+        host = self._start_new_host()
+        self.run_tool("add-node", host, self.world.list_members()[0], *options)
+        self.world.begin_absence(host)
+        host.is_member = True
+        self.wait_until_healthy()
+        return host
+
+    def add_replica(self) -> bool:
+        self._slow_down_data_links()
+        self._add_node("--replica")
+        return True
+
+    def add_primary(self) -> bool:
+        host = self._add_node()
+        self.run_tool("rebalance", host, "--use-empty-primaries", "--method", "atomic")
+        return True
+
+    def remove_node(self) -> bool:
+        self.start_stopped_nodes()
+        world, primaries = self.world, self.list_primaries()
+        if not (candidates := [host for host in world.list_members() if [host] != primaries]):
+            return False
+        host = self.random.choice(candidates)
+        world.begin_absence(host)
+        host.is_member = False
+        self.run_tool("del-node", world.list_members()[0], host, "--evacuate", "--method", "atomic")
+        world.stop([host])
+        return True
+
+    # Replication and files --------------------------------------------------------------------------------------------
+
+    def _close_links(self, *preparation: str) -> bool:
+        if (primary := self._choose_replicated_primary()) is None:
+            return False
+        self._slow_down_data_links()
+        self.world.note(f"close the replication links of {primary.name}")
+        if preparation:
+            self.world.call(primary, *preparation)
+        self.world.call(primary, "CLIENT", "KILL", "TYPE", "replica")
+        self.world.actors.sleep(0.5)
+        return True
+
+    def close_replication_links(self) -> bool:
+        return self._close_links()
+
+    def force_full_sync(self) -> bool:
+        return self._close_links("DEBUG", "CHANGE-REPL-ID")
+
+    def rewrite_files(self) -> bool:
+        request = ("BGREWRITEAOF",) if "appendonly" in self.world.settings else ("BGSAVE", "SCHEDULE")
+        for host in self.world.list_members():
+            (reply,) = self.world.get_admin_connection(host).call_many([request])
+            if isinstance(reply, ErrorReply) and "in progress" not in str(reply):
+                raise Finding("refused request", f"{host.name} answered {request} with {reply}")
+        return True
+
+    # Restarts ---------------------------------------------------------------------------------------------------------
+
+    def _stop(self, hosts: list[Host], number: int = signal.SIGTERM, gap_s: float = 0.0) -> None:
+        self.world.may_be_down |= not set(hosts).isdisjoint(self.list_primaries())
+        self.world.stop(hosts, number, gap_s)
+
+    def _can_be_replaced(self, primary: Host) -> bool:
+        return len(self.list_primaries()) > 2 and bool(self.list_replicas(primary))
+
+    def stop_node(self) -> bool:
+        """Shut a node down, and leave it down during the following operations if the cluster can do without it."""
+        primaries = self.list_primaries()
+        spare = [host for host in self.world.list_members() if host not in primaries or self._can_be_replaced(host)]
+        if not spare:
+            return False
+        self._stop([self.random.choice(spare)])
+        return True
+
+    def _restart(self, hosts: list[Host], number: int = signal.SIGTERM, *, has_new_addresses: bool = False) -> bool:
+        world, random = self.world, self.random
+        self._stop(random.sample(hosts, len(hosts)), number, random.choice((0, 0.05, 0.3)))
+        world.actors.sleep(random.choice((0.1, 1.0, 2.0 * world.node_timeout_s)))
+        stopped = self._list_stopped()
+        for host in random.sample(stopped, len(stopped)):
+            if has_new_addresses:
+                host.ip, host.port = world.platform.assign_address(host.name)
+            world.start(host)
+            world.actors.sleep(random.choice((0, 0, 0.4)))
+        return True
+
+    def restart_each_node(self) -> bool:
+        self.start_stopped_nodes()
+        for host in self.world.list_members():
+            host.checkout = ""
+            self._restart([host])
+            self.wait_until_healthy()
+        return True
+
+    upgrade_each_node = restart_each_node
+
+    def restart_all_nodes(self) -> bool:
+        return self._restart(self.world.list_members())
+
+    def change_addresses(self) -> bool:
+        if not self.world.features.hostnames:
+            return False
+        members = self.world.list_members()
+        return self._restart(self.random.choice((members, members, members[-1:])), has_new_addresses=True)
+
+    # Settings and whole-cluster commands ------------------------------------------------------------------------------
+
+    def _set_everywhere(self, name: str, value: str) -> bool:
+        self.world.note(f"CONFIG SET {name} {value}")
+        self.world.settings[name] = value
+        for host in self.world.list_members():
+            self.world.call(host, "CONFIG", "SET", name, value)
+            self.world.actors.sleep(self.random.choice((0, 0.2)))
+        return True
+
+    def change_setting(self) -> bool:
+        for name in self.random.sample(sorted(_SETTINGS), 3):
+            self._set_everywhere(name, self.random.choice(_SETTINGS[name]))
+        return True
+
+    def turn_on_sync_mode(self) -> bool:
+        return not self.world.is_synchronous and self._set_everywhere("sync-eligible", "yes")
+
+    def delete_all_keys(self) -> bool:
+        world, command = self.world, self.random.choice(("FLUSHALL", "FLUSHDB", "CLUSTER FLUSHSLOT"))
+        mode = self.random.choice(("SYNC", "ASYNC"))
+        with world.stop_clients():
+            if command != "CLUSTER FLUSHSLOT":
+                self._broadcast(command, mode)
+                return True
+            for host in self.list_primaries():
+                for slot in sorted({key_slot(tag) for tag in world.tags}.intersection(self.list_owned_slots(host))):
+                    world.call(host, "CLUSTER", "FLUSHSLOT", slot, mode)
+            world.call(world.oracle, "FLUSHALL")
+        return True
+
+    def replace_functions(self) -> bool:
+        with self.world.stop_clients():
+            self._broadcast("FUNCTION", "LOAD", "REPLACE", build_library(self.random.randrange(1000)))
+            payload = self.world.call(self.world.oracle, "FUNCTION", "DUMP")
+            self._broadcast("FUNCTION", *self.random.choice((("FLUSH",), ("DELETE", "generated"))))
+            self._broadcast("FUNCTION", "RESTORE", payload)
+        return True
+
+    def write_large_value(self) -> bool:
+        """Write and delete a value that is larger than the backlog, and that makes buffers grow."""
+        client = ComparingClient(self.world, self.random)
+        value = self.random.randbytes(1 << 20) * (24 if self.world.features.processes else 2)
+        client.execute(build_single("SET", "large", value, "EX", 900), build_single("STRLEN", "large"))
+        client.execute(build_single("DEL", "large"))
+        client.close()
+        return True
+
+    # Faults, for the synchronous mode ---------------------------------------------------------------------------------
+
+    def _begin_fault(self) -> bool:
+        if not self.world.features.sync:
+            return False
+        self.start_stopped_nodes()
+        self.world.has_fault = self.world.may_be_down = True
+        for host in self.world.list_members():
+            self.world.begin_absence(host)
+        return True
+
+    def _survives_kill(self, host: Host) -> bool:
+        """Return whether the promise of the synchronous mode covers a crash of `host`."""
+        return bool(self.world.features.appendfsync) or host not in self.list_primaries() or self._can_be_replaced(host)
+
+    def _wait_during_fault(self) -> None:
+        self.world.actors.sleep(self.random.choice((0.2, 0.7, 1.2, 3.0)) * self.world.node_timeout_s)
+
+    def kill_node(self) -> bool:
+        self.start_stopped_nodes()
+        candidates = list(filter(self._survives_kill, self.world.list_members()))
+        return bool(candidates) and self._begin_fault() and self._restart([self.random.choice(candidates)], signal.SIGKILL)
+
+    def kill_all_nodes(self) -> bool:
+        if not (self.world.features.appendfsync and self._begin_fault()):
+            return False
+        return self._restart(self.world.list_members(), signal.SIGKILL)
+
+    def kill_during_handover(self) -> bool:
+        """Kill a node that takes part in an atomic migration or a planned failover."""
+        if not (self.world.features.appendfsync and self._begin_fault()):
+            return False
+        world, move, primary = self.world, self._choose_move(), self._choose_replicated_primary()
+        self._slow_down_data_links()
+        if move is not None and (primary is None or self.random.random() < 0.6):
+            *parties, slots = move
+            ranges = (end for slot in slots for end in (slot, slot))
+            world.note(f"CLUSTER MIGRATESLOTS from {parties[0].name} to {parties[1].name}")
+            world.call(parties[0], "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ranges, "NODE", parties[1].node_id)
+        elif primary is not None:
+            parties = [primary, self.random.choice(self.list_replicas(primary))]
+            world.note(f"CLUSTER FAILOVER on {parties[1].name}")
+            world.call(parties[1], "CLUSTER", "FAILOVER")
+        else:
+            return False
+        world.actors.sleep(self.random.random() * self.random.choice((0.01, 0.1, 1.5)))
+        self._restart([self.random.choice(parties)], signal.SIGKILL)
+        world.actors.sleep(3 * world.node_timeout_s)  # The interrupted operation may yet time out.
+        return True
+
+    def pause_node(self) -> bool:
+        if not self._begin_fault():
+            return False
+        world = self.world
+        host = self.random.choice(world.list_members())
+        world.note(f"pause {host.name}")
+        with world.hold_clock():  # A stopped process cannot be told the time.
+            world.platform.send_signal(host, signal.SIGSTOP)
+            self._wait_during_fault()
+            world.platform.send_signal(host, signal.SIGCONT)
+        world.actors.sleep(world.node_timeout_s)
+        return True
+
+    def partition_nodes(self) -> bool:
+        """Separate one node from some or all others. The clients reach all nodes."""
+        if len(self.world.list_members()) < 2 or not self._begin_fault():
+            return False
+        world, network, members = self.world, self.world.platform.network, self.world.list_members()
+        host, *others = self.random.sample(members, self.random.choice((2, len(members), len(members))))
+        world.note(f"partition {host.name} from {' '.join(other.name for other in others)}")
+        for other in others:
+            network.partition(host.ip, other.ip)
+        self._wait_during_fault()
+        network.heal()
+        world.actors.sleep(world.node_timeout_s)
+        return True

@@ -1,0 +1,129 @@
+"""What a seed chooses: the features of a cluster, its clients, and the operations that it undergoes.
+
+Every client and operation has a seed of its own, so that removing one from a failing plan leaves the others' choices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from random import Random
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+
+class Features(Struct, frozen=True):
+    """The configuration of a cluster and its clients. The defaults are the simplest choices."""
+
+    native: bool = False
+    processes: bool = False
+    """Whether the nodes are real processes instead of objects on simulated time."""
+    upgrade_from: str = ""
+    """A built checkout of an earlier version, on which the processes start."""
+    shards: int = 3
+    replicas: int = 1
+    tls: bool = False
+    acl: bool = False
+    appendfsync: str = ""
+    """The AOF's policy, or "" for snapshots."""
+    sync: bool = False
+    maxmemory_policy: str = ""
+    """The policy under a limit that the data does not reach, or "" for no limit."""
+    hostnames: bool = False
+    resp3: bool = False
+    small_encodings: bool = False
+
+
+class Step(Struct, frozen=True):
+    """A client or an operation: the name of its function, and the seed of its choices."""
+
+    name: str
+    seed: int
+
+
+class Plan(Struct, frozen=True):
+    """One run. The clients work all the time, while the operations follow each other."""
+
+    seed: int
+    features: Features
+    clients: tuple[Step, ...]
+    operations: tuple[Step, ...]
+
+    def describe(self) -> str:
+        """Return the plan as text, with only the features that differ from the defaults."""
+        defaults = asdict(Features())
+        chosen = [f"{name}={value}" for name, value in asdict(self.features).items() if value != defaults[name]]
+        lines = [f"features: {' '.join(chosen) or 'defaults'}", f"clients: {' '.join(step.name for step in self.clients)}"]
+        return "\n".join([*lines, *(f"{number}. {step.name}" for number, step in enumerate(self.operations, 1))])
+
+
+class Result(Struct, frozen=True):
+    """The outcome of a plan. `kind` and `details` describe the finding, and are empty if there was none."""
+
+    kind: str
+    details: str
+    counts: dict[str, int]
+    """The numbers of requests, redirects, messages and operations."""
+    trace: int
+    """A checksum of the counts and the times of all operations, which an exact replay repeats."""
+    log: list[str]
+
+
+LISTENERS = ("subscribe", "subscribe_to_shard", "track_keys", "block_on_keys", "read_slowly")
+PLANNED_OPERATIONS = {
+    "migrate_atomically": 4, "import_atomically": 1, "migrate_key_by_key": 3, "rebalance": 1, "fail_over": 4,
+    "fail_over_all_shards": 1, "add_primary": 1, "add_replica": 1, "remove_node": 1, "force_full_sync": 2,
+    "close_replication_links": 1, "rewrite_files": 2, "stop_node": 3, "restart_each_node": 1, "restart_all_nodes": 3,
+    "change_setting": 2, "turn_on_sync_mode": 1, "delete_all_keys": 1, "replace_functions": 1, "write_large_value": 1,
+}  # fmt: skip
+"""The operations of every cluster, with their weights."""
+FAULTS = {"kill_node": 3, "kill_all_nodes": 1, "pause_node": 2, "kill_during_handover": 3}
+"""These lose writes unless the cluster is synchronous."""
+
+
+def generate_plan(seed: int, *, native: bool = True, processes: bool = False, upgrade_from: str = "") -> Plan:
+    """Return the plan of `seed`. `native` says whether the native engine is available."""
+    random = Random(seed)
+
+    def flip(chance: float = 0.5) -> bool:
+        return random.random() < chance
+
+    features = Features(
+        native=flip(0.7) and native,
+        processes=processes,
+        upgrade_from=upgrade_from,
+        shards=random.choice((1, 2, 3, 3, 3)),
+        replicas=random.choice((0, 1, 1, 1, 1, 2)),
+        tls=flip(0.25),
+        acl=flip(0.3),
+        appendfsync=random.choice(("", "", "everysec", "always")),
+        sync=flip() and not upgrade_from,
+        maxmemory_policy=random.choice(("", "", "", "noeviction", "allkeys-lru", "volatile-lfu")),
+        hostnames=flip(0.4) and not processes,
+        resp3=flip(),
+        small_encodings=flip(),
+    )
+    weights = dict(PLANNED_OPERATIONS)
+    if features.sync:
+        weights |= FAULTS | ({} if processes else {"partition_nodes": 3})
+    if features.hostnames:
+        weights["change_addresses"] = 4
+    operations = random.choices(list(weights), list(weights.values()), k=random.randint(3, 7))
+    clients = ["run_commands"] * 3 + ["renew_ttls", *random.sample(LISTENERS, 3), "subscribe"]
+
+    def to_steps(names: list[str]) -> tuple[Step, ...]:
+        return tuple(Step(name, random.getrandbits(32)) for name in names)
+
+    return Plan(seed, features, to_steps(clients), to_steps(["upgrade_each_node"] * bool(upgrade_from) + operations))
+
+
+def list_simpler_plans(plan: Plan) -> Iterator[Plan]:
+    """Yield each plan that lacks one operation, client or optional feature of `plan`."""
+    for field in ("operations", "clients"):
+        steps = getattr(plan, field)
+        for index in reversed(range(len(steps))):
+            yield replace(plan, **{field: steps[:index] + steps[index + 1 :]})
+    defaults = Features()
+    for name in ("tls", "acl", "maxmemory_policy", "hostnames", "small_encodings", "resp3", "sync", "native"):
+        if getattr(plan.features, name) != getattr(defaults, name):
+            yield replace(plan, features=replace(plan.features, **{name: getattr(defaults, name)}))

@@ -1,0 +1,72 @@
+"""Plays plans in worker processes, and reduces those that fail."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Self
+
+import msgspec
+
+from tests.support.certificates import create_certificates
+from tests.support.tools import ROOT
+from tests.system.generated.plan import Plan, Result, list_simpler_plans
+
+
+class Runner:
+    """Has a worker for each engine and platform, which starts when it is first needed."""
+
+    def __init__(self) -> None:
+        self._directory = tempfile.TemporaryDirectory(prefix="hashslot-certificates-")
+        self._workers: dict[tuple[bool, bool], subprocess.Popen[bytes]] = {}
+        create_certificates(Path(self._directory.name))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for worker in self._workers.values():
+            worker.communicate()
+        self._directory.cleanup()
+
+    def play(self, plan: Plan) -> Result:
+        """Play `plan` and return its result."""
+        native, processes = kind = plan.features.native, plan.features.processes
+        if kind not in self._workers:
+            mode = "processes" if processes else "simulated"
+            self._workers[kind] = subprocess.Popen(
+                [sys.executable, "-m", "tests.system.generated.worker", mode, self._directory.name],
+                cwd=ROOT,
+                env={**os.environ, "HASHSLOT_NATIVE": str(int(native)), "PYTHONHASHSEED": "0"},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+            )
+        worker = self._workers[kind]
+        worker.stdin.write(msgspec.json.encode(plan) + b"\n")
+        worker.stdin.flush()
+        line = worker.stdout.readline()
+        assert line, "the worker has exited: see its error output"
+        return msgspec.json.decode(line, type=Result)
+
+
+def reduce_plan(plan: Plan, result: Result, play: Callable[[Plan], Result]) -> tuple[Plan, Result]:
+    """Return a part of the failing `plan` that fails in the same way, with its result."""
+    index = 0
+    while index < len(candidates := list(list_simpler_plans(plan))):
+        if (outcome := play(candidates[index])).kind == result.kind:
+            plan, result = candidates[index], outcome
+        else:
+            index += 1
+    return plan, result
+
+
+def describe_failure(plan: Plan, result: Result) -> str:
+    """Return the report of a failing plan, with the command that replays it."""
+    options = " --processes" * plan.features.processes
+    options += f" --upgrade-from {plan.features.upgrade_from}" * bool(plan.features.upgrade_from)
+    replay = f"python -m tests.system.generated --first {plan.seed} --seeds 1{options} --log"
+    return f"Seed {plan.seed} fails. Replay it with: {replay}\n{plan.describe()}\n{result.details}"

@@ -1,0 +1,146 @@
+"""Runs whole nodes in this process, on simulated time and a simulated network. Only their files are real."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import os
+import signal
+import traceback
+from collections.abc import Callable
+from random import Random
+from typing import Any
+
+from hashslot.gossip.ids import BUS_PORT_OFFSET, random_id
+from hashslot.node.net import sockets
+from hashslot.node.net.server import NodeServer
+from hashslot.node.persistence.snapshot_file import SnapshotFile
+from hashslot.node.runtime import process
+from hashslot.node.settings.process import ProcessIdentity
+from tests.support.engines.fake_time import START_MS
+from tests.system.generated.actors import Actors, Finding
+from tests.system.generated.hosts import Host
+from tests.system.generated.simulated_loop import SCHEDULER
+from tests.system.generated.simulated_network import BoundPort, Network, NetworkLoop, Socket
+
+_PORT = 7000
+_CLIENTS_IP = "127.0.0.1"
+
+
+class _SimulatedServer(NodeServer):
+    """A node whose threads, secrets and native engine follow the simulation."""
+
+    def __init__(self, options: list[str], loop: NetworkLoop, random: Random) -> None:
+        config = process.read_config(options)
+        path = process.Path(config.dir, config.cluster_config_file)
+        cluster = process._load_cluster(config, path, random) if config.cluster_enabled else None
+        identity = ProcessIdentity(run_id=random_id(random), pid=os.getpid())
+        self._random = Random(random.random())
+        super().__init__(config, loop, random, cluster=cluster, identity=identity, nodes_conf=path)
+        if self._native is not None:
+            self._native.owns_sockets = False
+            self._native._service.time_slice_factor = 100_000  # The engine measures its slices with the CPU's counter.
+            loop.before_callback = self._set_native_clocks
+
+    def _set_native_clocks(self) -> None:
+        service = self._native._service
+        service.fixed_time_ms, service.fixed_guard_ns = SCHEDULER.wall_ms, SCHEDULER.now_ns
+
+    def generate_secret(self, size: int) -> bytes:
+        return self._random.randbytes(size)
+
+    def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
+        work()
+        self.loop.call_later(self._random.choice((0.0002, 0.001, 0.001, 0.02)), then)
+
+
+def _commit_snapshot_now(file: SnapshotFile) -> None:
+    file.commit()
+    file._thread_done = True
+
+
+class SimulatedPlatform(logging.Handler):
+    """Implements `Platform`, and collects the log of all nodes. A process can have only one."""
+
+    clock_step_ms = 1
+
+    def __init__(self, seed: int) -> None:
+        super().__init__()
+        self.network = Network(seed)
+        self.loop = NetworkLoop(self.network, _CLIENTS_IP, "test", self._on_loop_error)
+        self.actors = Actors(self.loop)
+        self._seed = seed
+        self._ips = (f"127.0.1.{number}" for number in itertools.count(1))
+        self._starts = itertools.count()
+        self._nodes: dict[Host, tuple[NetworkLoop, _SimulatedServer]] = {}
+        self._log: list[str] = []
+        sockets.bind_socket = BoundPort
+        SnapshotFile.write_in_background = SnapshotFile.write
+        SnapshotFile.commit_in_background = _commit_snapshot_now
+        os.fsync = os.fdatasync = lambda descriptor: None
+        logger = logging.getLogger("hashslot")
+        logger.setLevel(logging.INFO + 1)
+        logger.addHandler(self)
+
+    def emit(self, record: logging.LogRecord) -> None:
+        name = SCHEDULER.current.name if SCHEDULER.current else ""
+        self._log.append(line := f"{SCHEDULER.now_ns / 1e9 - START_MS / 1000:8.3f} {name} {self.format(record)}")
+        if record.levelno >= logging.ERROR:
+            self.actors.report(Finding("internal error", line))
+
+    def _on_loop_error(self, context: dict[str, Any]) -> None:
+        error = context.get("exception")
+        details = "".join(traceback.format_exception(error)) if error else ""
+        self.actors.report(Finding("internal error", f"{context['message']}\n{details}"))
+
+    def run_until(self, is_done: Callable[[], object]) -> None:
+        SCHEDULER.run_until(is_done)
+
+    def assign_address(self, name: str) -> tuple[str, int]:
+        ip = self.network.names[name] = next(self._ips)
+        return ip, _PORT
+
+    def start(self, host: Host, options: list[str]) -> None:
+        loop = NetworkLoop(self.network, host.ip, host.name, self._on_loop_error)
+        random, listening = Random(f"{self._seed} {next(self._starts)}"), self.loop.create_future()
+
+        async def serve() -> None:
+            server = _SimulatedServer(options, loop, random)
+            self._nodes[host] = loop, server
+            loop.before_callback()
+            await server.start()
+            listening.set_result(None)
+            await server.run()
+            if server.exit_status:
+                self.actors.report(Finding("node failed", f"{host.name} exited with status {server.exit_status}"))
+            loop.close()
+
+        loop.create_task(serve()).add_done_callback(lambda task: task.result())
+        self.actors.wait(listening)
+
+    def send_signal(self, host: Host, number: int) -> None:
+        loop, server = self._nodes[host]
+        actions = {signal.SIGKILL: loop.close, signal.SIGSTOP: loop.suspend, signal.SIGCONT: loop.resume}
+        actions.get(number, lambda: loop.call_soon(server.request_shutdown))()
+
+    def has_exited(self, host: Host) -> bool:
+        return self._nodes[host][0].is_closed()
+
+    def set_wall_clock(self, now_ms: int, run_on_all_nodes: Callable[..., None]) -> None:
+        SCHEDULER.wall_ms = now_ms
+
+    def delay_data_links(self, delay_ms: int, *, only_new: bool) -> None:
+        since_ns = SCHEDULER.now_ns if only_new else 0
+
+        def get_delay_ms(sender: Socket) -> int:
+            ips, ports = zip(sender.own, sender.remote, strict=True)
+            is_data_link = _CLIENTS_IP not in ips and _PORT + BUS_PORT_OFFSET not in ports
+            return delay_ms if is_data_link and sender.opened_ns >= since_ns else 0
+
+        self.network.get_extra_delay_ms = get_delay_ms
+
+    def read_log(self) -> list[str]:
+        return self._log
+
+    def close(self) -> None:
+        """Do nothing: the nodes end with this process."""

@@ -1,0 +1,101 @@
+"""Fixed seeds of the generated test, and checks of the test itself. `python -m tests.system.generated` plays new seeds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from msgspec.structs import replace
+
+from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.registry import Flag
+from hashslot.node.runtime.node import COMMANDS
+from tests.support.harness import Harness
+from tests.system.generated.clients import BLOCKING_COMMANDS
+from tests.system.generated.plan import FAULTS, LISTENERS, PLANNED_OPERATIONS, Plan, Result, Step, generate_plan
+from tests.system.generated.requests import TEMPLATES
+from tests.system.generated.runner import Runner, describe_failure, reduce_plan
+
+SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127)
+PROCESS_SEEDS = (7,)
+
+_WITHOUT_TEMPLATE = {
+    "clients._copy_through_dump": ("RESTORE", "BF.LOADCHUNK", "CF.LOADCHUNK"),
+    "Operations.migrate_key_by_key": ("MIGRATE", "RESTORE-ASKING"),
+    "Operations.import_atomically": ("TRIMSLOTS",),
+    "Operations.delete_all_keys": ("FLUSHALL", "FLUSHDB", "CLUSTER FLUSHSLOT"),
+    "Operations.replace_functions": ("FUNCTION LOAD", "FUNCTION DELETE", "FUNCTION FLUSH", "FUNCTION RESTORE"),
+}
+"""The write commands that a function generates, by that function."""
+_NOT_IN_CLUSTERS = ("MOVE k 1", "SWAPDB 0 1")
+
+
+@pytest.fixture(scope="module")
+def runner() -> Iterator[Runner]:
+    with Runner() as started:
+        yield started
+
+
+def require_success(runner: Runner, plan: Plan) -> Result:
+    result = runner.play(plan)
+    if result.kind:
+        pytest.fail(describe_failure(*reduce_plan(plan, result, runner.play)), pytrace=False)
+    assert result.counts["requests"] > 100
+    return result
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_operations_are_invisible_to_clients(runner: Runner, seed: int) -> None:
+    require_success(runner, generate_plan(seed, native=NATIVE))
+
+
+@pytest.mark.real
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("seed", PROCESS_SEEDS)
+def test_operations_are_invisible_to_the_clients_of_real_processes(runner: Runner, seed: int) -> None:
+    require_success(runner, generate_plan(seed, native=NATIVE, processes=True))
+
+
+def test_plan_replays_exactly(runner: Runner) -> None:
+    plan = generate_plan(1, native=NATIVE)
+    plan = replace(plan, operations=(Step("fail_over", 1), Step("restart_all_nodes", 1)))
+    with Runner() as other:
+        assert require_success(runner, plan) == require_success(other, plan)
+
+
+def test_every_write_command_has_a_generator() -> None:
+    requests = [template for templates in TEMPLATES.values() for template in templates if isinstance(template[0], bytes)]
+    lines = [*(blocking for blocking, _ in BLOCKING_COMMANDS), *sum(_WITHOUT_TEMPLATE.values(), ()), *_NOT_IN_CLUSTERS]
+    requests += [line.encode().split() for line in lines]
+    generated = {COMMANDS.resolve(request).full_name for request in requests}
+    writes = {command.full_name for command in COMMANDS.iter_with_subcommands() if command.flags & Flag.WRITE}
+    assert len(writes) > 150
+    assert writes - generated == set()
+
+
+@pytest.mark.parametrize("line", _NOT_IN_CLUSTERS)
+def test_write_command_without_a_generator_is_refused_in_a_cluster(line: str) -> None:
+    assert "not allowed in cluster mode" in Harness(clustered=True).error(*line.split())
+
+
+def test_fixed_seeds_include_every_client_operation_and_feature() -> None:
+    plans = [generate_plan(seed) for seed in SEEDS]
+    steps = {step.name for plan in plans for step in (*plan.clients, *plan.operations)}
+    assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses"} - steps == set()
+    features = plans[0].features.__struct_fields__
+    constant = [name for name in features if len({getattr(plan.features, name) for plan in plans}) == 1]
+    assert constant == ["processes", "upgrade_from"]
+
+
+def test_reduction_keeps_only_what_the_failure_needs() -> None:
+    plan = next(plan for plan in map(generate_plan, range(99)) if plan.features.tls and len(plan.operations) > 5)
+    operations, client = plan.operations[1::3], plan.clients[2]
+
+    def play(candidate: Plan) -> Result:
+        fails = candidate.features.tls and client in candidate.clients and set(operations) <= set(candidate.operations)
+        return Result("failure" if fails else "", "", {}, 0, [])
+
+    reduced, result = reduce_plan(plan, play(plan), play)
+    assert (result.kind, reduced.clients, reduced.operations) == ("failure", (client,), operations)
+    assert reduced.features.tls and not (reduced.features.sync or reduced.features.native or reduced.features.acl)
