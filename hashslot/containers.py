@@ -128,6 +128,15 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
                 f"Image {self.image!r} was not found locally and cannot be pulled. "
                 "Build it in a checkout with `docker build -t hashslot -f deploy/Dockerfile .`"
             ) from error
+        try:
+            self._look_up_addresses()
+        except (TimeoutError, ConnectionError) as error:  # A container that has already exited publishes no port.
+            raise NotStarted(f"A container is not running ({error})\n{self._read_log_tails()}") from error
+        self._announce_addresses()
+        return self
+
+    def _look_up_addresses(self) -> None:
+        """Ask Docker where it has published the ports of the nodes, and the control port."""
         self.addresses = [
             (socket.gethostbyname(container.get_container_host_ip()), container.get_exposed_port(port))
             for container, port in zip(
@@ -136,8 +145,6 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         ]
         if self._rehearse:
             self.control_address = self.addresses[0][0], self.get_exposed_port(_CONTROL_PORT)
-        self._announce_addresses()
-        return self
 
     def stop(self, force: bool = True, delete_volume: bool = True) -> None:
         """Stop and remove all containers, and the network if this object created it."""
