@@ -184,6 +184,7 @@ class _PrimaryConnection(asyncio.Protocol):
     def _catch_up_if_stalled(self) -> None:
         """If this process has just stalled, hold all output and read the stream without waiting for it to be applied."""
         if self._held_output is None and time.monotonic() > self._stall_check_due_s + _STALL_S:
+            self._link.replica_side.on_stalled(round((time.monotonic() - self._stall_check_due_s) * 1000))
             self._held_output, self._has_new_input = [], True
             if self._applying and not self._transport.is_closing():
                 self._transport.resume_reading()
@@ -229,6 +230,9 @@ class _PrimaryConnection(asyncio.Protocol):
         if self._ended:
             return
         self._refresh_time()
+        self._catch_up_if_stalled()
+        if self._held_output is None and self._disconnect_reason is None and self._link.replica_side.is_connected:
+            self._link.replica_side.on_fresh_input()
         self._has_new_input = True
         if not self._link.replica_side.on_data(data):
             return
@@ -271,6 +275,7 @@ class _PrimaryConnection(asyncio.Protocol):
         """Apply the replication data that the primary sent before the connection broke, then schedule a reconnect."""
         if self._ended:
             return
+        self._catch_up_if_stalled()
         self._disconnect_reason = str(exc) if exc else "closed by the primary"
         if rest := self._unread.read():
             self.data_received(rest)

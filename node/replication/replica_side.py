@@ -96,6 +96,8 @@ class ReplicaSide:
         self._has_history = replication.backlog is not None
         """Whether the data has a replication ID and offset from which the primary may be able to continue."""
         self._last_io_ms = node.io.monotonic_ms()
+        self._stalled_ms: int | None = None
+        """When a stall began after which the primary has sent nothing new, or None."""
         self._down_since_ms: int | None = None if not self._has_history else node.io.monotonic_ms()
 
     def resume_from_disk(self, database: Database, age_ms: int) -> None:
@@ -118,7 +120,17 @@ class ReplicaSide:
     @property
     def last_contact_ms(self) -> int | None:
         """The monotonic time at which the primary last sent data or the link went down; None if it was never up."""
-        return self._last_io_ms if self.is_connected else self._down_since_ms
+        contact_ms = self._last_io_ms if self.is_connected else self._down_since_ms
+        return contact_ms if contact_ms is None or self._stalled_ms is None else min(contact_ms, self._stalled_ms)
+
+    def on_stalled(self, duration_ms: int) -> None:
+        """Note that this process has not run for `duration_ms`. What it reads next may be that old, and is no contact."""
+        if self._stalled_ms is None:
+            self._stalled_ms = self._node.io.monotonic_ms() - duration_ms
+
+    def on_fresh_input(self) -> None:
+        """Note that input has arrived which did not wait in the socket during a stall."""
+        self._stalled_ms = None
 
     def on_connecting(self) -> None:
         """Set the link state to "connecting" and restart the idle timer, as an attempt to connect to the primary begins."""
@@ -484,7 +496,7 @@ class ReplicaSide:
         client.close = self._close
         self.client = client
         self.state = "connected"
-        self._down_since_ms = None
+        self._down_since_ms = self._stalled_ms = None
         self.retry_ms = _RETRY_FIRST_MS
         self._replication.refresh()
         self._replication.on_link_up()

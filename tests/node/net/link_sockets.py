@@ -21,6 +21,7 @@ class FakeReplicaSide:
     retry_ms = 60_000
     state = "connected"
     is_paused = may_read_ahead = False
+    is_connected = True
 
     def __init__(self) -> None:
         self.waiting = self.applied = b""
@@ -35,6 +36,12 @@ class FakeReplicaSide:
     def on_connected(self, send: Callable[[bytes], None], close: object, read_rest: Callable[[], bytes]) -> None:
         self.send, self.read_rest = send, read_rest
         self.linked.set()
+
+    def on_stalled(self, duration_ms: int) -> None:
+        pass
+
+    def on_fresh_input(self) -> None:
+        pass
 
     def on_data(self, data: bytes) -> bool:
         self.waiting += data

@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+import time
 
 import pytest
 import redis
@@ -40,6 +41,19 @@ def find_roles(nodes):
     """Return the primary and the replica of the first shard."""
     primary = nodes.primary_of(0)
     return primary, sum(nodes.nodes_of(0)) - primary
+
+
+def test_replica_that_was_paused_for_longer_than_its_validity_does_not_take_over(tmp_path):
+    """Its primary no longer waits for it, for example to finish a migration. What it reads on resuming is old."""
+    with create_cluster(tmp_path, {"cluster-replica-validity-factor": 1, "repl-ping-replica-period": 1}) as nodes:
+        primary, replica = find_roles(nodes)
+        nodes.signal(replica, signal.SIGSTOP)
+        write(nodes, primary, "waits in the socket")
+        time.sleep(4)  # The validity is three seconds.
+        nodes.kill(primary)
+        nodes.signal(replica, signal.SIGCONT)
+        until(lambda: "Disconnected from master for longer than allowed" in nodes.read_log(replica), "refused to stand")
+        assert "Starting a failover election" not in nodes.read_log(replica)
 
 
 @pytest.mark.parametrize("primaries", [1, 2])
