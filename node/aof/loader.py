@@ -361,6 +361,8 @@ class AofLoader:
             raise _UnknownCommandError(f"the command {name[:64]!r} is unknown")
         if self._is_replay and args[0].lower() in _MESSAGES:
             return
+        if args[0].lower() == b"cluster" and len(args) > 1 and args[1].lower() == b"setslot":
+            return  # nodes.conf has the slots' current state. An old SETSLOT would take back a slot that has moved on.
         try:
             node.executor.execute(client, args)
         except CommandError as error:
