@@ -34,14 +34,16 @@ class _Subscriber:
 
     def __init__(self, client: Client, command: str, channel: bytes) -> None:
         self._client, self._command, self._channel = client, command, channel
-        self.received: Counter[bytes] = Counter()
+        self.received: Counter[tuple[int, bytes]] = Counter()
+        """By the number of the connection and the text. A delayed message may arrive again on another node."""
+        self._connections = 0
         self.subscriptions: list[_Subscription] = []
         self.is_done = False
         self._is_subscribed = False
 
     def _on_message(self, message: Any) -> None:
         if message[0].endswith(b"message"):
-            self.received[message[-1]] += 1
+            self.received[self._connections, message[-1]] += 1
         else:
             self._is_subscribed = not message[0].endswith(b"unsubscribe")
 
@@ -60,6 +62,7 @@ class _Subscriber:
         """Subscribe on `host`, and return when it refuses or ends the subscription."""
         world, subscription = self._client.world, None
         connection = world.connect(host)
+        self._connections += 1
         connection.on_push, self._is_subscribed = self._on_message, False
         connection.send([(self._command, self._channel)])
         try:
@@ -103,14 +106,15 @@ def _publish_and_check(client: Client, subscriber: _Subscriber, command: str, ch
     subscriber.is_done = True
     world.actors.poll(lambda: actor.dead, _DELIVERY_S)
     router.close()
-    if repeated := [text for text, count in subscriber.received.items() if count > 1]:
+    if repeated := [text for (_, text), count in subscriber.received.items() if count > 1]:
         raise Finding("repeated message", f"{command} {repeated[:9]}")
+    received = {text for _, text in subscriber.received}
     for text, host, from_s, until_s in published:
         for subscription in subscriber.subscriptions:
             is_covered = subscription.from_s <= from_s and until_s <= subscription.until_s
             if is_covered and not any(one.was_absent(from_s, until_s) for one in (host, subscription.host)):
                 world.counts["messages"] += 1
-                if text not in subscriber.received:
+                if text not in received:
                     where = f"on {host.name} at {from_s:.3f} did not reach {subscription.host.name}"
                     raise Finding("lost message", f"{command} {text} {where}")
 
