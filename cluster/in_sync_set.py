@@ -68,7 +68,7 @@ def get_committed_offset(core: ClusterCore) -> int:
 def is_synchronous(core: ClusterCore) -> bool:
     """Return whether this node's replies must wait for the committed offset.
 
-    A new primary without slots has nobody to confirm it yet, but must accept the cluster's functions before it joins.
+    A new primary without slots has no voters to confirm it yet, but must accept the cluster's functions before it joins.
     """
     if core.myself.is_primary:
         return core.sync.stage is not SyncStage.OFF and bool(core.sync.won or sync_state.may_have_keys(core))

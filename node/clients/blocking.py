@@ -181,7 +181,7 @@ class BlockedClients:
     def _send_reply(self, waiter: BlockedRequest, reply: Reply, messages: list[EncodedReply], reveals: Reveals) -> None:
         """Unblock the client that sent the request `waiter`, and send it `reply` followed by the push `messages`.
 
-        `reveals` is the most that the reply tells about the data.
+        `reveals` is the most that the reply reveals about the data.
         """
         waiter.deferred.reveals = min(reveals, reply.reveals) if isinstance(reply, CommandError) else reveals
         if isinstance(reply, CommandError):

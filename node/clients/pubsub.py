@@ -151,7 +151,7 @@ class PubSub:
         Return the number of deliveries.
 
         With `sharded` (SPUBLISH), it goes only to the SSUBSCRIBE subscribers of `channel`. `reveals` is what the
-        message tells about this shard's data.
+        message reveals about this shard's data.
         """
         if sharded:
             subscribers = self.shard_channels.get(channel)

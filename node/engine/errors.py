@@ -45,7 +45,7 @@ class CommandError(Exception):
     """
 
     reveals = Reveals.WRITE
-    """The most that the error tells about the data. Only `make_refusal` lowers it."""
+    """The most that the error reveals about the data. Only `make_refusal` lowers it."""
 
     def __init__(self, text: str) -> None:
         """Create an error reply. `text` is the reply without the leading "-", such as "ERR syntax error"."""

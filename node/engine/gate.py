@@ -37,7 +37,7 @@ class Deferred:
         self.ready = False
         self.value: Reply = None
         self.reveals = Reveals.WRITE
-        """The most that the reply tells about the data."""
+        """The most that the reply reveals about the data."""
         self._listener: Callable[[], None] | None = None
 
     def resolve(self, value: Reply) -> None:

@@ -1,7 +1,7 @@
 """What each part of a client's output reveals, and what replaces it if that data is never committed. No I/O.
 
 In a synchronous shard, output that reveals nothing waits for no commit and is never dropped. A label is attached where
-the output is produced, because the bytes do not tell: a script can return any error text, and a keyspace notification
+the output is produced, because the bytes do not show it: a script can return any error text, and a keyspace notification
 looks like any other message. Output without a label reveals a write.
 """
 
@@ -23,7 +23,7 @@ _INVALIDATION = b"\r\n$10\r\ninvalidate\r\n"
 
 
 class Reveals(IntEnum):
-    """What a reply or a push message tells its client about the data."""
+    """What a reply or a push message reveals about the data."""
 
     NOTHING = 0
     """Nothing: the reply to PING, a refusal, or a message that was published outside a transaction or script."""
@@ -63,7 +63,7 @@ def get_label(output: bytes) -> Reveals:
 def replace_uncommitted(parts: Iterable[bytes], *, has_untyped_pushes: bool) -> bytes | None:
     """Return the labelled `parts` of a client's output, with an error for each reply that reveals data.
 
-    Return None if a push message reveals data, because only a closed connection tells a client that it has missed one.
+    Return None if a push message reveals data, because only a closed connection shows a client that it has missed one.
     Invalidations are harmless, and stay. With `has_untyped_pushes`, as in RESP2 or MONITOR, any frame may be a push message.
     """
     frames = []

@@ -187,7 +187,7 @@ class Command:
     is_constant_time: bool = False
     """The command is fast for any data size, so consecutive calls may be timed together."""
     reveals: Reveals = Reveals.WRITE
-    """The most that its reply tells about the data. Those of PING, PUBLISH, INFO and CLUSTER NODES tell nothing."""
+    """The most that its reply reveals about the data. Those of PING, PUBLISH, INFO and CLUSTER NODES reveal nothing."""
 
     calls: int = 0
     native_calls: int = 0

@@ -377,7 +377,7 @@ class Operations(Operator):
         world = self.world
         host = self.random.choice(world.list_members())
         world.note(f"pause {host.name}")
-        with world.hold_clock():  # A stopped process cannot be told the time.
+        with world.hold_clock():  # A stopped process cannot receive the time.
             world.platform.send_signal(host, signal.SIGSTOP)
             self._wait_during_fault()
             world.platform.send_signal(host, signal.SIGCONT)

@@ -8,6 +8,7 @@ import os
 import signal
 import traceback
 from collections.abc import Callable
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -32,7 +33,7 @@ class _SimulatedServer(NodeServer):
 
     def __init__(self, options: list[str], loop: NetworkLoop, random: Random) -> None:
         config = process.read_config(options)
-        path = process.Path(config.dir, config.cluster_config_file)
+        path = Path(config.dir, config.cluster_config_file)
         cluster = process._load_cluster(config, path, random) if config.cluster_enabled else None
         identity = ProcessIdentity(run_id=random_id(random), pid=os.getpid())
         self._random = Random(random.random())

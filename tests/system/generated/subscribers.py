@@ -1,7 +1,7 @@
 """The clients that subscribe. Each has its own publisher, and must get every message once, as on a standalone node.
 
 A message may be missing only if the publisher's or the subscriber's node was absent at about that time, or if the node
-has told the subscriber that its shard subscription has ended.
+has notified the subscriber that its shard subscription has ended.
 """
 
 from __future__ import annotations
