@@ -22,6 +22,16 @@ MAX_BUFFERED_ENTRIES = 8000
 """The most log entries that can wait in the socket."""
 
 
+class _SimulatedConnection(_PrimaryConnection):
+    """The real protocol without its check for stalls, which reads the real clock and would make runs unrepeatable."""
+
+    def _schedule_stall_check(self) -> None:
+        self._timer = SimpleNamespace(cancel=lambda: None)  # type: ignore[assignment]
+
+    def _catch_up_if_stalled(self) -> None:
+        pass
+
+
 class SocketReplicationLink:
     """The replication link between two hosts that are in sync.
 
@@ -30,6 +40,7 @@ class SocketReplicationLink:
 
     retry_ms = 0
     is_paused = False
+    is_connected = True
 
     def __init__(self, replica: FaultRunNode, primary: FaultRunNode) -> None:
         self.replica, self.primary, self.incarnation = replica, primary, primary.incarnation
@@ -43,14 +54,11 @@ class SocketReplicationLink:
         clock = replica.world.clock
         link: Any = SimpleNamespace(
             replica_side=self,
-            loop=SimpleNamespace(
-                call_soon=lambda action: clock.call_later(0, action),
-                call_later=lambda *_: SimpleNamespace(cancel=lambda: None),  # Only the check for a stall in real time.
-            ),
+            loop=SimpleNamespace(call_soon=lambda action: clock.call_later(0, action)),
             on_disconnected=self._lost,
             node=SimpleNamespace(set_time=lambda now_ms: None, config=SimpleNamespace(tcp_keepalive=0)),
         )
-        self._protocol = _PrimaryConnection(link)
+        self._protocol = _SimulatedConnection(link)
         self._protocol.connection_made(self)  # type: ignore[arg-type]
 
     def advance(self) -> bool:
@@ -84,6 +92,9 @@ class SocketReplicationLink:
     # The replica side -------------------------------------------------------------------------------------------------
 
     def on_connected(self, *_: Callable[..., object]) -> None:
+        pass
+
+    def on_fresh_input(self) -> None:
         pass
 
     def on_data(self, data: bytes) -> bool:
