@@ -29,6 +29,8 @@ they may be lost. Here both sides follow these rules, which rely on durations bu
   (`ImportJob.from_saved_grant`) until it has heard from the source. If the source still claims them, they stay there.
   The old claim may still be in flight, and the source would believe it and delete the keys. So the target reports that
   it has not taken over, and keeps its copy until the source has overridden the claim with a higher epoch.
+- A replica that replaces the target may have missed the claim, although the source saw it and deleted the keys. So it too
+  keeps its copy until it has heard from the source, and takes the slots if no node claims them.
 """
 
 from __future__ import annotations
@@ -328,9 +330,10 @@ class ImportJob(MigrationJob):
         self._claim_known = False
         """Whether the nodes that must know of the claim do: first of its reserved epoch, then of the claim itself."""
         self._source_released = False
-        self._restarted = False
+        self._doubt = ""
+        """If a restart or a failover has left it unknown who owns the slots: the reason to give if the import fails."""
         self._demoted = False
-        self._claim_epoch = 0
+        self._claim_epoch = -1
         """After a restart: an epoch at least as high as that of the claim made before it."""
         self._final_stage = Stage.FAILED
 
@@ -343,7 +346,7 @@ class ImportJob(MigrationJob):
         """
         job = cls(grant.job, grant.peer, target, grant.ranges, now_ms, timeout_ms=0)
         job.stage, job._claim_epoch = Stage.FAILOVER_GRANTED, epoch
-        job._restarted = True
+        job._doubt = "This node restarted before the source had noticed its takeover"
         return job
 
     def record_activity(self, now_ms: int) -> None:
@@ -438,15 +441,15 @@ class ImportJob(MigrationJob):
 
         The import is aborted if the slots leave the source before this node takes them, and fails if the source
         reclaims them afterward. Once a majority has answered, this node asks the source for the slots or, if it has
-        already taken them, accepts writes to them. On a just-promoted replica, the job that mirrored its primary's
-        import ends.
+        already taken them, accepts writes to them. A job that mirrors a primary's import ends once that primary has the
+        slots.
         """
         self._can_bump_epoch = status.can_bump_epoch
-        if self.stage is Stage.CLEANING_UP and not self._restarted:
+        if self.stage is Stage.CLEANING_UP and not self._doubt:
             return
-        if self._restarted and status.is_primary:
-            self._resolve_after_restart(status, now_ms)
-        elif self.stage is Stage.FAILOVER_GRANTED and not self._restarted:
+        if self._doubt and status.is_primary:
+            self._resolve_doubt(status, now_ms)
+        elif self.stage is Stage.FAILOVER_GRANTED and not self._doubt:
             if not status.polled:
                 return  # TAKE_SLOTS has not been applied yet.
             if not status.owned_by_myself:  # There is nothing to clean up: a node that loses slots deletes their keys.
@@ -458,11 +461,13 @@ class ImportJob(MigrationJob):
         elif self.tracking:
             if status.is_primary:
                 self._on_promoted(status, now_ms)
+            elif status.owned_by_my_primary:
+                self._finish(Stage.SUCCESS, "", now_ms)
             elif self._demoted and status.owner == self.source:
                 # This is the answer when the source queries.
                 self._finish(Stage.FAILED, "This node is no longer a primary", now_ms)
         elif not status.is_primary:
-            self._restarted = False
+            self._doubt = ""
             self.tracking = self._demoted = True
             self._effects.append(JobAction.DISCONNECT)
             self._enter_stage(Stage.ON_PRIMARY, now_ms)
@@ -474,10 +479,10 @@ class ImportJob(MigrationJob):
             self._claim_known |= status.majority_answered and status.peer_answered
             self._request_failover_if_ready(now_ms)
 
-    def _resolve_after_restart(self, status: OwnershipStatus, now_ms: int) -> None:
-        """Finish or abort an import that a restart interrupted just after this node had taken the slots.
+    def _resolve_doubt(self, status: OwnershipStatus, now_ms: int) -> None:
+        """Finish or abort an import that a restart or a failover interrupted, perhaps just after the takeover.
 
-        If `status` shows that the source has given up the slots, this node takes them again. If the source still claims
+        If `status` shows that the source has given up the slots, this node takes them. If another node claims any of
         them, the import is aborted. Does nothing until the source and a majority have answered a ping.
         """
         if (
@@ -487,16 +492,16 @@ class ImportJob(MigrationJob):
         ):
             return
         if status.holder_silent:
-            # Wait for the recorded owner to answer: the source's successor may own the slots only in this node's table.
+            # The source's successor may own the slots only in this node's table, or a third node only in its own.
             return
         if status.owner == self.source and status.epoch <= self._claim_epoch:
             self._enter_stage(Stage.CLEANING_UP, now_ms)
             if now_ms - self.updated_ms < RECLAIM_WAIT_MS:
                 return
-        self._restarted = False
+        reason, self._doubt = self._doubt, ""
         # A source that gave up its last slots is now this node's replica, so returning them to its shard changed nothing.
-        if status.owner is not None and not status.owned_by_myself:
-            self.abort(Stage.FAILED, "This node restarted before the source had noticed its takeover", now_ms)
+        if status.is_split or (status.owner is not None and not status.owned_by_myself):
+            self.abort(Stage.FAILED, reason, now_ms)
             return
         self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)
         self._source_released = True
@@ -523,16 +528,18 @@ class ImportJob(MigrationJob):
             self._finish_and_resume(Stage.SUCCESS, "", now_ms)
 
     def _on_promoted(self, status: OwnershipStatus, now_ms: int) -> None:
-        """End the import that this node mirrored as a replica, now that it has been promoted to primary.
+        """Continue the import that this node mirrored as a replica, now that it has been promoted to primary.
 
-        The job succeeds if its former primary had taken the slots. Otherwise it fails, and the imported keys are
-        deleted.
+        The job succeeds if its former primary is known to have taken the slots. Otherwise it asks who owns them.
         """
         self.tracking = False
         if status.owned_by_myself:
             self._finish(Stage.SUCCESS, "", now_ms)
         else:
-            self.abort(Stage.FAILED, "A failover occurred during slot import", now_ms)
+            self._doubt = "A failover occurred during slot import"
+            self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)
+            self._claim_known, self._replicas_due_ms, self._polled_ms = False, 0, now_ms
+            self._effects.append(JobAction.POLL)
 
     def _tick(self, now_ms: int) -> None:
         """Abort the import if the source or a majority has not answered in time, and otherwise send keepalives.

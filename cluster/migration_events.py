@@ -126,7 +126,11 @@ class OwnershipStatus(Struct, frozen=True):
     polled: bool = True
     """The poll has been sent."""
     holder_silent: bool = False
-    """The recorded owner of the slots is another node that has neither answered the poll nor failed."""
+    """A node that may own the slots has neither answered the poll nor failed: `owner`, or without one any primary."""
+    owned_by_my_primary: bool = False
+    """`owner` is the primary of this replica."""
+    is_split: bool = False
+    """`owner` is None, but some of the slots are claimed. So they have moved on since this job's handover."""
 
 
 class TakeoverStatus(Struct, frozen=True):

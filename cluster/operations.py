@@ -505,9 +505,13 @@ class ClusterOperations:
 
         holder, peer = core.slot_owner(job.slots[0]), core.members.get(job.peer)
         owner = None if holder is None or job.bits & ~core.slotmap.claimed_bits(holder.id) else holder
+        possible_owners = [owner] if owner is not None else [each for each in core.members.values() if each.is_primary]
+        silent = [each for each in possible_owners if not (each is core.myself or each.is_failed or has_answered(each.id))]
         return OwnershipStatus(
             owner=None if owner is None else owner.id,
             owned_by_myself=owner is core.myself,
+            owned_by_my_primary=owner is not None and owner is core.myself.primary,
+            is_split=owner is None and any(job.bits & core.slotmap.claimed_bits(node) for node in core.slotmap.owners()),
             is_primary=core.myself.is_primary,
             peer_failed=peer is None or peer.is_failed,
             peer_answered=has_answered(job.peer),
@@ -516,7 +520,7 @@ class ClusterOperations:
             epoch=0 if owner is None else owner.config_epoch,
             can_bump_epoch=core.can_bump_epoch,
             polled=polled_ms is not None,
-            holder_silent=not (holder is None or holder is core.myself or holder.is_failed or has_answered(holder.id)),
+            holder_silent=bool(silent),
         )
 
     # Epochs -------------------------------------------------------------------------------------------------------

@@ -430,12 +430,21 @@ class SlotMigrations:
     def _send_message(self, job: MigrationJob, message: SyncSlotsMessage) -> None:
         """Send a CLUSTER SYNCSLOTS message to the other side of `job`."""
         if isinstance(job, ExportJob):
-            if (sender := self._senders.get(job)) is not None:
-                sender.send_now(encode_syncslots(message))
+            replication = self._node.replication
+            if message is SyncSlotsMessage.PAUSED and replication.held_replies.is_synchronous:
+                # A source that gives away its last slots becomes a replica, which would drop uncommitted replies.
+                replication.held_replies.call_when_released(replication.offset, lambda _: self._send_to_target(job, message))
+            else:
+                self._send_to_target(job, message)
             return
         for client_id, import_job in self._imports_by_client.items():
             if import_job is job:
                 self._node.clients[client_id].send(encode_syncslots(message))
+
+    def _send_to_target(self, job: ExportJob, message: SyncSlotsMessage) -> None:
+        """Send a CLUSTER SYNCSLOTS message to the target of `job`, unless the connection has been closed."""
+        if (sender := self._senders.get(job)) is not None:
+            sender.send_now(encode_syncslots(message))
 
     def on_export_connected(
         self, job: ExportJob, write: Callable[[bytes], None], unsent: Callable[[], int], close: Callable[[], None]
@@ -486,8 +495,7 @@ class SlotMigrations:
         elif effect is JobAction.TAKE_SLOTS:
             self._claim_slots(job)
         elif effect is JobAction.REMOVE_KEYS:
-            self._node.databases[0].hidden.update(job.slots)
-            self.cleaner.clean_slots(job.slots, lambda: self.step(job, migration.KeysRemoved()))
+            self._remove_imported_keys(job)
         elif effect is JobAction.DISCONNECT:
             for client_id in [client_id for client_id, import_job in self._imports_by_client.items() if import_job is job]:
                 del self._imports_by_client[client_id]
@@ -498,9 +506,16 @@ class SlotMigrations:
             assert cluster is not None
             self._node.io.apply_effects(cluster.operations.revoke_grant(job.name, self._node.io.monotonic_ms()))
             self._unhide_slots(job)
-            if job.tracking or job.stage is not Stage.SUCCESS:
-                self._propagate_finish(job, b"failed")
+            self._propagate_finish(job)
             self._on_job_ended(job)
+
+    def _remove_imported_keys(self, job: ImportJob) -> None:
+        """Delete the keys of the failed import `job`, except in slots that this node has received by other means."""
+        cluster = self._node.cluster
+        assert cluster is not None
+        slots = bits_to_slots(job.bits & ~cluster.slotmap.bits(cluster.myself.id))
+        self._node.databases[0].hidden.update(slots)
+        self.cleaner.clean_slots(slots, lambda: self.step(job, migration.KeysRemoved()))
 
     def _on_job_ended(self, job: MigrationJob) -> None:
         """Clean up after the migration `job` has ended, by forgetting its reserved config epoch and its ping time.
@@ -560,7 +575,7 @@ class SlotMigrations:
         self._node.io.apply_effects(effects)
 
     def _claim_slots(self, job: ImportJob) -> None:
-        """Take ownership of the imported slots, make their keys visible, and notify the replicas."""
+        """Take ownership of the imported slots, and make their keys visible."""
         cluster = self._node.cluster
         assert cluster is not None
         self._unhide_slots(job)
@@ -568,7 +583,6 @@ class SlotMigrations:
         self._node.io.apply_effects(
             cluster.operations.take_slots(job.grant, self._reserved_epochs[job], self._node.io.monotonic_ms())
         )
-        self._propagate_finish(job, b"success")
 
     def _unhide_slots(self, job: ImportJob) -> None:
         """Make the keys in the slots of the import `job` visible to clients again.
@@ -581,13 +595,15 @@ class SlotMigrations:
         )
         self._node.update_next_field_expiry()
 
-    def _propagate_finish(self, job: ImportJob, state: bytes) -> None:
-        """Tell the replicas that the import `job` has ended (CLUSTER SYNCSLOTS FINISH). `state` is
-        b"success" or b"failed".
+    def _propagate_finish(self, job: ImportJob) -> None:
+        """Notify the replicas that the import `job` has ended (CLUSTER SYNCSLOTS FINISH).
+
+        Success is not reported at the takeover: until a majority knows the claim, a promoted replica needs its job.
         """
         node = self._node
         if node.slow_path_flags & SlowPathFlags.REPLICA:
             return
+        state = b"success" if job.stage is Stage.SUCCESS else b"failed"
         message = [b"MESSAGE", job.message.encode()] if job.message else []
         head = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name.encode()]
         node.propagate(node.databases[0], head + message)

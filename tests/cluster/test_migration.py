@@ -486,9 +486,35 @@ def test_tracking_job_on_a_replica_only_mirrors_its_primary() -> None:
     assert ends == [JobAction.DISCONNECT, JobAction.END] and not job.in_progress
 
 
-def test_promoted_replica_keeps_imported_keys_only_if_it_owns_the_slots() -> None:
+def test_tracking_job_ends_when_its_primary_claims_the_slots() -> None:
     job = make_import(tracking=True)
-    assert step(job, OwnershipStatus(SOURCE)) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
+    assert step(job, OwnershipStatus(TARGET, owned_by_my_primary=True, is_primary=False)) == [
+        JobAction.DISCONNECT,
+        JobAction.END,
+    ]
+    assert job.stage is Stage.SUCCESS
+
+
+def test_promoted_replica_takes_the_slots_that_the_source_has_released() -> None:
+    job = make_import(tracking=True)
+    assert step(job, OwnershipStatus(SOURCE)) == [JobAction.POLL]
+    assert step(job, OwnershipStatus(SOURCE, majority_answered=True)) == []
+    taken = step(job, OwnershipStatus(None, majority_answered=True, peer_answered=True))
+    assert taken == [JobAction.RESERVE_EPOCH, JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL]
+
+
+def test_restarted_target_takes_no_slots_if_some_have_moved_to_a_third_node() -> None:
+    job = ImportJob.from_saved_grant(SlotGrant(NAME, SOURCE, ((5, 7),)), TARGET, START, epoch=9)
+    status = OwnershipStatus(None, is_split=True, majority_answered=True, peer_answered=True)
+    assert step(job, status) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
+
+
+def test_promoted_replica_deletes_imported_keys_only_if_another_node_owns_the_slots() -> None:
+    job = make_import(tracking=True)
+    assert step(job, OwnershipStatus(SOURCE)) == [JobAction.POLL]
+    answered = OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True)
+    assert step(job, answered) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
+    assert job.message == "A failover occurred during slot import"
     job = make_import(tracking=True)
     assert step(job, OwnershipStatus(OTHER, owned_by_myself=True)) == [JobAction.DISCONNECT, JobAction.END]
     assert job.stage is Stage.SUCCESS

@@ -7,7 +7,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import in_sync_set, migration, write_confirmation
-from hashslot.cluster.migration import FINAL_STAGES, ExportJob, JobAction
+from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, Stage
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import SlotRange, expand_ranges
 from hashslot.gossip.ids import random_id
@@ -62,6 +62,19 @@ class FaultRunMigrationHost(MigrationHost):
             or node.scheduled_crash is None
             or not node.crash_if_due(effect, node.scheduled_crash)
         )
+
+    def mirror_imports(self, primary: FaultRunMigrationHost) -> None:
+        """Start and end jobs as the ESTABLISH and FINISH commands would in the stream of `primary`, which it has read."""
+        running = {job.name: job for job in primary.jobs if isinstance(job, ImportJob) and job.stage not in FINAL_STAGES}
+        for job in [job for job in self.jobs if isinstance(job, ImportJob) and job.tracking]:
+            if job.stage not in FINAL_STAGES and job.name not in running:
+                for effect in job.finish_on_replica(Stage.CANCELLED, "", self.world.now_ms):
+                    self._apply_job_effect(job, effect)
+        for name in sorted(running.keys() - {job.name for job in self.jobs}):
+            job = running[name]
+            self.jobs.append(
+                ImportJob(name, job.source, job.target, job.ranges, self.world.now_ms, timeout_ms=0, tracking=True)
+            )
 
     @property
     def has_active_job(self) -> bool:

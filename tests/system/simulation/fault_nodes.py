@@ -188,6 +188,18 @@ class FaultRunNode(ServingNode):
             self.fault_run.counts.unanswered += 1
 
     def replicate(self) -> bool:
+        is_connected = self._copy_writes()
+        primary = self.fault_run.find_host(self.following[1]) if is_connected and self.running else None
+        if (
+            isinstance(primary, FaultRunNode)
+            and (primary.mover.jobs or self.mover.jobs)
+            and len(self.writes) == len(primary.writes)
+        ):
+            self.mover.mirror_imports(primary.mover)
+        return is_connected
+
+    def _copy_writes(self) -> bool:
+        """Copy the primary's new writes, and return whether the link is up."""
         node, ip = self.following
         if self.stream is not None:
             if self.stream.primary.id == node and self.stream.advance():
@@ -213,6 +225,10 @@ class FaultRunNode(ServingNode):
             return False
         self.data_shard = primary.cluster.shard_name
         return True
+
+    def change_role(self, effect: events.RoleChanged) -> None:
+        self.close_socket_link()
+        super().change_role(effect)
 
     def close_socket_link(self) -> None:
         """Close the replication link that uses a real socket, however much of it has been read."""
@@ -254,7 +270,6 @@ class FaultRunNode(ServingNode):
         while now_ms - self.offsets[0][0] > 2 * self.fault_run.timeout_ms:
             self.offsets.popleft()
         if self.cluster.myself.is_primary:
-            self.close_socket_link()
             self.data_shard = self.cluster.shard_name
         super()._report_replication_state()
         if self.running and self.mover.jobs:

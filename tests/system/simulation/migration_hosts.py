@@ -13,6 +13,7 @@ from typing import Any
 
 from hashslot.cluster import migration, restarts
 from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, SendToPeer, Stage
+from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.simulation.nodes import SimNode
@@ -120,8 +121,9 @@ class MigrationHost:
         is decided.
         """
         bits = 0
-        for grant in self.node.cluster.slotmap.accepted_grants.values():
-            bits |= grant.bits
+        for job in self.jobs:
+            if isinstance(job, ImportJob) and job.stage not in FINAL_STAGES:
+                bits |= job.bits
         return bits
 
     @property
@@ -261,7 +263,7 @@ class MigrationHost:
                 self._polled_ms.pop(job.name, None)
                 self._apply_cluster_effects(orders.take_slots(job.grant, self._epochs[job.name], now_ms))
             case JobAction.REMOVE_KEYS:
-                self.drop(job.slots)
+                self.drop(bits_to_slots(job.bits & ~self.node.cluster.slotmap.bits(self.node.id)))
                 self.step(job, migration.KeysRemoved())
             case JobAction.DISCONNECT:
                 self._streaming.pop(job.name, None)

@@ -1,0 +1,47 @@
+"""The target of an atomic migration fails just after its takeover, and its replica has not seen the claim."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.migration import JobAction, Stage
+from hashslot.gossip.ids import random_id
+from tests.system.simulation.fault_migrations import SLOTS
+from tests.system.simulation.shards import TIMEOUT_MS, Shard
+
+MOVED = ((SLOTS[0] - 10, SLOTS[0] + 10),)
+
+
+def start_migration_that_the_replica_misses(shard: Shard):
+    """Move slots out of `shard`, and return the target and its replica as soon as the source has deleted the keys."""
+    world, target = shard.world, shard.voters[0]
+    (replica,) = shard.list_replicas()[1]
+
+    def pause_replica_before_takeover(effect) -> bool:
+        if effect is JobAction.TAKE_SLOTS:
+            world.network.partitioned_pairs.add(frozenset((target.name, replica.name)))
+            replica.pause()
+        return True
+
+    target.mover.before_effect = pause_replica_before_takeover
+    job = shard.primary.mover.start_export(target.mover, MOVED, random_id(world.random))
+    for _ in range(TIMEOUT_MS):
+        if job.stage is not Stage.SUCCESS:
+            world.run(1)
+    assert job.stage is Stage.SUCCESS and not shard.primary.values(SLOTS[0])
+    return target, replica
+
+
+@pytest.mark.parametrize("is_synchronous", [False, True])
+def test_promoted_replica_takes_the_slots_of_a_target_that_restarted_empty(is_synchronous: bool) -> None:
+    shard = Shard(sync_eligible=is_synchronous)
+    world, values = shard.world, shard.primary.values(SLOTS[0])
+    target, replica = start_migration_that_the_replica_misses(shard)
+    target.kill()
+    target.mover.tick = target.mover.refresh_owners = lambda: None  # The election is quicker than its own inquiry.
+    target.start()
+    world.run(50)
+    world.network.heal()
+    replica.resume()
+    world.run_until(lambda: replica.cluster.served_slots[SLOTS[0]] and world.has_converged(), 5 * TIMEOUT_MS)
+    assert values and replica.values(SLOTS[0]) == values
