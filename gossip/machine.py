@@ -344,6 +344,8 @@ class Gossip:
         message = event.message
         self.outbox.count_received(message)
         if isinstance(message, LightPublish):
+            if link.member is None:  # Its sender may have become a member since the last full header.
+                self._attach_inbound_link(link, now_ms)
             member = link.member
             if member is not None and not member.flags & HANDSHAKE:
                 link.last_received_ms = now_ms
@@ -430,20 +432,24 @@ class Gossip:
         return False
 
     def _identify_sender(self, link: BusLink, header: BusHeader, now_ms: int) -> Member | None:
-        """Return the member that `header` names as its sender, or None if that node is unknown or in handshake.
-
-        An inbound `link` also becomes that member's `inbound_link`, unless the member already has one that is still
-        active.
-        """
+        """Return the member that `header` names as its sender, or None if that node is unknown or in handshake."""
         member = link.member
         if member is not None and not member.flags & HANDSHAKE:
             link.last_received_ms = now_ms
             return member
         link.supports_extensions = bool(int(header.message_flags) & _EXTENSIONS_FLAG)
-        sender = self.members.get(header.sender)
+        link.named_sender = header.sender
+        return self._attach_inbound_link(link, now_ms)
+
+    def _attach_inbound_link(self, link: BusLink, now_ms: int) -> Member | None:
+        """Return the member that the last header on `link` named, or None if that node is unknown or in handshake.
+
+        An inbound `link` becomes that member's `inbound_link`, unless the member already has one that is still active.
+        """
+        sender = None if link.named_sender is None else self.members.get(link.named_sender)
         if sender is None or sender.flags & HANDSHAKE:
             return None
-        if member is None and link.is_inbound:
+        if link.member is None and link.is_inbound:
             link.last_received_ms = now_ms
             other = sender.inbound_link
             if other is None or now_ms - other.last_received_ms > LINK_SILENT_TIMEOUTS * self.timeout_ms:

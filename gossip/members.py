@@ -72,6 +72,8 @@ class BusLink(Struct, eq=False):
     supports_extensions: bool = False
     """The peer understands extensions, so every ping on this link carries this node's shard ID. Valkey needs that: if a ping
     without it is overtaken by a later message on another link, Valkey permanently mistakes a new replica for a primary."""
+    named_sender: NodeId | None = None
+    """The node that the last full header named, while the link had no member."""
 
     def __repr__(self) -> str:
         return f"BusLink({self.id}, inbound={self.is_inbound}, member={self.member})"

@@ -37,6 +37,18 @@ def test_chained_and_simultaneous_meets_form_a_full_mesh() -> None:
     world.run_until(lambda: world.are_fully_meshed(nodes), 10_000)
 
 
+def test_message_is_delivered_as_soon_as_two_nodes_know_each_other() -> None:
+    world = CheckedWorld(13)
+    first, second = nodes = world.start_new_nodes(2)
+    first.apply_effects(first.cluster.operations.meet(second.ip, PORT, BUS_PORT, world.now_ms))
+    while not all(other.id in node.cluster.members for node in nodes for other in nodes):
+        world.run(1)
+    for node in nodes:
+        node.apply_effects(node.cluster.publish(b"channel", node.name.encode(), False))
+    world.run(50)
+    assert (first.delivered, second.delivered) == ([second.name.encode()], [first.name.encode()])
+
+
 def test_unanswered_meet_times_out() -> None:
     world = CheckedWorld(12)
     (node,) = world.start_new_nodes(1)
