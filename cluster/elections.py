@@ -28,6 +28,7 @@ from hashslot.cluster import epochs, health, lease, restarts, roles, sync_epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
+from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, HANDSHAKE, NOFAILOVER, PFAIL, Member
 from hashslot.gossip.messages import BusHeader, Fail, FailoverAuthRequest, MessageFlag, MessageType
@@ -275,7 +276,9 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
     """
     election = core.election
     late = now_ms - election.due_ms > voting.vote_validity_ms(core, election.is_manual)
-    if core.gossip.caught_up_ms >= election.retry_ms:
+    if _has_lost_manual_election(core):
+        election.enter_stage(ElectionStage.IDLE)
+    elif core.gossip.caught_up_ms >= election.retry_ms:
         if not late and not _has_rivals(core) and election.epoch == core.current_epoch:
             # Keep the epoch. A Redis or Valkey voter grants no second vote for two node timeouts, and its first may
             # still be in flight.
@@ -288,6 +291,17 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
         _log_obstacle(core, FailoverObstacle.EXPIRED, now_ms)
     else:
         _log_obstacle(core, FailoverObstacle.WAITING_VOTES, now_ms)
+
+
+def _has_lost_manual_election(core: ClusterCore) -> bool:
+    """Return whether a node of another shard has won the epoch of this manual election, whose votes are overdue.
+
+    Writes are paused meanwhile, so the next attempt does not wait for the usual delay.
+    """
+    election = core.election
+    is_overdue = election.is_manual and core.gossip.caught_up_ms - election.due_ms >= TICK_MS
+    has_attempts_left = 0 < election.attempts < QUICK_ATTEMPTS
+    return is_overdue and has_attempts_left and any(each.config_epoch == election.epoch for each in core.members.values())
 
 
 def _has_rivals(core: ClusterCore) -> bool:

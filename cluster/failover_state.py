@@ -163,8 +163,10 @@ class ManualFailover(Struct):
     """On the replica: it has caught up with `primary_offset`, or FORCE was given."""
     replica: NodeId | None = None
     """On the primary: the replica that requested the failover."""
+    is_draining: bool = False
+    """On the primary: writes are paused, but the replica is not notified until the earlier ones are confirmed."""
     paused: bool = False
-    """On the primary: writes are paused."""
+    """On the primary: writes are paused, and the replica has been sent the final offset."""
     outcome_deadline_ms: int = 0
     """On the primary: until when it waits for the replica to report the outcome. 0 before `deadline_ms` has passed."""
 

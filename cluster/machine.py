@@ -245,6 +245,7 @@ class ClusterMachine(ClusterCore):
         """Update the lease, cluster state, election and routing tables after an event, and return the queued effects."""
         lease.after_event(self, now_ms)
         write_confirmation.after_event(self, now_ms)
+        manual_failover.announce_pause_if_drained(self, now_ms)
         if self.sync.is_in_use:
             sync_epochs.after_event(self, now_ms)
         if self.outbox.needs_state_update:
@@ -384,7 +385,7 @@ class ClusterMachine(ClusterCore):
         applied. Returns the effects.
         """
         self.offset = offset
-        manual_failover.on_writes_paused(self, now_ms)
+        manual_failover.on_writes_paused(self)
         return self._finish_step(now_ms)
 
     def on_data_loaded(self, shard: str, offset: int) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from hashslot.cluster import elections, epochs, restarts, sync_epochs, sync_state, sync_waits
+from hashslot.cluster import elections, epochs, restarts, sync_epochs, sync_state, sync_waits, write_confirmation
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Level, PauseWrites
 from hashslot.cluster.failover_state import ManualFailover
@@ -103,7 +103,7 @@ def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
     """Pause writes on this primary because `replica` has requested a manual failover (an MFSTART message).
 
     Does nothing if `replica` does not replicate this node, cannot join its in-sync set, or while a slot migration is being
-    finalized. Once writes are paused, `on_writes_paused` sends the replica the offset that it must reach.
+    finalized. Once writes are paused, `announce_pause_if_drained` sends the replica the offset that it must reach.
     """
     if replica.primary is not core.myself or core.myself.is_replica:
         return
@@ -122,14 +122,24 @@ def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
     core.end_manual_failover()
     timeout_ms = core.settings.manual_failover_timeout_ms
     core.manual_failover = ManualFailover(deadline_ms=now_ms + timeout_ms, replica=replica.id)
+    write_confirmation.request_final_acks(core, now_ms)
     core.outbox.put(PauseWrites(now_ms + PAUSE_FACTOR * timeout_ms))
     core.outbox.log(Level.NOTICE, f"Manual failover requested by replica {replica.display_name}.")
 
 
-def on_writes_paused(core: ClusterCore, now_ms: int) -> None:
-    """Tell the replica that requested a manual failover that this primary has paused writes, and at which offset."""
-    if core.manual_failover.replica is not None:
-        core.manual_failover.paused = True
+def on_writes_paused(core: ClusterCore) -> None:
+    """Record that this primary has paused writes, if a manual failover is still in progress."""
+    core.manual_failover.is_draining = core.manual_failover.replica is not None
+
+
+def announce_pause_if_drained(core: ClusterCore, now_ms: int) -> None:
+    """Send the replica of a manual failover the offset at which writes are paused, once all of them are confirmed.
+
+    Otherwise this primary might step down with withheld replies, and would have to close their connections.
+    """
+    manual = core.manual_failover
+    if manual.is_draining and write_confirmation.reply_deadline_ms(core) is None:
+        manual.is_draining, manual.paused = False, True
         core.outbox.mark_changed(update_state=False)  # Save the agreement, so that it survives a restart.
         _send_offset_to_replica(core, now_ms)
 

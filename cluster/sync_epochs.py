@@ -253,7 +253,7 @@ def _may_open_round(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this primary may start a round. It may not while a replica may be about to take over."""
     sync = core.sync
     is_undecided = core.rejoining or core.loading or not sync.is_loaded or core.recovery.stage is RecoveryStage.WAITING
-    is_yielding = core.is_failing_over or core.myself.lease_blocked_until_ms
+    is_yielding = core.manual_failover.paused or core.myself.lease_blocked_until_ms
     has_voters = core.slotmap.owner_count > 0
     return has_voters and now_ms >= sync.retry_ms and not (is_undecided or is_yielding or sync.stage is SyncStage.FENCED)
 

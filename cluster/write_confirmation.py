@@ -203,12 +203,26 @@ def request_confirmation(core: ClusterCore, now_ms: int) -> None:
     if confirmation.unconfirmed_since_ms is None:
         return
     if confirmation.required_offset is None and now_ms - confirmation.getack_sent_ms >= _base_window_ms(core) // 2:
-        confirmation.required_offset = confirmation.getack_end_offset = core.stream_end
-        confirmation.getack_sent_ms = now_ms
-        confirmation.acked_replicas.clear()
-        core.outbox.put(RequestReplicaAcks())
+        _request_acks(core, now_ms)
     _check_majority(core, now_ms)
     _ping_voters_if_late(core, now_ms)
+
+
+def request_final_acks(core: ClusterCore, now_ms: int) -> None:
+    """Ask the replicas to acknowledge all unconfirmed writes before a manual failover freezes the replication stream."""
+    confirmation = core.confirmation
+    is_requested = confirmation.required_offset is not None and confirmation.getack_end_offset >= core.stream_end
+    if confirmation.unconfirmed_since_ms is not None and not is_requested:
+        _request_acks(core, now_ms)
+
+
+def _request_acks(core: ClusterCore, now_ms: int) -> None:
+    """Send the replicas a REPLCONF GETACK for all writes so far, in place of any unanswered one."""
+    confirmation = core.confirmation
+    confirmation.required_offset = confirmation.getack_end_offset = core.stream_end
+    confirmation.getack_sent_ms = now_ms
+    confirmation.acked_replicas.clear()
+    core.outbox.put(RequestReplicaAcks())
 
 
 def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:

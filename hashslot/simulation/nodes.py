@@ -370,6 +370,10 @@ class SimNode:
     def _pause_writes(self) -> None:
         """Pause client writes for a manual failover, then report the final offset to the state machine."""
         self.paused_writes = True
+        self._report_writes_paused()
+
+    def _report_writes_paused(self) -> None:
+        """Report the final offset of a manual failover to the state machine, after the current step."""
         incarnation = self.incarnation
 
         def report_paused() -> None:

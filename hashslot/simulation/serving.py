@@ -105,6 +105,14 @@ class ServingNode(SimNode, ABC):
         if self.replies.is_synchronous:
             self.replies.drop_all()
 
+    def _report_writes_paused(self) -> None:
+        """Report the pause of a manual failover once no reply waits for a commit, as a real node does."""
+        report = super()._report_writes_paused
+        if self.replies.is_synchronous and self.replies:
+            self.replies.call_when_released(len(self.writes), lambda kept: report())
+        else:
+            report()
+
     def _create_guard(self) -> LeaseGuard:
         """Return a new `LeaseGuard` on the simulated clock; it holds back client writes while the lease is in doubt."""
         incarnation = self.incarnation

@@ -364,6 +364,40 @@ def test_primary_stays_up_while_the_other_two_shards_fail_over_at_once(gap_ms: i
     assert client.acked and not client.refused and not client.unknown
 
 
+@pytest.mark.parametrize("seed", [5560, 5568])
+def test_all_shards_fail_over_at_once_without_a_long_pause_or_a_lost_reply(seed: int) -> None:
+    world = CheckedWorld(seed, timeout_ms=T)
+    nodes = world.start_planned_cluster(6, 1)
+    world.run_until(world.has_converged, 1000)
+    world.set_network_faults(NetworkFaults(delay_ms=(2, 5)))
+    world.run(T)
+    clients = [GuardedWriter(world, node) for node in nodes[:3]]
+    for client in clients:
+        client.write_continuously(T)
+    world.run(130)
+    for node in nodes[3:]:
+        node.apply_effects(node.cluster.operations.failover(FailoverMode.DEFAULT, node.now_ms))
+    world.run(450)
+    assert all(node.cluster.myself.is_primary for node in nodes[3:])
+    assert not any(client.unknown for client in clients)
+
+
+def test_pause_is_announced_only_when_all_writes_are_confirmed() -> None:
+    world = CheckedWorld(5561, timeout_ms=T)
+    nodes = world.start_planned_cluster(6, 1)
+    world.run_until(world.has_converged, 1000)
+    world.set_network_faults(NetworkFaults(delay_ms=(10, 15)))
+    world.run(T)
+    primary, (replica,) = nodes[0], replicas_of(nodes, nodes[0])
+    GuardedWriter(world, primary).write_continuously(T)
+    world.run(130)
+    replica.apply_effects(replica.cluster.operations.failover(FailoverMode.DEFAULT, replica.now_ms))
+    for _ in range(BAR_MS):
+        if not primary.cluster.manual_failover.paused:
+            world.run(1)
+    assert primary.cluster.manual_failover.paused and primary.cluster.reply_deadline_ms is None
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_both_of_two_shards_fail_over_although_they_split_the_first_votes(seed: int) -> None:
     world = CheckedWorld(5570 + seed, timeout_ms=T)

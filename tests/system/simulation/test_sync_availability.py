@@ -57,6 +57,16 @@ def test_planned_failovers_need_no_answer_from_failed_replicas(shards: int) -> N
         shard.world.run(3 * TIMEOUT_MS)
 
 
+def test_manual_failover_waits_for_the_removal_of_a_stalled_sibling_and_loses_no_reply() -> None:
+    shard = Shard(replicas=2)
+    shard.siblings[0].pause()
+    assert not shard.write(shard.primary, 50)
+    shard.fail_over(shard.replica)
+    shard.world.run(TIMEOUT_MS)
+    assert len(shard.world.acks) == 2 and shard.replica.cluster.myself.is_primary
+    assert shard.write(shard.replica, TIMEOUT_MS)
+
+
 def test_winner_of_a_manual_failover_holds_clients_until_it_serves(shard: Shard) -> None:
     shard.world.set_network_faults(NetworkFaults(delay_ms=(5, 10)))
     shard.fail_over(shard.replica)
