@@ -284,9 +284,11 @@ def test_statistics_are_turned_on_with_a_value_that_the_server_knows(server, val
 
 
 def test_remedy_for_a_mixed_cluster_gives_each_node_its_own_value(tmp_path):
-    with ProcessCluster(tmp_path, ["hashslot", "redis8", "valkey"]) as cluster:
+    with ProcessCluster(tmp_path, ["hashslot", "redis8", "hashslot"]) as cluster:
         error = run("rebalance", cluster.servers[0].address, "--by", "cpu", status=1).stderr
-        for command, names in re.findall(r"`(.*?)` on ([^`]*)", error):
+        remedies = re.findall(r"`(.*?)` on ([^`]*)", error)
+        assert len(remedies) == 2, error
+        for command, names in remedies:
             for node in cluster.servers:
                 if node.address in names:
                     node.client.execute_command(*shlex.split(command))
