@@ -104,6 +104,12 @@ DISABLED = {
     "test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind": [
         without(migration.ImportJob, "_request_failover_if_ready", "self._replicated", "True")
     ],
+    "test_promoted_replica_takes_the_slots_of_a_target_that_restarted_empty": [
+        without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if self._claim_epoch < 0 or")
+    ],
+    "test_restarted_target_takes_no_slots_if_some_have_moved_to_a_third_node": [
+        without(migration.ImportJob, "_resolve_doubt", "status.is_split", "False")
+    ],
     # Synchronous replication
     "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],
     "test_replica_is_waited_for_until_a_majority_has_removed_it": [
