@@ -16,7 +16,7 @@ from __future__ import annotations
 from functools import reduce
 from operator import or_
 
-from hashslot.cluster import epochs, lease, roles, sync_state
+from hashslot.cluster import epochs, lease, roles, sync_queries
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, SlotsLost
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
@@ -109,7 +109,7 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
     held = slotmap.bits(claimant.id)
     slotmap.unclaimed = slotmap.unclaimed & ~(held & claimed) | (held & ~claimed)
     contested = claimed & ~held & ~_slots_importing_from_other_shards(core, claimant)
-    if contested and sync_state.is_deposed(core, claimant):
+    if contested and sync_queries.is_deposed(core, claimant):
         _outbid_deposed_primary(core, claimant, epoch, contested)
         return
     defended = contested & _slots_imported_from(core, claimant)

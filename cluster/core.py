@@ -1,7 +1,7 @@
 """The state shared by all parts of a node's cluster state machine, and the operations that keep it consistent.
 
 `machine.py` is the state machine itself. Its rules are functions of this state in `claims.py`, `epochs.py`, `roles.py`,
-`health.py`, `lease.py`, `write_confirmation.py` and the modules listed in `failover_state.py` and `sync_state.py`.
+`health.py` and the modules listed in `failover_state.py`, `lease_state.py` and `sync_state.py`.
 `operations.py` implements the administrative CLUSTER subcommands.
 """
 
@@ -22,11 +22,10 @@ from hashslot.cluster.failover_state import (
     Succession,
     Vote,
 )
-from hashslot.cluster.lease import Lease
+from hashslot.cluster.lease_state import Lease, WriteConfirmation
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import SlotMap
 from hashslot.cluster.sync_state import SyncState
-from hashslot.cluster.write_confirmation import WriteConfirmation
 from hashslot.gossip.ids import Address, NodeId, RandomSource
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member

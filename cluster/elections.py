@@ -24,7 +24,7 @@ membership of the in-sync set replaces these conditions.
 
 from __future__ import annotations
 
-from hashslot.cluster import epochs, health, lease, restarts, roles, sync_epochs, sync_state, voting
+from hashslot.cluster import epochs, health, lease, restarts, roles, sync_epochs, sync_queries, voting
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
@@ -93,8 +93,8 @@ def find_data_obstacle(core: ClusterCore, now_ms: int) -> FailoverObstacle | Non
     the failover, it must hold its shard's data, have been up to date at some time since it started, and have heard from
     its primary recently. `cluster-replica-validity-factor` defines "recently", and 0 waives the last two conditions.
     """
-    if sync_state.get_required_epoch(core, core.myself):
-        if sync_state.is_in_sync(core, core.myself):
+    if sync_queries.get_required_epoch(core, core.myself):
+        if sync_queries.is_in_sync(core, core.myself):
             return None
         is_agreed = core.manual_failover.primary_offset is not None
         return FailoverObstacle.JOINING_SYNC_SET if is_agreed else FailoverObstacle.NOT_IN_SYNC_SET
@@ -121,7 +121,7 @@ def _eligible_siblings(core: ClusterCore, primary: Member) -> list[Member]:
     """Return the other replicas of `primary` that could be elected: in sync, and not FAIL or `nofailover`."""
     excluded = NOFAILOVER | FAIL | HANDSHAKE
     others = [replica for replica in primary.replicas if replica is not core.myself and not replica.flags & excluded]
-    return [replica for replica in others if sync_state.is_in_sync(core, replica)]
+    return [replica for replica in others if sync_queries.is_in_sync(core, replica)]
 
 
 def _replica_rank(core: ClusterCore, primary: Member) -> int:
@@ -363,7 +363,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     """
     bits = core.slotmap.bits(primary.id)
     # A manual failover pauses only writes, and in a synchronous shard the former primary's reads must not be stale.
-    is_synchronous = bool(sync_state.get_required_epoch(core, core.myself))
+    is_synchronous = bool(sync_queries.get_required_epoch(core, core.myself))
     former_may_serve = not is_takeover and (is_synchronous if core.election.is_manual else core.challenge.is_open)
     roles.become_primary(core, new_shard=False)
     core.assign_slots(bits, core.myself)
@@ -372,7 +372,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     voting.inherit_votes(core, now_ms)
     if former_may_serve:
         restarts.on_election_won(core, primary, now_ms)
-    if is_takeover or sync_state.is_foreign(primary):
+    if is_takeover or sync_queries.is_foreign(primary):
         sync_epochs.force(core)
     core.election = Election()
     core.end_manual_failover()

@@ -14,7 +14,7 @@ neither an acknowledgement nor a membership outlives the data for which it was g
 
 from __future__ import annotations
 
-from hashslot.cluster import lease, sync_state
+from hashslot.cluster import lease, sync_queries, sync_state
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.sync_state import MAX_OFFSET, CountedReplica, Membership
@@ -71,8 +71,8 @@ def is_synchronous(core: ClusterCore) -> bool:
     A new primary without slots has no voters to confirm it yet, but must accept the cluster's functions before it joins.
     """
     if core.myself.is_primary:
-        return core.sync.stage is not SyncStage.OFF and bool(core.sync.won or sync_state.may_have_keys(core))
-    return bool(sync_state.get_required_epoch(core, core.myself))
+        return core.sync.stage is not SyncStage.OFF and bool(core.sync.won or sync_queries.may_have_keys(core))
+    return bool(sync_queries.get_required_epoch(core, core.myself))
 
 
 def must_hold_reads(core: ClusterCore, slot: int) -> bool:
@@ -211,7 +211,7 @@ def on_epoch_confirmed(core: ClusterCore) -> None:
 def may_sync_from_primary(core: ClusterCore) -> bool:
     """Return whether this replica may take its primary's data. It may not if that primary is known to be deposed."""
     primary = core.myself.primary
-    if primary is None or not sync_state.get_required_epoch(core, core.myself):
+    if primary is None or not sync_queries.get_required_epoch(core, core.myself):
         return True
     lowest = max(core.sync.held, core.sync.get_record(core.shard_name).accepted)
     return primary.sync is not None and primary.sync.won >= lowest

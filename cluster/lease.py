@@ -26,19 +26,13 @@ minority.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from msgspec import Struct, field
-
+from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
+from hashslot.cluster.lease_state import Lease
 from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, Member
 from hashslot.gossip.messages import Update
-
-if TYPE_CHECKING:
-    from hashslot.cluster.core import ClusterCore
 
 RENEW_DIVISOR = 4
 """A voter is pinged again when its last acknowledged ping is older than the node timeout divided by this."""
@@ -51,32 +45,6 @@ SUCCESSOR_WAIT_DIVISOR = 4
 """Clients wait for a successor, in this shard or in others, for at most the node timeout divided by this."""
 SUSPEND_THRESHOLD_MS = 300
 """A longer gap between two ticks means that this process was suspended, not merely busy."""
-
-
-class Lease(Struct):
-    """The state of a primary's lease."""
-
-    granted_ms: int = 0
-    """A time at which a majority is known to have accepted this node other than by pings, such as its election. 0 if
-    none."""
-    until_ms: int | None = None
-    """When the lease expires, as of the last check. None if no lease is needed."""
-    needed: bool | None = None
-    """Whether a lease was needed after the last event. None before the first event."""
-    checked_ms: int = 0
-    """When `check_and_renew` last ran. 0 if never."""
-    wall_ahead_ms: int = 0
-    """`Gossip.wall_ahead_ms` at `checked_ms`, kept to detect jumps of the wall clock."""
-    handover_until_ms: int = 0
-    """After winning a manual failover: until when clients wait, instead of getting errors, while the state is fail. Or 0."""
-    revalidating_since_ms: int = 0
-    """When revalidation began. 0 if the node is not revalidating. No client is served while it is nonzero."""
-    round_started_ms: int = 0
-    """When the current round of revalidation pings began."""
-    in_second_round: bool = False
-    """The current round is the second one."""
-    alleged_owners: dict[NodeId, int] = field(default_factory=dict)
-    """Node that an UPDATE named as the owner of this primary's slots during revalidation -> when."""
 
 
 def is_needed(core: ClusterCore) -> bool:

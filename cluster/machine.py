@@ -22,7 +22,7 @@ from hashslot.cluster import (
     restarts,
     roles,
     sync_epochs,
-    sync_state,
+    sync_queries,
     sync_waits,
     unowned_slots,
     voting,
@@ -173,7 +173,7 @@ class ClusterMachine(ClusterCore):
             sync.records = {record.shard: record for record in saved.sync.records}
             sync.is_in_use = sync.is_in_use or any(is_synchronous_epoch(record.accepted) for record in saved.sync.records)
             sync.is_loaded = False
-            if self.myself.is_primary and sync_state.needs_confirmation(self):
+            if self.myself.is_primary and sync_queries.needs_confirmation(self):
                 sync.stage = SyncStage.PENDING  # No replica may copy from it before it has passed the fence.
 
     def _restore_node(self, node: SavedNode, now_ms: int) -> None:

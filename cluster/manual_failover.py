@@ -10,7 +10,15 @@ from __future__ import annotations
 
 from enum import Enum
 
-from hashslot.cluster import elections, epochs, restarts, sync_epochs, sync_state, sync_waits, write_confirmation
+from hashslot.cluster import (
+    elections,
+    epochs,
+    restarts,
+    sync_epochs,
+    sync_queries,
+    sync_waits,
+    write_confirmation,
+)
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, Level, PauseWrites
 from hashslot.cluster.failover_state import ManualFailover
@@ -88,7 +96,7 @@ def _find_sync_refusal(core: ClusterCore, mode: FailoverMode) -> str:
     An eligible replica outside the in-sync set may ask its primary, which adds it to the set while writes are paused.
     """
     may_join = mode is FailoverMode.DEFAULT and core.settings.sync_eligible
-    if mode is not FailoverMode.TAKEOVER and not may_join and not sync_state.is_in_sync(core, core.myself):
+    if mode is not FailoverMode.TAKEOVER and not may_join and not sync_queries.is_in_sync(core, core.myself):
         return (
             "This replica is not in the in-sync set of its shard. Use CLUSTER FAILOVER with sync-eligible yes while its "
             "primary is running, or CLUSTER FAILOVER TAKEOVER to give up the writes that it may lack"

@@ -31,7 +31,7 @@ lost data is *fenced* (`sync_epochs.py`) and no wait for its successor ends.
 
 from __future__ import annotations
 
-from hashslot.cluster import sync_state
+from hashslot.cluster import sync_queries
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover_state import ChallengeStage, DataOrigin, RecoveryStage, Succession
@@ -68,7 +68,7 @@ def _eligible_replicas(core: ClusterCore) -> list[Member]:
     if core.recovery.lacks_data:
         nodes = [member for member in core.gossip.members.others() if core.get_shard_name(member) == core.shard_name]
     willing = [member for member in nodes if not member.flags & NOFAILOVER]
-    return [member for member in willing if not member.has_answered or sync_state.is_in_sync(core, member)]
+    return [member for member in willing if not member.has_answered or sync_queries.is_in_sync(core, member)]
 
 
 def _find_replica_ahead(core: ClusterCore) -> Member | None:
@@ -215,7 +215,7 @@ def _can_request_failover(core: ClusterCore) -> bool:
     abandoned an earlier attempt.
     """
     is_willing = not core.settings.replica_no_failover and core.challenge.stage is not ChallengeStage.ABANDONED
-    has_data = core.has_shard_data and core.offset > 0 and sync_state.is_in_sync(core, core.myself)
+    has_data = core.has_shard_data and core.offset > 0 and sync_queries.is_in_sync(core, core.myself)
     return is_willing and has_data and not core.loading
 
 
@@ -254,7 +254,7 @@ def check_primary_offset(core: ClusterCore, sender: Member, header: BusHeader, n
     if sender is not core.myself.primary:
         return
     if is_fenced(sender):
-        if sync_state.is_in_sync(core, core.myself) and not core.settings.replica_no_failover:
+        if sync_queries.is_in_sync(core, core.myself) and not core.settings.replica_no_failover:
             _request_failover(core, sender, now_ms)
         return
     if core.replication_link.connected:
@@ -313,7 +313,7 @@ def tick(core: ClusterCore, now_ms: int) -> None:
     if not core.challenge.is_open or (primary is not None and is_fenced(primary)):
         return
     is_late = now_ms - core.challenge.since_ms > max_wait_ms(core.settings.node_timeout_ms)
-    if is_late or not sync_state.is_in_sync(core, core.myself):
+    if is_late or not sync_queries.is_in_sync(core, core.myself):
         _abandon_failover(core)
 
 

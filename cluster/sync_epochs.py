@@ -29,11 +29,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from hashslot.cluster import in_sync_set, sync_state
+from hashslot.cluster import in_sync_set, sync_queries, sync_state
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover_state import RecoveryStage
-from hashslot.cluster.sync_state import RoundPhase, get_epoch_number, is_foreign, is_synchronous_epoch
+from hashslot.cluster.sync_queries import is_foreign
+from hashslot.cluster.sync_state import RoundPhase, get_epoch_number, is_synchronous_epoch
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, Member
@@ -173,7 +174,7 @@ def tick(core: ClusterCore, now_ms: int) -> None:
             link = member.link
             if link is not None and link.opened and not link.pending_pings and not is_foreign(member):
                 core.gossip.ping_now(member, link, now_ms, with_gossip=False)
-    foreign = sync_state.list_foreign_voters(core) if sync_state.is_wanted(core) else []
+    foreign = sync_queries.list_foreign_voters(core) if sync_queries.is_wanted(core) else []
     if foreign and not sync.warned_of_foreign_voters:
         core.outbox.log(
             Level.WARNING,
@@ -185,7 +186,7 @@ def tick(core: ClusterCore, now_ms: int) -> None:
 
 def _may_ignore_fence(core: ClusterCore) -> bool:
     """Return whether this primary may take a sync epoch without holding the last: it is forced, or has no keys."""
-    return core.sync.is_forced or not sync_state.may_have_keys(core)
+    return core.sync.is_forced or not sync_queries.may_have_keys(core)
 
 
 def _update_stage(core: ClusterCore) -> None:
@@ -201,7 +202,7 @@ def _update_stage(core: ClusterCore) -> None:
     if sync.is_loaded and not _passes_fence(record, sync.held) and not _may_ignore_fence(core):
         stage = SyncStage.FENCED
     elif not sync.confirmed and (stage is not SyncStage.OFF or not core.ok):
-        must_wait = sync_state.needs_confirmation(core) and not _is_first_round_blocked(core)
+        must_wait = sync_queries.needs_confirmation(core) and not _is_first_round_blocked(core)
         stage = SyncStage.PENDING if must_wait else SyncStage.OFF
     if stage is sync.stage:
         return
@@ -243,7 +244,7 @@ def _needs_round(core: ClusterCore) -> bool:
     return (
         not sync.confirmed
         or sync.confirmed != sync.won
-        or is_synchronous_epoch(sync.confirmed) != sync_state.is_wanted(core)
+        or is_synchronous_epoch(sync.confirmed) != sync_queries.is_wanted(core)
         or (core.myself.is_voter and not sync.is_established)
         or in_sync_set.has_leaving_replica(core)
     )
@@ -263,7 +264,7 @@ def _open_round(core: ClusterCore) -> None:
     sync, shard = core.sync, core.shard_name
     above = max(sync.get_record(shard).promised, sync.won, sync.held)
     sync.phase, sync.must_announce = RoundPhase.ELECTION, True
-    sync.asked = sync_state.next_sync_epoch(above, core.myself.id, is_synchronous=sync_state.is_wanted(core))
+    sync.asked = sync_state.next_sync_epoch(above, core.myself.id, is_synchronous=sync_queries.is_wanted(core))
     _raise_record(core, ShardRecord(shard, 0, sync.asked))
 
 
@@ -332,7 +333,7 @@ def _is_majority(core: ClusterCore, agreeing: Collection[str]) -> bool:
     """Return whether the shards named in `agreeing` are a majority of those that own slots."""
     shards = _group_by_shard(core)
     # Foreign voters void the promise, and count as agreeing so that they do not also prevent a failover.
-    foreign_count = len(sync_state.list_foreign_voters(core))
+    foreign_count = len(sync_queries.list_foreign_voters(core))
     return not shards or sum(shard in agreeing for shard in shards) + foreign_count >= quorum(len(shards) + foreign_count)
 
 
@@ -362,7 +363,7 @@ def list_missing_answers(core: ClusterCore) -> list[Member]:
 
 def list_nodes_blocking_promotion(core: ClusterCore) -> list[Member]:
     """Return the failed nodes that this replica would wait for if its running primary stepped down for it."""
-    if not _knows_of_epoch(core) or not sync_state.needs_confirmation(core):
+    if not _knows_of_epoch(core) or not sync_queries.needs_confirmation(core):
         return []
     available: list[str] = []
     failed: list[Member] = []
@@ -439,7 +440,7 @@ def on_role_changed(core: ClusterCore, *, changes_shard: bool) -> None:
     sync.is_established = sync.is_forced = sync.has_stream = False
     if changes_shard:
         sync.held = sync.won = 0
-    if core.myself.is_primary and sync_state.needs_confirmation(core):
+    if core.myself.is_primary and sync_queries.needs_confirmation(core):
         sync.enter_stage(SyncStage.PENDING)
     sync.must_announce = sync.is_in_use
 

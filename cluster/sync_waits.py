@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.cluster import in_sync_set, sync_epochs, sync_state
+from hashslot.cluster import in_sync_set, sync_epochs, sync_queries
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.sync_state import RoundPhase
@@ -20,7 +20,7 @@ def get_state_name(core: ClusterCore) -> str:
     if members is None and not in_sync_set.is_synchronous(core):
         return "off"
     is_named = members is None or core.myself.id in members
-    return "in-sync" if is_named and sync_state.is_in_sync(core, core.myself) else "catching-up"
+    return "in-sync" if is_named and sync_queries.is_in_sync(core, core.myself) else "catching-up"
 
 
 def list_awaited_nodes(core: ClusterCore) -> list[Member]:
@@ -28,10 +28,10 @@ def list_awaited_nodes(core: ClusterCore) -> list[Member]:
     sync, primary = core.sync, core.myself.primary
     others = [member for member in core.gossip.members.others() if core.get_shard_name(member) == core.shard_name]
     with_data = [
-        member for member in others if member.sync is None or member.is_failed or sync_state.is_in_sync(core, member)
+        member for member in others if member.sync is None or member.is_failed or sync_queries.is_in_sync(core, member)
     ]
     if primary is not None:
-        return with_data if primary.is_failed and not sync_state.is_in_sync(core, core.myself) else []
+        return with_data if primary.is_failed and not sync_queries.is_in_sync(core, core.myself) else []
     if sync.stage is SyncStage.FENCED:
         return with_data
     return sync_epochs.list_missing_answers(core) if is_round_overdue(core) else []

@@ -33,13 +33,13 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
 
 from __future__ import annotations
 
-from hashslot.cluster import claims, lease, restarts, sync_state
+from hashslot.cluster import claims, lease, restarts, sync_queries
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover_state import RecoveryStage, Vote
 from hashslot.cluster.saved_state import SavedVote
 from hashslot.cluster.slotmap import bits_to_slots
-from hashslot.gossip import verification
+from hashslot.gossip import inbound
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, BusLink, Member
 from hashslot.gossip.messages import BusHeader, FailoverAuthAck, MessageFlag
@@ -217,7 +217,7 @@ def _unblock_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
         if primary.verified_header is not None:
             # As always, UPDATEs must precede the PONGs.
             claims.correct_unverified_claim(core, primary, primary.verified_header, link)
-        verification.send_owed_pongs(core.gossip, link, now_ms)
+        inbound.send_owed_pongs(core.gossip, link, now_ms)
     core.outbox.mark_changed(durable=False)
 
 
@@ -272,7 +272,7 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
         and not (primary is core.myself and core.recovery.stage is RecoveryStage.WAITING)
     ):
         return "its master is up"
-    if not sync_state.is_in_sync(core, candidate):
+    if not sync_queries.is_in_sync(core, candidate):
         return "it is not in the in-sync set of its shard"
     since_pong_ms = now_ms - primary.last_pong_sent_ms
     if not forced and since_pong_ms <= core.settings.node_timeout_ms:
@@ -315,6 +315,6 @@ def _better_candidate_reason(core: ClusterCore, candidate: Member, primary: Memb
         if not since_ms or now_ms - since_ms >= grace_period_ms(timeout_ms):
             continue
         is_live = not sibling.flags & (FAIL | PFAIL | NOFAILOVER) and now_ms - sibling.data_received_ms <= timeout_ms
-        if sibling is not candidate and is_live and sibling.offset > offset and sync_state.is_in_sync(core, sibling):
+        if sibling is not candidate and is_live and sibling.offset > offset and sync_queries.is_in_sync(core, sibling):
             return f"replica {sibling.display_name} has more data (offset {sibling.offset} > {offset})"
     return ""

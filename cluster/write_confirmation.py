@@ -39,20 +39,13 @@ window grows with the number of voters to ping, which limits those pings to 500 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from msgspec import Struct, field
-
 from hashslot.cluster import lease
+from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, RequestReplicaAcks
 from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER, Member
 from hashslot.gossip.sync_status import SyncStage
-
-if TYPE_CHECKING:
-    from hashslot.cluster.core import ClusterCore
 
 MIN_WINDOW_MS = 100
 WINDOW_DIVISOR = 20
@@ -63,31 +56,6 @@ SILENCE_MARGIN_MS = 300
 """The majority counts as silent when gossip pings have gone unanswered for this much longer than the ping period."""
 PING_WAIT_DIVISOR = 8
 """A voter that has not answered within `window_ms` divided by this is skipped, and another one is pinged."""
-
-
-class WriteConfirmation(Struct):
-    """A primary's record of which of its writes are confirmed. Offsets are replication offsets in bytes."""
-
-    last_event_ms: int = 0
-    """When the machine last processed an event."""
-    unconfirmed_since_ms: int | None = None
-    """When the oldest unconfirmed write was acknowledged. None if all writes are confirmed."""
-    getack_sent_ms: int = 0
-    """When the last REPLCONF GETACK was sent."""
-    required_offset: int | None = None
-    """The offset that every failover candidate must acknowledge. None if no GETACK is outstanding."""
-    getack_end_offset: int = 0
-    """The end of the stream just after the last GETACK. Anything beyond it is a newer write."""
-    acked_replicas: set[NodeId] = field(default_factory=set)
-    """The replicas that have answered the last GETACK."""
-    voters_pinged_ms: int = 0
-    """When other voters were last pinged for confirmation."""
-    voters_pinged_offset: int = 0
-    """The end of the stream at `voters_pinged_ms`."""
-    round_trips_ms: tuple[int, int, int] = (0, 0, 0)
-    """The last three confirmation round-trip times, oldest first."""
-    stalled: bool = False
-    """Replies have been withheld for so long that this was logged and no new writes are executed."""
 
 
 def failover_candidates(core: ClusterCore, now_ms: int) -> list[Member]:

@@ -4,7 +4,7 @@ Imports no other hashslot package. Start with `machine.py`. Terms used throughou
 
 - member: a node in this node's table of known nodes.
 - voter: a primary that owns at least one slot. "A majority" always means a majority of the voters.
-- outbound link, inbound link: a bus connection that this node opened or accepted.
+- outbound link, inbound link: a bus connection that this node opened or accepted. `link_rules.py` says what each may do.
 - verified message: one that arrived on an outbound link. See `verification.py`.
 
 Times named `*_ms` are milliseconds on a monotonic clock that the caller supplies, unless they are described as

@@ -8,17 +8,12 @@ other nodes.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.gossip import handshake, verification
-from hashslot.gossip.detector import should_mark_failed
+from hashslot.gossip.core import GossipCore
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL, BusLink, Member
-from hashslot.gossip.messages import Fail, MessageType
-
-if TYPE_CHECKING:
-    from hashslot.gossip.machine import Gossip
+from hashslot.gossip.messages import MessageType
 
 PINGS_PER_TIMEOUT = 8
 """Pings to each member per node timeout in a small cluster, so that a timeout is detected promptly."""
@@ -37,7 +32,7 @@ RANDOM_PING_CANDIDATES = 5
 _DOWN = PFAIL | FAIL
 
 
-def tick(gossip: Gossip, now_ms: int) -> None:
+def tick(gossip: GossipCore, now_ms: int) -> None:
     """Check every member: reconnect, send pings that are due, set PFAIL on timeouts and expire handshakes."""
     timeout_ms = gossip.timeout_ms
     half_ms = timeout_ms // 2
@@ -63,7 +58,7 @@ def tick(gossip: Gossip, now_ms: int) -> None:
             continue
         link = member.link
         if flags & HANDSHAKE:
-            if now_ms - member.created_ms > handshake.handshake_timeout_ms(timeout_ms):
+            if now_ms - member.created_ms > gossip.handshake_timeout_ms:
                 overdue.append(member)
             elif link is None:
                 gossip.connect(member, now_ms)
@@ -96,7 +91,7 @@ def tick(gossip: Gossip, now_ms: int) -> None:
         _ping_random_member(gossip, now_ms)
 
 
-def adjust_after_suspend(gossip: Gossip, now_ms: int) -> None:
+def adjust_after_suspend(gossip: GossipCore, now_ms: int) -> None:
     """Restart the ping timeouts after this process was suspended, so that the pause alone marks no member as failing.
 
     For a member with an unanswered ping, at most half a node timeout of the pause counts toward its timeout. That way
@@ -113,7 +108,7 @@ def adjust_after_suspend(gossip: Gossip, now_ms: int) -> None:
             member.link.pending_pings = [min(sent_ms, now_ms - 1) for sent_ms in member.link.pending_pings]
 
 
-def ping_period_ms(gossip: Gossip) -> int:
+def ping_period_ms(gossip: GossipCore) -> int:
     """Return how long after its last PONG, received directly or reported by gossip, a member is pinged again.
 
     In a large cluster this is half the node timeout, as in Redis, and gossip makes most of those pings unnecessary.
@@ -125,7 +120,7 @@ def ping_period_ms(gossip: Gossip) -> int:
     return max(timeout_ms // PINGS_PER_TIMEOUT, timeout_ms * count // PING_BUDGET)
 
 
-def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> None:
+def _spread_suspicion(gossip: GossipCore, suspects: list[Member], now_ms: int) -> None:
     """Report at once, to some voters and to the suspects' replicas, that the members `suspects` have just become PFAIL.
 
     That way a majority agrees on FAIL quickly. A PING is used where possible, because its answer shows whether the
@@ -146,7 +141,7 @@ def _spread_suspicion(gossip: Gossip, suspects: list[Member], now_ms: int) -> No
             gossip.send_ping(member.link, kind, now_ms)
 
 
-def _handle_overdue_ping(gossip: Gossip, member: Member, now_ms: int) -> bool:
+def _handle_overdue_ping(gossip: GossipCore, member: Member, now_ms: int) -> bool:
     """Flag `member` as PFAIL if it has left a ping unanswered for the node timeout. Return whether the flag is new.
 
     Also closes the link to `member` if it seems stuck, so that the next tick reconnects.
@@ -165,17 +160,17 @@ def _handle_overdue_ping(gossip: Gossip, member: Member, now_ms: int) -> bool:
     gossip.suspects[member.id] = member
     gossip.outbox.needs_state_update = True
     gossip.outbox.log(Level.DEBUG, f"*** NODE {member.display_name} possibly failing")
-    mark_failing_if_needed(gossip, member, now_ms)
+    gossip.mark_failing_if_needed(member, now_ms)
     return True
 
 
-def _resend_meet_if_needed(gossip: Gossip, member: Member, link: BusLink, now_ms: int) -> None:
+def _resend_meet_if_needed(gossip: GossipCore, member: Member, link: BusLink, now_ms: int) -> None:
     """Resend MEET on `link` if `member` answers pings but has not connected back, and so does not know this node.
 
     Without this, which Redis lacks, the membership would stay one-sided forever. The resending stops for good once
     `member` has kept an inbound link open for longer than any handshake lasts.
     """
-    lifetime_ms = handshake.handshake_timeout_ms(gossip.timeout_ms)
+    lifetime_ms = gossip.handshake_timeout_ms
     if member.inbound_link is not None:
         if now_ms - member.inbound_link.created_ms > 2 * lifetime_ms:
             member.meet_sent_ms = 0
@@ -184,7 +179,7 @@ def _resend_meet_if_needed(gossip: Gossip, member: Member, link: BusLink, now_ms
         gossip.send_ping(link, MessageType.MEET, now_ms)
 
 
-def _ping_round_robin(gossip: Gossip, now_ms: int) -> None:
+def _ping_round_robin(gossip: GossipCore, now_ms: int) -> None:
     """In a large cluster, ping a few members per tick, so that each is pinged about once per node timeout.
 
     Otherwise a thousand members that connected together would always be due together. Each node starts at a random
@@ -204,7 +199,7 @@ def _ping_round_robin(gossip: Gossip, now_ms: int) -> None:
             gossip.send_ping(link, MessageType.PING, now_ms)
 
 
-def _ping_random_member(gossip: Gossip, now_ms: int) -> None:
+def _ping_random_member(gossip: GossipCore, now_ms: int) -> None:
     """Sample a few members at random, and ping the one with the oldest PONG."""
     oldest: Member | None = None
     for _ in range(RANDOM_PING_CANDIDATES):
@@ -215,12 +210,3 @@ def _ping_random_member(gossip: Gossip, now_ms: int) -> None:
             oldest = member
     if oldest is not None and oldest.link is not None:
         gossip.send_ping(oldest.link, MessageType.PING, now_ms)
-
-
-def mark_failing_if_needed(gossip: Gossip, member: Member, now_ms: int) -> None:
-    """Promote `member` from PFAIL to FAIL and broadcast that, if a majority of the voters agrees."""
-    if not should_mark_failed(member, gossip.myself, gossip.cluster.voter_count(), now_ms, gossip.timeout_ms):
-        return
-    gossip.outbox.log(Level.NOTICE, f"Marking node {member.display_name} as failing (quorum reached).")
-    gossip.set_failed(member, now_ms)
-    gossip.broadcast(Fail(gossip.cluster.build_header(), member.id))

@@ -8,9 +8,8 @@ unreachable at its known one.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
-from hashslot.gossip import cron
+from hashslot.gossip.core import GossipCore
 from hashslot.gossip.detector import add_report, count_reports, withdraw_report
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import Address, NodeId
@@ -28,9 +27,6 @@ from hashslot.gossip.members import (
 )
 from hashslot.gossip.messages import NO_EXTENSIONS, Extensions, GossipEntry, MessageFlag, Ping
 
-if TYPE_CHECKING:
-    from hashslot.gossip.machine import Gossip
-
 FUTURE_TOLERANCE_MS = 500
 """How far ahead of this node's clock a gossiped PONG time may be."""
 
@@ -40,7 +36,7 @@ _INHERITED_FLAGS = PRIMARY | REPLICA | PFAIL | FAIL | NOFAILOVER | MIGRATE_TO | 
 """The flags that are copied from a gossip entry when it introduces a new node."""
 
 
-def process_gossip(gossip: Gossip, sender: Member, entries: Iterable[GossipEntry], now_ms: int) -> None:
+def process_gossip(gossip: GossipCore, sender: Member, entries: Iterable[GossipEntry], now_ms: int) -> None:
     """Update the member table from the gossip `entries` of a trusted ping (one on a link that this node opened).
 
     Adds unknown nodes, records the failure reports of `sender`, adopts newer PONG times, and takes new addresses for
@@ -66,7 +62,7 @@ def process_gossip(gossip: Gossip, sender: Member, entries: Iterable[GossipEntry
                 gossip.change_address(member, address, now_ms)
 
 
-def _process_failure_report(gossip: Gossip, sender: Member, member: Member, is_down: bool, now_ms: int) -> None:
+def _process_failure_report(gossip: GossipCore, sender: Member, member: Member, is_down: bool, now_ms: int) -> None:
     """Record that the voter `sender` reports `member` as down, or withdraw that report if `is_down` is false.
 
     Marks `member` as FAIL if a majority now agrees.
@@ -76,12 +72,12 @@ def _process_failure_report(gossip: Gossip, sender: Member, member: Member, is_d
             gossip.outbox.log(
                 Level.VERBOSE, f"Node {sender.display_name} reported node {member.display_name} as not reachable."
             )
-        cron.mark_failing_if_needed(gossip, member, now_ms)
+        gossip.mark_failing_if_needed(member, now_ms)
     elif withdraw_report(member, sender.id):
         gossip.outbox.log(Level.VERBOSE, f"Node {sender.display_name} reported node {member.display_name} is back online.")
 
 
-def process_liveness_only(gossip: Gossip, entries: Iterable[GossipEntry], now_ms: int) -> None:
+def process_liveness_only(gossip: GossipCore, entries: Iterable[GossipEntry], now_ms: int) -> None:
     """Update the last-PONG times of the members that the gossip `entries` report as healthy, and ignore the rest.
 
     This is for pings on inbound links, whose sender is unproven.
@@ -93,7 +89,7 @@ def process_liveness_only(gossip: Gossip, entries: Iterable[GossipEntry], now_ms
             _update_pong_time(gossip, member, entry, now_ms)
 
 
-def _update_pong_time(gossip: Gossip, member: Member, entry: GossipEntry, now_ms: int) -> None:
+def _update_pong_time(gossip: GossipCore, member: Member, entry: GossipEntry, now_ms: int) -> None:
     """Advance the last-PONG time of `member` to the time in the gossip `entry`, if that is later.
 
     Does nothing while this node awaits a PONG from `member`, or while other nodes report `member` as failing.
@@ -104,7 +100,7 @@ def _update_pong_time(gossip: Gossip, member: Member, entry: GossipEntry, now_ms
             member.pong_received_ms = pong_ms
 
 
-def _add_unknown_node(gossip: Gossip, entry: GossipEntry, now_ms: int) -> None:
+def _add_unknown_node(gossip: GossipCore, entry: GossipEntry, now_ms: int) -> None:
     """Add the unknown node in a gossip entry to the member table, unless it is banned or has no address."""
     flags = int(entry.flags)
     if flags & NOADDR or not entry.ip or not entry.bus_port or gossip.members.is_banned(entry.node, now_ms):
@@ -123,7 +119,7 @@ def has_changed_extensions(member: Member, extensions: Extensions) -> bool:
     )
 
 
-def process_extensions(gossip: Gossip, sender: Member, message: Ping, now_ms: int) -> None:
+def process_extensions(gossip: GossipCore, sender: Member, message: Ping, now_ms: int) -> None:
     """Update the hostname, node name, client address and shard ID of `sender` from the extensions of a trusted ping.
 
     Also forgets the nodes that the ping lists as banned by CLUSTER FORGET.
@@ -150,7 +146,7 @@ def process_extensions(gossip: Gossip, sender: Member, message: Ping, now_ms: in
         _process_forgotten_node(gossip, node, seconds, now_ms)
 
 
-def _process_forgotten_node(gossip: Gossip, node: NodeId, seconds: int, now_ms: int) -> None:
+def _process_forgotten_node(gossip: GossipCore, node: NodeId, seconds: int, now_ms: int) -> None:
     """Remove the member `node` and ban it for `seconds`, because another node's ping says that it was forgotten.
 
     Does nothing if `node` is unknown, is this node, or is this node's primary.

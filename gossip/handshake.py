@@ -12,28 +12,18 @@ node that has completed a handshake resends MEET until the other node connects t
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.gossip import verification
+from hashslot.gossip.core import GossipCore
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import Address, random_id
 from hashslot.gossip.members import HANDSHAKE, MEET, PRIMARY, REPLICA, BusLink, Member, sanitize_flags
 from hashslot.gossip.messages import BusHeader
 
-if TYPE_CHECKING:
-    from hashslot.gossip.machine import Gossip
-
-MIN_HANDSHAKE_TIMEOUT_MS = 1000
 MISSED_MEET_TTL_MS = 600_000
 """How long after an unanswered MEET a PING from that address still restarts the handshake."""
 
 
-def handshake_timeout_ms(timeout_ms: int) -> int:
-    """Return how long a handshake may take: the node timeout `timeout_ms`, but at least one second."""
-    return max(timeout_ms, MIN_HANDSHAKE_TIMEOUT_MS)
-
-
-def is_in_progress(gossip: Gossip, ip: str, bus_port: int) -> bool:
+def is_in_progress(gossip: GossipCore, ip: str, bus_port: int) -> bool:
     """Return whether a handshake with the node at this bus address is already in progress."""
     return any(
         member.flags & HANDSHAKE and member.address.ip == ip and member.address.bus_port == bus_port
@@ -41,7 +31,7 @@ def is_in_progress(gossip: Gossip, ip: str, bus_port: int) -> bool:
     )
 
 
-def start_handshake(gossip: Gossip, address: Address, now_ms: int, *, send_meet: bool) -> Member | None:
+def start_handshake(gossip: GossipCore, address: Address, now_ms: int, *, send_meet: bool) -> Member | None:
     """Start a handshake with the node at `address`, and return its temporary member, or None if one is already in progress.
 
     The first message is a MEET if `send_meet` is true, and otherwise a PING.
@@ -55,7 +45,7 @@ def start_handshake(gossip: Gossip, address: Address, now_ms: int, *, send_meet:
     return member
 
 
-def on_meet_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_ms: int) -> None:
+def on_meet_from_unknown(gossip: GossipCore, link: BusLink, header: BusHeader, now_ms: int) -> None:
     """Start a handshake with an unknown node that sent MEET, at the IP that it announces or else the one
     it connected from.
     """
@@ -64,7 +54,7 @@ def on_meet_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_m
         start_handshake(gossip, Address(ip, header.port, header.bus_port, header.secondary_port), now_ms, send_meet=False)
 
 
-def abandon_handshake(gossip: Gossip, member: Member, now_ms: int) -> None:
+def abandon_handshake(gossip: GossipCore, member: Member, now_ms: int) -> None:
     """Remove `member`, whose handshake has timed out.
 
     If this node had sent it a MEET, remember its address, so that a late PING from there restarts the handshake.
@@ -74,7 +64,7 @@ def abandon_handshake(gossip: Gossip, member: Member, now_ms: int) -> None:
     gossip.remove_member(member)
 
 
-def on_ping_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_ms: int) -> None:
+def on_ping_from_unknown(gossip: GossipCore, link: BusLink, header: BusHeader, now_ms: int) -> None:
     """Restart the handshake if this PING from an unknown node comes from an address whose MEET recently timed out."""
     since_ms = gossip.missed_meets.pop((header.ip or link.remote_ip, header.bus_port), None)
     if since_ms is not None and now_ms - since_ms <= MISSED_MEET_TTL_MS:
@@ -82,7 +72,7 @@ def on_ping_from_unknown(gossip: Gossip, link: BusLink, header: BusHeader, now_m
 
 
 def complete_handshake(
-    gossip: Gossip, link: BusLink, sender: Member | None, header: BusHeader, now_ms: int
+    gossip: GossipCore, link: BusLink, sender: Member | None, header: BusHeader, now_ms: int
 ) -> Member | None:
     """End the handshake on `link`: give its temporary member the real node ID from `header`, and return that member.
 

@@ -11,23 +11,20 @@ which `verification.py` adopts if the member itself answers there.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from hashslot.gossip import verification
+from hashslot.gossip.core import GossipCore
 from hashslot.gossip.members import Member
 
-if TYPE_CHECKING:
-    from hashslot.gossip.machine import Gossip
 
-
-def list_hostnames_to_resolve(gossip: Gossip, now_ms: int) -> list[str]:
+def list_hostnames_to_resolve(gossip: GossipCore, now_ms: int) -> list[str]:
     """Return the hostnames of the members that may have moved. A healthy cluster has none."""
     return sorted({member.hostname for member in _list_unreachable(gossip, now_ms) if member.hostname})
 
 
-def on_hostname_resolved(gossip: Gossip, hostname: str, ips: Sequence[str], now_ms: int) -> None:
+def on_hostname_resolved(gossip: GossipCore, hostname: str, ips: Sequence[str], now_ms: int) -> None:
     """Probe the unreachable members called `hostname` at one of `ips`, unless their known address is among those.
 
     An address of this node's own IP version is preferred. A member that has no address is tried on this node's ports.
@@ -41,7 +38,7 @@ def on_hostname_resolved(gossip: Gossip, hostname: str, ips: Sequence[str], now_
             verification.on_unverified_address(gossip, member, replace(ports, ip=ip), now_ms)
 
 
-def _list_unreachable(gossip: Gossip, now_ms: int) -> list[Member]:
+def _list_unreachable(gossip: GossipCore, now_ms: int) -> list[Member]:
     """Return the members that have been silent for long enough that a new address would be accepted."""
     timeout_ms = gossip.timeout_ms
     return [

@@ -12,6 +12,7 @@ Flags are stored as plain ints, because they are tested for every member ten tim
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from enum import IntEnum
 
 from msgspec import Struct, field
 
@@ -49,6 +50,21 @@ def sanitize_flags(flags: int, mask: int) -> int:
     return flags & mask & ~overridden
 
 
+class LinkState(IntEnum):
+    """What a bus link is for, and what is known about the node at its other end."""
+
+    UNIDENTIFIED = 0
+    """Inbound, from an unknown node or from one that has another established link."""
+    ESTABLISHED = 1
+    """The first inbound link that named a member, and has not fallen silent."""
+    HANDSHAKE = 2
+    """Outbound, to a node whose ID is not known yet."""
+    OUTBOUND = 3
+    """Outbound, to a member."""
+    PROBE = 4
+    """Outbound, to an address that has been reported as a member's new one."""
+
+
 class BusLink(Struct, eq=False):
     """One bus connection."""
 
@@ -74,6 +90,16 @@ class BusLink(Struct, eq=False):
     without it is overtaken by a later message on another link, Valkey permanently mistakes a new replica for a primary."""
     named_sender: NodeId | None = None
     """The node that the last full header named, while the link had no member."""
+
+    @property
+    def state(self) -> LinkState:
+        """The link's state, which decides the messages that it accepts (`link_rules.py`)."""
+        member = self.member
+        if self.is_inbound:
+            return LinkState.UNIDENTIFIED if member is None else LinkState.ESTABLISHED
+        if member is None:
+            return LinkState.PROBE
+        return LinkState.HANDSHAKE if member.flags & HANDSHAKE else LinkState.OUTBOUND
 
     def __repr__(self) -> str:
         return f"BusLink({self.id}, inbound={self.is_inbound}, member={self.member})"

@@ -26,17 +26,13 @@ network or TLS with client certificates prevents that.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.gossip import gossip_section, handshake
+from hashslot.gossip.core import AddressClaim, GossipCore
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import Address
 from hashslot.gossip.members import FAIL, MYSELF, NOADDR, PFAIL, PRIMARY, REPLICA, SELF_REPORTED_FLAGS, BusLink, Member
 from hashslot.gossip.messages import (
-    NO_EXTENSIONS,
     BusHeader,
     Fail,
     FailoverAuthAck,
@@ -45,14 +41,8 @@ from hashslot.gossip.messages import (
     Message,
     MessageFlag,
     MessageType,
-    MfStart,
     Ping,
-    Publish,
-    Update,
 )
-
-if TYPE_CHECKING:
-    from hashslot.gossip.machine import Gossip
 
 FAIL_SILENCE_DIVISOR = 2
 """A FAIL message is believed once the member has been silent for the node timeout divided by this."""
@@ -69,27 +59,7 @@ _STATE_FLAGS = int(MessageFlag.PAUSED | MessageFlag.RECOVERING)
 _ROLE_FLAGS = int(PRIMARY | REPLICA | SELF_REPORTED_FLAGS)
 
 
-class AddressClaim(Struct, eq=False):
-    """A reported new address of a member, while it is being verified."""
-
-    address: Address
-    since_ms: int
-    self_reported: bool = False
-    """The member announced the address in a verified message."""
-    link: BusLink | None = None
-    """The connection that probes the address. None until probing starts."""
-    answered: bool = False
-    """The member has answered at the new address."""
-
-
-class RejectionLog(Struct, eq=False):
-    """The state of the rate limit on logging rejected messages, so that a flood of forgeries cannot flood the log."""
-
-    logged_ms: int = 0
-    unlogged: int = 0
-
-
-def log_rejection(gossip: Gossip, description: str, link: BusLink | None, now_ms: int) -> None:
+def log_rejection(gossip: GossipCore, description: str, link: BusLink | None, now_ms: int) -> None:
     """Log a warning that the bus message named by `description` was rejected, with the peer IP of `link` if known.
 
     Logs at most one line per second, with a count of those skipped.
@@ -120,7 +90,7 @@ def silence_ms(member: Member, now_ms: int, forever_ms: int) -> int:
 # Verification ---------------------------------------------------------------------------------------------------------
 
 
-def request_verification(gossip: Gossip, member: Member, now_ms: int) -> None:
+def request_verification(gossip: GossipCore, member: Member, now_ms: int) -> None:
     """Ping `member` on the link that this node opened, to get a trusted PONG that confirms or refutes unverified news.
 
     If such a PING is already pending, another is sent after its answer. Does nothing if the link is not open, since a
@@ -137,7 +107,7 @@ def request_verification(gossip: Gossip, member: Member, now_ms: int) -> None:
     gossip.ping_now(member, link, now_ms, even_if_muted=True)
 
 
-def on_verified_header(gossip: Gossip, member: Member, link: BusLink, header: BusHeader, now_ms: int) -> None:
+def on_verified_header(gossip: GossipCore, member: Member, link: BusLink, header: BusHeader, now_ms: int) -> None:
     """Store `header` as the latest trusted state of `member`, from a ping on a link that this node opened.
 
     Then deliver or reject the votes and vote requests from `member` that were held until such a ping could confirm
@@ -171,7 +141,7 @@ def has_unverified_changes(member: Member, header: BusHeader) -> bool:
     )
 
 
-def _resolve_unverified_messages(gossip: Gossip, member: Member, header: BusHeader, now_ms: int) -> None:
+def _resolve_unverified_messages(gossip: GossipCore, member: Member, header: BusHeader, now_ms: int) -> None:
     """Deliver the held votes and vote requests from `member` to the cluster layer, if its trusted `header` confirms them.
 
     The messages were held because they arrived on an inbound link, whose sender is unproven. A message is confirmed if
@@ -196,129 +166,10 @@ def _resolve_unverified_messages(gossip: Gossip, member: Member, header: BusHead
             gossip.cluster.on_message(member, replace(message, header=verified), link, now_ms)
 
 
-# Unverified messages --------------------------------------------------------------------------------------------------
+# FAIL messages --------------------------------------------------------------------------------------------------------
 
 
-def on_unverified_message(gossip: Gossip, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
-    """Handle a `message` from an inbound link, whose sender is unproven, without trusting what it says.
-
-    Pings are answered. Votes, vote requests, UPDATEs and FAILs take effect only once this node's own pings confirm
-    them. MFSTART and pub/sub messages are accepted only on the sender's known inbound link. `sender` is the member that
-    the message claims to come from, or None if unknown.
-    """
-    if isinstance(message, Ping):
-        _on_unverified_ping(gossip, link, sender, message, now_ms)
-        return
-    assert not isinstance(message, LightPublish)
-    if sender is None:
-        log_rejection(gossip, f"{type(message).__name__} from unknown node {message.header.sender}", link, now_ms)
-    elif isinstance(message, Fail):
-        on_fail_message(gossip, link, sender, message, now_ms)
-    elif isinstance(message, Update):
-        _on_unverified_update(gossip, sender, message, now_ms)
-    elif isinstance(message, FailoverAuthRequest | FailoverAuthAck):
-        sender.unverified_messages = [held for held in sender.unverified_messages if type(held[0]) is not type(message)]
-        sender.unverified_messages.append((message, link, now_ms))
-        request_verification(gossip, sender, now_ms)
-    elif isinstance(message, MfStart | Publish):
-        if link.member is sender:
-            gossip.cluster.on_message(sender, message, link, now_ms)
-        else:
-            description = f"{type(message).__name__} on a second link claiming to be from {sender.display_name}"
-            log_rejection(gossip, description, link, now_ms)
-
-
-def _on_unverified_ping(gossip: Gossip, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:
-    """Answer a PING or MEET from an inbound link, whose `sender` is unproven, but do not apply the changes it reports.
-
-    If the message reports a change (slots, epochs, role, names, address or a failure), ping `sender` on the link that
-    this node opened, to get the change from a trusted PONG. A MEET from an unknown node (`sender` is None) starts a
-    handshake.
-    """
-    header = message.header
-    if message.type is not MessageType.PONG:
-        gossip.learn_own_ip(link, message.type, sender)
-        if sender is None and message.type is MessageType.MEET:
-            handshake.on_meet_from_unknown(gossip, link, header, now_ms)
-        elif sender is None:
-            handshake.on_ping_from_unknown(gossip, link, header, now_ms)
-        else:
-            # Before the PONG, so that the sender learns of a newer claim before its lease is renewed.
-            gossip.cluster.on_unverified_ping(sender, header, link, now_ms)
-        _send_pong(gossip, link, sender, now_ms)
-    if sender is None:
-        return
-    if message.type is MessageType.PING:
-        ip = header.ip or link.remote_ip
-        if ip:
-            address = Address(ip, header.port, header.bus_port, header.secondary_port)
-            if address != sender.address:
-                on_unverified_address(gossip, sender, address, now_ms)
-    if link.member is sender:
-        gossip_section.process_liveness_only(gossip, message.gossip, now_ms)
-    extensions = message.extensions
-    if (
-        has_unverified_changes(sender, header)
-        or (extensions is not NO_EXTENSIONS and gossip_section.has_changed_extensions(sender, extensions))
-        or (extensions.sync is not None and extensions.sync.differs_from(sender.sync))
-        or (gossip.suspects and _has_new_failure_report(gossip, sender, message))
-    ):
-        request_verification(gossip, sender, now_ms)
-
-
-def _send_pong(gossip: Gossip, link: BusLink, sender: Member | None, now_ms: int) -> None:
-    """Answer a PING on `link`, unless that would renew the lease of a primary that this node has voted to replace.
-
-    In that case the PONG is only counted in `link.pongs_owed`, and `send_owed_pongs` sends it later.
-    """
-    if sender is not None:
-        if sender.slot_count and now_ms < sender.lease_blocked_until_ms:
-            link.pongs_owed += 1
-            return
-        # An impostor that pings from another address must not delay the member's failover.
-        if link.member is sender or link.remote_ip == sender.address.ip:
-            sender.last_pong_sent_ms = now_ms
-    gossip.send_ping(link, MessageType.PONG, now_ms)
-
-
-def send_owed_pongs(gossip: Gossip, link: BusLink, now_ms: int) -> None:
-    """Send one PONG for each PING on `link` that was left unanswered.
-
-    The number must be exact: an extra PONG would be taken as the answer to the next PING.
-    """
-    owed, link.pongs_owed = link.pongs_owed, 0
-    for _ in range(owed):
-        _send_pong(gossip, link, link.member, now_ms)
-
-
-def _has_new_failure_report(gossip: Gossip, sender: Member, message: Ping) -> bool:
-    """Return whether `message` has a failure report, not yet recorded, about a member that this node flags as PFAIL.
-
-    Always false unless `sender` is a primary that owns slots, since only their reports count.
-    """
-    if not sender.is_voter:
-        return False
-    for entry in message.gossip:
-        if int(entry.flags) & _DOWN:
-            member = gossip.members.get(entry.node)
-            if member is not None and member.flags & _DOWN == PFAIL and sender.id not in member.failure_reports:
-                return True
-    return False
-
-
-def _on_unverified_update(gossip: Gossip, sender: Member, update: Update, now_ms: int) -> None:
-    """Ping the slot owner named in an unverified `update`, to learn from that owner whether the UPDATE is true.
-
-    The UPDATE came on an inbound link, so it is not applied. No ping is sent unless it has a higher config epoch than
-    is recorded for the owner.
-    """
-    owner = gossip.members.get(update.node)
-    if owner is not None and owner is not gossip.myself and owner.config_epoch < update.config_epoch:
-        gossip.cluster.on_unverified_update(sender, update, now_ms)
-        request_verification(gossip, owner, now_ms)
-
-
-def on_fail_message(gossip: Gossip, link: BusLink, sender: Member, message: Fail, now_ms: int) -> None:
+def on_fail_message(gossip: GossipCore, link: BusLink, sender: Member, message: Fail, now_ms: int) -> None:
     """Mark the node named in a FAIL `message` as failed, if this node has also waited half the node timeout for it.
 
     Otherwise keep the message and ping the named node, which may be back. `tick` later applies the FAIL if the named
@@ -335,7 +186,7 @@ def on_fail_message(gossip: Gossip, link: BusLink, sender: Member, message: Fail
         request_verification(gossip, member, now_ms)
 
 
-def tick(gossip: Gossip, now_ms: int) -> None:
+def tick(gossip: GossipCore, now_ms: int) -> None:
     """Apply or drop the FAIL messages that await verification, and continue testing members' reported new addresses.
 
     A FAIL is applied once the node that it names has been silent for half the node timeout, and dropped if that node
@@ -358,7 +209,7 @@ def tick(gossip: Gossip, now_ms: int) -> None:
 # Address changes ------------------------------------------------------------------------------------------------------
 
 
-def on_unverified_address(gossip: Gossip, member: Member, address: Address, now_ms: int) -> None:
+def on_unverified_address(gossip: GossipCore, member: Member, address: Address, now_ms: int) -> None:
     """Start verifying a report from an untrusted source that `member` has moved to `address`.
 
     The member is pinged at its known address. If it does not answer there, a test connection is opened to `address`,
@@ -375,7 +226,7 @@ def on_unverified_address(gossip: Gossip, member: Member, address: Address, now_
         _probe_address(gossip, member, claim, now_ms)
 
 
-def on_verified_address(gossip: Gossip, member: Member, address: Address, now_ms: int) -> None:
+def on_verified_address(gossip: GossipCore, member: Member, address: Address, now_ms: int) -> None:
     """Open a test connection to the new `address` that `member` itself has announced in a trusted message.
 
     The member's old address and link stay in use until the member answers at the new address.
@@ -389,19 +240,19 @@ def on_verified_address(gossip: Gossip, member: Member, address: Address, now_ms
     _probe_address(gossip, member, claim, now_ms)
 
 
-def _probe_address(gossip: Gossip, member: Member, claim: AddressClaim, now_ms: int) -> None:
+def _probe_address(gossip: GossipCore, member: Member, claim: AddressClaim, now_ms: int) -> None:
     """Open a connection to the address in `claim`, to test whether `member` answers there."""
     claim.link = gossip.open_link(claim.address, now_ms)
     claim.link.probed_member = member
 
 
-def _drop_address_claim(gossip: Gossip, member: Member) -> None:
+def _drop_address_claim(gossip: GossipCore, member: Member) -> None:
     """Stop verifying the new address of `member`, and close the probe connection."""
     claim = gossip.address_claims.pop(member.id)
     gossip.drop_link(claim.link)
 
 
-def _advance_address_claim(gossip: Gossip, member: Member | None, claim: AddressClaim, now_ms: int) -> None:
+def _advance_address_claim(gossip: GossipCore, member: Member | None, claim: AddressClaim, now_ms: int) -> None:
     """Advance the check of `claim`, a report that `member` has a new address. Called on every tick.
 
     Opens a test connection there, and switches to the address once it is confirmed. Drops the report if it times out,
@@ -424,7 +275,7 @@ def _advance_address_claim(gossip: Gossip, member: Member | None, claim: Address
             now_ms,
         )
         _drop_address_claim(gossip, member)
-    elif now_ms - claim.since_ms > handshake.handshake_timeout_ms(gossip.timeout_ms):
+    elif now_ms - claim.since_ms > gossip.handshake_timeout_ms:
         _drop_address_claim(gossip, member)
     elif claim.link is None:
         _probe_address(gossip, member, claim, now_ms)
@@ -432,7 +283,7 @@ def _advance_address_claim(gossip: Gossip, member: Member | None, claim: Address
         _accept_address_if_confirmed(gossip, member, claim, now_ms)
 
 
-def _accept_address_if_confirmed(gossip: Gossip, member: Member, claim: AddressClaim, now_ms: int) -> None:
+def _accept_address_if_confirmed(gossip: GossipCore, member: Member, claim: AddressClaim, now_ms: int) -> None:
     """Switch `member` to the new address in `claim`, if the move is credible.
 
     It is credible if the member announced the address itself, or has been silent at its old address for a quarter of
@@ -447,7 +298,7 @@ def _accept_address_if_confirmed(gossip: Gossip, member: Member, claim: AddressC
     gossip.change_address(member, claim.address, now_ms)
 
 
-def on_probe_reply(gossip: Gossip, link: BusLink, message: Message, now_ms: int) -> None:
+def on_probe_reply(gossip: GossipCore, link: BusLink, message: Message, now_ms: int) -> None:
     """Accept or reject a member's reported new address, based on the `message` received on the test connection `link`.
 
     A PONG from that member proves that it is there. The address is then adopted, provided that the member announced it
@@ -466,7 +317,7 @@ def on_probe_reply(gossip: Gossip, link: BusLink, message: Message, now_ms: int)
         _accept_address_if_confirmed(gossip, member, claim, now_ms)
 
 
-def on_probe_closed(gossip: Gossip, link: BusLink) -> None:
+def on_probe_closed(gossip: GossipCore, link: BusLink) -> None:
     """Discard the report of a member's new address, because the test connection `link` to it has failed or closed."""
     member = link.probed_member
     if member is not None:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import in_sync_set, sync_state, sync_waits
+from hashslot.cluster import in_sync_set, sync_queries, sync_state, sync_waits
 from hashslot.cluster.events import Effect
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.cron import TICK_MS
@@ -152,7 +152,7 @@ class SynchronousReplication:
         if not cluster.settings.sync_eligible and not in_sync_set.is_synchronous(cluster):
             return {}
         members = in_sync_set.list_in_sync_replicas(cluster, cluster.shard_primary(cluster.myself))
-        warnings = ["foreign-voters"] if sync_state.list_foreign_voters(cluster) else []
+        warnings = ["foreign-voters"] if sync_queries.list_foreign_voters(cluster) else []
         return {
             "sync_state": sync_waits.get_state_name(cluster),
             "sync_epoch": sync_state.get_epoch_number(cluster.sync.held),

@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import sync_state
+from hashslot.cluster import sync_queries
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.gate import Deferred
@@ -134,7 +134,7 @@ class ShutdownController:
         if not candidates:
             log.warning("No connected replica is available for a failover before shutting down.")
             return
-        chosen = max(candidates, key=lambda replica: (sync_state.is_in_sync(cluster, replica), replica.offset))
+        chosen = max(candidates, key=lambda replica: (sync_queries.is_in_sync(cluster, replica), replica.offset))
         log.warning("Failing over to replica %s before shutting down.", chosen.display_name)
         self._is_failing_over = True
         self._deadline_ms = node.io.monotonic_ms() + node.config.cluster_manual_failover_timeout

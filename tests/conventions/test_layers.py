@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from textwrap import dedent
 
 import pytest
@@ -92,6 +93,17 @@ def test_imports_point_down(name: str) -> None:
         and (source.name, module) != RELEASED_ALIAS
     ]
     assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize("name", ["gossip", "cluster"])
+def test_imports_form_no_cycle_even_for_type_checking(name: str) -> None:
+    imports: dict[str, set[str]] = {source.name: set() for source in sources_in(name)}
+    for source in sources_in(name):
+        for node in walk(source.tree):
+            if isinstance(node, ast.ImportFrom):
+                submodules = {f"{node.module}.{alias.name}" for alias in node.names} & imports.keys()
+                imports[source.name] |= submodules or {node.module} & imports.keys()
+    assert imports.keys() == set(TopologicalSorter(imports).static_order())
 
 
 @pytest.mark.parametrize("name", ["gossip", "cluster"])

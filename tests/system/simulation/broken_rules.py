@@ -12,7 +12,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover_state import Vote
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slotmap import SlotMap
-from hashslot.gossip import verification
+from hashslot.gossip import inbound
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import BusLink, Member
 from hashslot.gossip.messages import BusHeader, FailoverAuthAck, Message
@@ -104,7 +104,7 @@ RULES: dict[str, BrokenRule] = {
         first_seed=80,
     ),
     "believe any stranger": BrokenRule(
-        _make_patcher((verification, "on_unverified_message", _trust_unverified_message)),
+        _make_patcher((inbound, "on_unverified_message", _trust_unverified_message)),
         ("stranger", "pause"),
         "stranger|votes",
     ),

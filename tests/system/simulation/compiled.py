@@ -25,10 +25,12 @@ COPIED = (
     "tests/system/simulation",
 )
 COMPILED = {
-    "hashslot/gossip": "cron detector events gossip_section ids machine members messages outbox pings verification",
-    "hashslot/cluster": "claims core elections epochs events failover_state health lease machine manual_failover "
+    "hashslot/gossip": "core cron detector events gossip_section ids inbound machine members messages outbox pings "
+    "verification",
+    "hashslot/cluster": "claims core elections epochs events failover_state health lease lease_state "
+    "machine manual_failover "
     "primary_link replica_migration restarts roles saved_state settings slotmap unowned_slots voting "
-    "write_confirmation idle in_sync_set sync_epochs sync_state sync_waits transitions",
+    "write_confirmation idle in_sync_set sync_epochs sync_queries sync_state sync_waits transitions",
     "hashslot/node/engine": "gate held_replies reply_tracker",
     "hashslot/simulation": "network nodes serving world",
     "tests/system/simulation": "fault_nodes fault_run sync_run",

@@ -23,7 +23,7 @@ from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
-from hashslot.cluster.sync_state import is_in_sync
+from hashslot.cluster.sync_queries import is_in_sync
 from hashslot.cluster.voting import grace_period_ms
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId

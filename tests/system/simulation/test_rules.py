@@ -18,7 +18,7 @@ from hashslot.cluster import (
     migration,
     restarts,
     sync_epochs,
-    sync_state,
+    sync_queries,
     voting,
     write_confirmation,
 )
@@ -116,7 +116,7 @@ DISABLED = {
         without(in_sync_set, "_start_removal", "replica.membership is Membership.JOINING", "True")
     ],
     "test_replica_joins_only_with_the_committed_data": [returning(in_sync_set, "_has_committed_data", True)],
-    "test_removed_replica_is_not_elected": [returning(sync_state, "is_in_sync", True)],
+    "test_removed_replica_is_not_elected": [returning(sync_queries, "is_in_sync", True)],
     "test_primary_that_lost_its_data_waits_without_limit": [returning(sync_epochs, "_passes_fence", True)],
     "test_node_that_restarts_without_its_data_leaves_the_set": [
         without(sync_epochs, "on_loading_done", "set(sync.storage.split()).isdisjoint(sources)", "False")
@@ -139,8 +139,8 @@ DISABLED = {
     ],
     "test_standing_is_inherited_only_once_and_only_by_the_heir": [returning(sync_epochs, "_is_direct_successor", True)],
     "test_primary_that_restarts_with_the_mode_off_passes_the_fence_first": [
-        patch.object(sync_state, "needs_confirmation", sync_state.is_wanted),
-        without(sync_epochs, "_may_ignore_fence", "core.sync.is_forced", "not sync_state.is_wanted(core)"),
+        patch.object(sync_queries, "needs_confirmation", sync_queries.is_wanted),
+        without(sync_epochs, "_may_ignore_fence", "core.sync.is_forced", "not sync_queries.is_wanted(core)"),
     ],
     "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [returning(restarts, "on_election_won", None)],
 }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import in_sync_set, restarts, sync_epochs, sync_state
+from hashslot.cluster import in_sync_set, restarts, sync_epochs, sync_queries
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.sync_state import RoundPhase
@@ -110,7 +110,7 @@ def test_membership_is_bound_to_one_link(shard: Shard) -> None:
     assert shard.replica.connect_to_primary(shard.primary, is_full=True)
     in_sync_set.name_link(cluster)
     in_sync_set.on_primary_status(cluster, late_status)
-    assert not sync_state.is_in_sync(cluster, cluster.myself)
+    assert not sync_queries.is_in_sync(cluster, cluster.myself)
 
 
 def test_promise_binds_the_voter(shard: Shard) -> None:

@@ -1,0 +1,58 @@
+"""A primary's lease and its unconfirmed writes. `lease.py` and `write_confirmation.py` have the rules."""
+
+from __future__ import annotations
+
+from msgspec import Struct, field
+
+from hashslot.gossip.ids import NodeId
+
+
+class Lease(Struct):
+    """The state of a primary's lease."""
+
+    granted_ms: int = 0
+    """A time at which a majority is known to have accepted this node other than by pings, such as its election. 0 if
+    none."""
+    until_ms: int | None = None
+    """When the lease expires, as of the last check. None if no lease is needed."""
+    needed: bool | None = None
+    """Whether a lease was needed after the last event. None before the first event."""
+    checked_ms: int = 0
+    """When `check_and_renew` last ran. 0 if never."""
+    wall_ahead_ms: int = 0
+    """`Gossip.wall_ahead_ms` at `checked_ms`, kept to detect jumps of the wall clock."""
+    handover_until_ms: int = 0
+    """After winning a manual failover: until when clients wait, instead of getting errors, while the state is fail. Or 0."""
+    revalidating_since_ms: int = 0
+    """When revalidation began. 0 if the node is not revalidating. No client is served while it is nonzero."""
+    round_started_ms: int = 0
+    """When the current round of revalidation pings began."""
+    in_second_round: bool = False
+    """The current round is the second one."""
+    alleged_owners: dict[NodeId, int] = field(default_factory=dict)
+    """Node that an UPDATE named as the owner of this primary's slots during revalidation -> when."""
+
+
+class WriteConfirmation(Struct):
+    """A primary's record of which of its writes are confirmed. Offsets are replication offsets in bytes."""
+
+    last_event_ms: int = 0
+    """When the machine last processed an event."""
+    unconfirmed_since_ms: int | None = None
+    """When the oldest unconfirmed write was acknowledged. None if all writes are confirmed."""
+    getack_sent_ms: int = 0
+    """When the last REPLCONF GETACK was sent."""
+    required_offset: int | None = None
+    """The offset that every failover candidate must acknowledge. None if no GETACK is outstanding."""
+    getack_end_offset: int = 0
+    """The end of the stream just after the last GETACK. Anything beyond it is a newer write."""
+    acked_replicas: set[NodeId] = field(default_factory=set)
+    """The replicas that have answered the last GETACK."""
+    voters_pinged_ms: int = 0
+    """When other voters were last pinged for confirmation."""
+    voters_pinged_offset: int = 0
+    """The end of the stream at `voters_pinged_ms`."""
+    round_trips_ms: tuple[int, int, int] = (0, 0, 0)
+    """The last three confirmation round-trip times, oldest first."""
+    stalled: bool = False
+    """Replies have been withheld for so long that this was logged and no new writes are executed."""

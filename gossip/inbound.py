@@ -1,0 +1,139 @@
+"""Handle messages from inbound links, whose sender is unproven: answer pings, and have their news verified."""
+
+from __future__ import annotations
+
+from hashslot.gossip import gossip_section, handshake, verification
+from hashslot.gossip.core import GossipCore
+from hashslot.gossip.ids import Address
+from hashslot.gossip.members import FAIL, PFAIL, BusLink, Member
+from hashslot.gossip.messages import (
+    NO_EXTENSIONS,
+    Fail,
+    FailoverAuthAck,
+    FailoverAuthRequest,
+    LightPublish,
+    Message,
+    MessageType,
+    Ping,
+    Update,
+)
+
+
+def on_unverified_message(gossip: GossipCore, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
+    """Handle a `message` from an inbound link, whose sender is unproven, without trusting what it says.
+
+    Pings are answered. Votes, vote requests, UPDATEs and FAILs take effect only once this node's own pings confirm
+    them. `sender` is the member that the message claims to come from, or None if unknown.
+    """
+    if isinstance(message, Ping):
+        _on_unverified_ping(gossip, link, sender, message, now_ms)
+    elif sender is None:
+        reject_message(gossip, link, None, message, now_ms)
+    elif isinstance(message, Fail):
+        verification.on_fail_message(gossip, link, sender, message, now_ms)
+    elif isinstance(message, Update):
+        _on_unverified_update(gossip, sender, message, now_ms)
+    elif isinstance(message, FailoverAuthRequest | FailoverAuthAck):
+        sender.unverified_messages = [held for held in sender.unverified_messages if type(held[0]) is not type(message)]
+        sender.unverified_messages.append((message, link, now_ms))
+        verification.request_verification(gossip, sender, now_ms)
+
+
+def reject_message(gossip: GossipCore, link: BusLink, sender: Member | None, message: Message, now_ms: int) -> None:
+    """Log that `message` is from an unknown node, or names `sender` but has not come on its established link."""
+    assert not isinstance(message, LightPublish)
+    if sender is None:
+        origin = f"from unknown node {message.header.sender}"
+    else:
+        origin = f"on a second link claiming to be from {sender.display_name}"
+    verification.log_rejection(gossip, f"{type(message).__name__} {origin}", link, now_ms)
+
+
+def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:
+    """Answer a PING or MEET from an inbound link, whose `sender` is unproven, but do not apply the changes it reports.
+
+    If the message reports a change (slots, epochs, role, names, address or a failure), ping `sender` on the link that
+    this node opened, to get the change from a trusted PONG. A MEET from an unknown node (`sender` is None) starts a
+    handshake.
+    """
+    header = message.header
+    if message.type is not MessageType.PONG:
+        gossip.learn_own_ip(link, message.type, sender)
+        if sender is None and message.type is MessageType.MEET:
+            handshake.on_meet_from_unknown(gossip, link, header, now_ms)
+        elif sender is None:
+            handshake.on_ping_from_unknown(gossip, link, header, now_ms)
+        else:
+            # Before the PONG, so that the sender learns of a newer claim before its lease is renewed.
+            gossip.cluster.on_unverified_ping(sender, header, link, now_ms)
+        _send_pong(gossip, link, sender, now_ms)
+    if sender is None:
+        return
+    if message.type is MessageType.PING:
+        ip = header.ip or link.remote_ip
+        if ip:
+            address = Address(ip, header.port, header.bus_port, header.secondary_port)
+            if address != sender.address:
+                verification.on_unverified_address(gossip, sender, address, now_ms)
+    if link.member is sender:
+        gossip_section.process_liveness_only(gossip, message.gossip, now_ms)
+    extensions = message.extensions
+    if (
+        verification.has_unverified_changes(sender, header)
+        or (extensions is not NO_EXTENSIONS and gossip_section.has_changed_extensions(sender, extensions))
+        or (extensions.sync is not None and extensions.sync.differs_from(sender.sync))
+        or (gossip.suspects and _has_new_failure_report(gossip, sender, message))
+    ):
+        verification.request_verification(gossip, sender, now_ms)
+
+
+def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms: int) -> None:
+    """Answer a PING on `link`, unless that would renew the lease of a primary that this node has voted to replace.
+
+    In that case the PONG is only counted in `link.pongs_owed`, and `send_owed_pongs` sends it later.
+    """
+    if sender is not None:
+        if sender.slot_count and now_ms < sender.lease_blocked_until_ms:
+            link.pongs_owed += 1
+            return
+        # An impostor that pings from another address must not delay the member's failover.
+        if link.member is sender or link.remote_ip == sender.address.ip:
+            sender.last_pong_sent_ms = now_ms
+    gossip.send_ping(link, MessageType.PONG, now_ms)
+
+
+def send_owed_pongs(gossip: GossipCore, link: BusLink, now_ms: int) -> None:
+    """Send one PONG for each PING on `link` that was left unanswered.
+
+    The number must be exact: an extra PONG would be taken as the answer to the next PING.
+    """
+    owed, link.pongs_owed = link.pongs_owed, 0
+    for _ in range(owed):
+        _send_pong(gossip, link, link.member, now_ms)
+
+
+def _has_new_failure_report(gossip: GossipCore, sender: Member, message: Ping) -> bool:
+    """Return whether `message` has a failure report, not yet recorded, about a member that this node flags as PFAIL.
+
+    Always false unless `sender` is a primary that owns slots, since only their reports count.
+    """
+    if not sender.is_voter:
+        return False
+    for entry in message.gossip:
+        if int(entry.flags) & (PFAIL | FAIL):
+            member = gossip.members.get(entry.node)
+            if member is not None and member.flags & (PFAIL | FAIL) == PFAIL and sender.id not in member.failure_reports:
+                return True
+    return False
+
+
+def _on_unverified_update(gossip: GossipCore, sender: Member, update: Update, now_ms: int) -> None:
+    """Ping the slot owner named in an unverified `update`, to learn from that owner whether the UPDATE is true.
+
+    The UPDATE came on an inbound link, so it is not applied. No ping is sent unless it has a higher config epoch than
+    is recorded for the owner.
+    """
+    owner = gossip.members.get(update.node)
+    if owner is not None and owner is not gossip.myself and owner.config_epoch < update.config_epoch:
+        gossip.cluster.on_unverified_update(sender, update, now_ms)
+        verification.request_verification(gossip, owner, now_ms)
