@@ -319,18 +319,6 @@ class ClusterOperations:
             self._core.gossip.broadcast_pong(now_ms)
         return self._finish_step(now_ms)
 
-    def set_slot_migrating(self, slot: int, to: str, now_ms: int) -> list[Effect]:
-        """SETSLOT MIGRATING: mark this node's `slot` as moving to the primary `to`. Requests for missing keys get ASK."""
-        return self.set_slot(SetSlotRequest(slot, SlotAction.MIGRATING, to), False, now_ms)
-
-    def set_slot_importing(self, slot: int, source: str, now_ms: int) -> list[Effect]:
-        """SETSLOT IMPORTING: mark `slot` as arriving from the primary `source`. Clients may use it after ASKING."""
-        return self.set_slot(SetSlotRequest(slot, SlotAction.IMPORTING, source), False, now_ms)
-
-    def set_slot_stable(self, slot: int, now_ms: int) -> list[Effect]:
-        """SETSLOT STABLE: clear the migrating or importing state of `slot`."""
-        return self.set_slot(SetSlotRequest(slot, SlotAction.STABLE), False, now_ms)
-
     def close_open_slots(self, now_ms: int) -> list[Effect]:
         """Clear the migrating or importing state of every slot, on a replica that may have missed its primary's SETSLOTs."""
         slotmap = self._core.slotmap
@@ -338,16 +326,6 @@ class ClusterOperations:
             slotmap.close_slot(slot)
         self._core.outbox.mark_changed(durable=False)
         return self._finish_step(now_ms)
-
-    def set_slot_node(self, slot: int, node: str, has_keys_in_slot: bool, now_ms: int) -> list[Effect]:
-        """SETSLOT NODE: assign `slot` to the primary `node`.
-
-        If that completes an import to this node, bump the config epoch.
-
-        Raises: ClusterError if it is refused, for example if this node would give away a slot in which it still holds
-            keys (`has_keys_in_slot`).
-        """
-        return self.set_slot(SetSlotRequest(slot, SlotAction.NODE, node), has_keys_in_slot, now_ms)
 
     def _set_slot_owner(self, slot: int, member: Member, has_keys_in_slot: bool, now_ms: int) -> None:
         """Assign `slot` to `member` for a validated SETSLOT NODE, and remember from or to which node the slot moved.

@@ -176,19 +176,6 @@ def bits_to_ranges(bits: int) -> list[SlotRange]:
     return ranges
 
 
-def slots_to_bitmap(slots: Iterable[int]) -> bytes:
-    """Return the 2048-byte bitmap in which exactly `slots` are set.
-
-    Raises: IndexError if a slot is out of range.
-    """
-    bitmap = bytearray(SLOT_BITMAP_BYTES)
-    for slot in slots:
-        if slot < 0:
-            raise IndexError(f"{slot} is not a slot")
-        bitmap[slot >> 3] |= 1 << (slot & 7)
-    return bytes(bitmap)
-
-
 def ranges_to_bitmap(ranges: Iterable[SlotRange]) -> bytes:
     """Return the 2048-byte bitmap in which exactly the slots in `ranges` are set.
 

@@ -15,7 +15,6 @@ from typing import Any
 
 from hashslot.cluster.admin.observed import HostPort
 
-DEFAULT_PORT = 6379
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
 _MAX_PIPELINE = 1024
 """The most requests in flight to one node. More could fill the socket buffers on both sides."""

@@ -227,11 +227,6 @@ class Command:
             return Reveals.WRITE
         return Reveals.READ if self.keys or self.find_keys is not None else Reveals.NOTHING
 
-    @property
-    def full_name(self) -> str:
-        """The display name, such as "CLIENT KILL"."""
-        return self.name.replace("|", " ").upper()
-
     def get_or_create_histogram(self) -> LatencyHistogram:
         """Return this command's latency histogram, creating it on first use."""
         if self.histogram is None:

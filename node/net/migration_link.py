@@ -307,7 +307,6 @@ class _ExportLink(asyncio.Protocol):
         self._parser = hiredis.Reader()
         self._transport: asyncio.Transport
         self._unread: UnreadInput
-        self._awaited = 0
         self._closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

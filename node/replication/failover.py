@@ -35,11 +35,6 @@ class StandaloneFailover:
         self._force = False
 
     @property
-    def is_waiting_for_sync(self) -> bool:
-        """Whether FAILOVER is waiting for a replica to catch up. The replication stream must not grow meanwhile."""
-        return self.state == WAITING
-
-    @property
     def in_progress(self) -> bool:
         """Whether FAILOVER is in its last phase: this node has become a replica, and awaits the target's reply to PSYNC.
 

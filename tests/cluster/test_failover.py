@@ -27,7 +27,6 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.manual_failover import OUTCOME_WAIT_MS, FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.restarts import max_wait_ms
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, BusLink, Member
 from hashslot.gossip.messages import (
@@ -56,6 +55,7 @@ from tests.support.machines import (
     ping,
     primary,
     replica,
+    slots_to_bitmap,
     three_shard_machine,
 )  # fmt: skip
 

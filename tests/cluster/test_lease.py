@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from hashslot.cluster import lease
 from hashslot.cluster.events import SendMessage, Tick
 from hashslot.cluster.health import rejoin_delay_ms
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL
 from hashslot.gossip.messages import MessageType, NodeFlag, Ping, Update
@@ -23,6 +22,7 @@ from tests.support.machines import (
     InboundPeer,
     header,
     ping,
+    slots_to_bitmap,
     three_shard_machine,
 )
 

@@ -21,7 +21,6 @@ from hashslot.cluster.events import (
 )
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slotmap import SlotMap, bits_to_slots, slots_to_bits
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.messages import (
     SLOT_COUNT,
@@ -42,8 +41,10 @@ from tests.support.machines import (
     make_saved_state,
     primary,
     replica,
+    slots_to_bitmap,
     three_shard_machine,
 )
+from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node, set_slot_stable
 
 # Startup --------------------------------------------------------------------------------------------------------------
 
@@ -76,9 +77,9 @@ def test_the_table_of_served_slots_is_changed_in_place() -> None:
     effects = cluster.step(Tick(), NOW)
     assert StateChanged(True) in effects
     assert served is cluster.served_slots and served.count(1) == THIRD and served[0] and not served[THIRD]
-    cluster.operations.set_slot_migrating(7, B, NOW)
+    set_slot_migrating(cluster.operations, 7, B, NOW)
     assert not served[7]
-    cluster.operations.set_slot_stable(7, NOW)
+    set_slot_stable(cluster.operations, 7, NOW)
     assert served[7]
 
 
@@ -101,15 +102,15 @@ REFUSED: list[tuple[str, Operation]] = [
     ),
     ("ERR CLUSTER RESET can't be called with master nodes containing keys", lambda c: c.operations.reset(False, True, NOW)),
     ("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.", lambda c: c.operations.flush_slots(True, NOW)),
-    (f"ERR I'm not the owner of hash slot {THIRD}", lambda c: c.operations.set_slot_migrating(THIRD, B, NOW)),
-    ("ERR I'm already the owner of hash slot 5", lambda c: c.operations.set_slot_importing(5, B, NOW)),
-    ("ERR I don't know about node x", lambda c: c.operations.set_slot_migrating(5, "x", NOW)),
-    ("ERR Target node is not a master", lambda c: c.operations.set_slot_migrating(5, D, NOW)),
-    ("ERR Unknown node x", lambda c: c.operations.set_slot_node(5, "x", False, NOW)),
-    ("ERR Target node is not a master", lambda c: c.operations.set_slot_node(5, D, False, NOW)),
+    (f"ERR I'm not the owner of hash slot {THIRD}", lambda c: set_slot_migrating(c.operations, THIRD, B, NOW)),
+    ("ERR I'm already the owner of hash slot 5", lambda c: set_slot_importing(c.operations, 5, B, NOW)),
+    ("ERR I don't know about node x", lambda c: set_slot_migrating(c.operations, 5, "x", NOW)),
+    ("ERR Target node is not a master", lambda c: set_slot_migrating(c.operations, 5, D, NOW)),
+    ("ERR Unknown node x", lambda c: set_slot_node(c.operations, 5, "x", False, NOW)),
+    ("ERR Target node is not a master", lambda c: set_slot_node(c.operations, 5, D, False, NOW)),
     (
         "ERR Can't assign hashslot 5 to a different node while I still hold keys for this hash slot.",
-        lambda c: c.operations.set_slot_node(5, B, True, NOW),
+        lambda c: set_slot_node(c.operations, 5, B, True, NOW),
     ),
     ("ERR Invalid config epoch specified: -1", lambda c: c.operations.set_config_epoch(-1, NOW)),
     (
@@ -133,7 +134,7 @@ def test_operations_refused_on_a_replica() -> None:
     state = make_saved_state(primary(B, 2), replica(ME, B, NodeFlag.MYSELF))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     with pytest.raises(ClusterError, match=r"^ERR Please use SETSLOT only with masters\.$"):
-        cluster.operations.set_slot_stable(1, NOW)
+        set_slot_stable(cluster.operations, 1, NOW)
     with pytest.raises(ClusterError, match=r"^ERR Can't forget my master!$"):
         cluster.operations.forget(B, NOW)
     effects = cluster.operations.reset(False, True, NOW)
@@ -154,7 +155,7 @@ def test_set_config_epoch_and_bumpepoch() -> None:
 
 def test_addslots_clears_importing_and_reset_clears_all_open_slots() -> None:
     cluster = three_shard_machine()
-    cluster.operations.set_slot_importing(THIRD, B, NOW)
+    set_slot_importing(cluster.operations, THIRD, B, NOW)
     cluster.operations.del_slots([THIRD], NOW)
     cluster.operations.add_slots([THIRD], NOW)
     assert not cluster.slotmap.importing and cluster.slotmap.owner_of(THIRD) == ME
@@ -166,18 +167,18 @@ def test_only_ownership_changes_are_fsynced() -> None:
     """As in Redis, a power loss may lose an open-slot mark but never a change of owner."""
     cluster = three_shard_machine()
     give = cluster.operations
-    assert give.set_slot_importing(THIRD, B, NOW)[0] == Persist(durable=False)
-    assert give.set_slot_migrating(0, B, NOW)[0] == Persist(durable=False)
-    assert give.set_slot_stable(0, NOW)[0] == Persist(durable=False)
-    assert give.set_slot_node(THIRD, ME, False, NOW)[0] == Persist(), "gaining a slot and a new epoch is saved durably"
-    assert give.set_slot_node(1, B, False, NOW)[0] == Persist(), "giving a slot away is saved durably"
-    assert give.set_slot_node(1, B, False, NOW)[0] == Persist(durable=False), "an unchanged owner needs no fsync"
+    assert set_slot_importing(give, THIRD, B, NOW)[0] == Persist(durable=False)
+    assert set_slot_migrating(give, 0, B, NOW)[0] == Persist(durable=False)
+    assert set_slot_stable(give, 0, NOW)[0] == Persist(durable=False)
+    assert set_slot_node(give, THIRD, ME, False, NOW)[0] == Persist(), "gaining a slot and a new epoch is saved durably"
+    assert set_slot_node(give, 1, B, False, NOW)[0] == Persist(), "giving a slot away is saved durably"
+    assert set_slot_node(give, 1, B, False, NOW)[0] == Persist(durable=False), "an unchanged owner needs no fsync"
 
 
 def test_assigning_the_last_slot_away_makes_a_replica() -> None:
     state = make_saved_state(primary(B, 2), replace(primary(ME, 1, NodeFlag.MYSELF), slots=slots_to_bitmap([9])))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
-    effects = cluster.operations.set_slot_node(9, B, False, NOW)
+    effects = set_slot_node(cluster.operations, 9, B, False, NOW)
     assert effects_of_type(effects, RoleChanged) == [RoleChanged(B, address(B))]
     assert cluster.myself.is_replica and cluster.myself.primary is cluster.members[B]
 

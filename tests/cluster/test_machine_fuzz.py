@@ -20,7 +20,6 @@ from hashslot.cluster.events import (
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slotmap import slots_to_bits
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL, PRIMARY, REPLICA
 from hashslot.gossip.messages import (
@@ -42,7 +41,8 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
-from tests.support.machines import ME, NOW, B, C, D, three_shard_machine
+from tests.support.machines import ME, NOW, B, C, D, slots_to_bitmap, three_shard_machine
+from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node
 
 POOL = [ME, B, C, D, *(NodeId(digit * 40) for digit in "16789af")]
 IPS = ["10.0.0.11", "10.0.0.12", "10.0.0.13", "10.0.0.99", "", "::1"]
@@ -144,9 +144,9 @@ class MachineFuzzer:
             lambda: operations.reset(random.random() < 0.3, False, now_ms),
             lambda: operations.add_slots([slot], now_ms) if self.cluster.slot_owner(slot) is None else [],
             lambda: operations.del_slots([slot], now_ms),
-            lambda: operations.set_slot_migrating(slot, node, now_ms),
-            lambda: operations.set_slot_importing(slot, node, now_ms),
-            lambda: operations.set_slot_node(slot, node, False, now_ms),
+            lambda: set_slot_migrating(operations, slot, node, now_ms),
+            lambda: set_slot_importing(operations, slot, node, now_ms),
+            lambda: set_slot_node(operations, slot, node, False, now_ms),
             lambda: operations.bump_epoch(now_ms)[2],
         )
         # A reset discards all accumulated state, so keep it rare.

@@ -20,7 +20,6 @@ from hashslot.cluster.events import (
     Tick,
 )
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import (
     SLOT_COUNT,
@@ -58,6 +57,7 @@ from tests.support.machines import (
     ping,
     primary,
     replica,
+    slots_to_bitmap,
     three_shard_machine,
 )
 

@@ -33,7 +33,6 @@ from hashslot.cluster.migration import (
 )
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slotmap import SlotGrant
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import MessageType, NodeFlag
 from tests.support.machines import (
@@ -50,6 +49,7 @@ from tests.support.machines import (
     ping,
     primary,
     replica,
+    slots_to_bitmap,
 )
 
 NAME, SOURCE, TARGET, OTHER = "f" * 40, NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)

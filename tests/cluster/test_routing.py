@@ -17,6 +17,7 @@ from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.members import PRIMARY, Member
 from hashslot.gossip.messages import NodeFlag
 from tests.support.machines import ME, NOW, SETTINGS, THIRD, B, C, make_saved_state, primary, replica, three_shard_machine
+from tests.support.setslot import set_slot_importing, set_slot_migrating
 
 IP = ClientProfile()
 ALL, NONE, HALF, ONE_GONE = (
@@ -87,7 +88,7 @@ def test_owner_serves_and_other_nodes_redirect() -> None:
 )
 def test_routing_of_a_migrating_slot(keys: KeyPresence, reply: str) -> None:
     cluster = ok_cluster()
-    cluster.operations.set_slot_migrating(MINE, B, NOW)
+    set_slot_migrating(cluster.operations, MINE, B, NOW)
     assert route_request(cluster, MINE, keys) == reply
     assert route_request(cluster, MINE, moves=True) == "here"
     assert route_request(cluster, MINE, sharded=True) == "here"
@@ -104,7 +105,7 @@ def test_routing_of_a_migrating_slot(keys: KeyPresence, reply: str) -> None:
 )
 def test_routing_of_an_importing_slot(keys: KeyPresence, reply: str) -> None:
     cluster = ok_cluster()
-    cluster.operations.set_slot_importing(THEIRS, B, NOW)
+    set_slot_importing(cluster.operations, THEIRS, B, NOW)
     assert route_request(cluster, THEIRS, keys, asking=True) == reply
     assert route_request(cluster, THEIRS, keys) == MOVED
     assert route_request(cluster, THEIRS, moves=True) == "here"
@@ -152,8 +153,8 @@ def test_replica_accepts_setslot_only_from_its_primary() -> None:
 def test_open_slots_follow_a_failover_of_the_other_end(way: str) -> None:
     cluster = ok_cluster()
     slot = THEIRS if way == "importing" else MINE
-    begin = cluster.operations.set_slot_importing if way == "importing" else cluster.operations.set_slot_migrating
-    begin(slot, B, NOW)
+    begin = set_slot_importing if way == "importing" else set_slot_migrating
+    begin(cluster.operations, slot, B, NOW)
     successor = Member(NodeId("e" * 40), Address("10.0.0.14", 7000, 17000), PRIMARY, NOW, shard_id=ShardId("7" * 40))
     cluster.members[B].shard_id = successor.shard_id
     cluster.gossip.members.add(successor)
@@ -165,7 +166,7 @@ def test_open_slots_follow_a_failover_of_the_other_end(way: str) -> None:
 
 def test_importing_slot_is_not_reassigned_by_a_third_partys_claim() -> None:
     cluster = ok_cluster()
-    cluster.operations.set_slot_importing(THEIRS, B, NOW)
+    set_slot_importing(cluster.operations, THEIRS, B, NOW)
     claims.apply_claim(cluster, cluster.members[C], 9, cluster.slotmap.bits(B))
     assert cluster.slotmap.owner_of(THEIRS) == B and cluster.slotmap.owner_of(THEIRS + 1) == C
     assert cluster.slotmap.importing == {THEIRS: B}

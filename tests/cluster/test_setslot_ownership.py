@@ -13,7 +13,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.operations import SetSlotRequest, SlotAction
 from hashslot.cluster.slotmap import SlotGrant
-from hashslot.cluster.slots import bitmap_to_slots, slots_to_bitmap
+from hashslot.cluster.slots import bitmap_to_slots
 from hashslot.gossip.events import Tick
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.messages import MessageType, NodeFlag, Update
@@ -31,7 +31,9 @@ from tests.support.machines import (
     ping,
     primary,
     replica,
+    slots_to_bitmap,
 )
+from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node
 
 MINE, THEIRS = SLOTS[ME][0], SLOTS[B][0]
 T = SETTINGS.node_timeout_ms
@@ -59,7 +61,7 @@ def test_source_yields_a_migrating_slot_to_the_targets_first_claim_in_any_epoch(
     cluster = cluster_of_four()
     target = OutboundPeer(cluster, B)
     send_claim(target, B, 2)
-    cluster.operations.set_slot_migrating(MINE, B, NOW)
+    set_slot_migrating(cluster.operations, MINE, B, NOW)
     cluster.myself.config_epoch = cluster.current_epoch = 9
     lost = [item for item in send_claim(target, B, 2, gets=MINE) if isinstance(item, SlotsLost)]
     assert lost == [SlotsLost((MINE,))]
@@ -71,7 +73,7 @@ def test_migrating_slot_is_not_yielded_to_other_nodes_or_to_an_old_claim() -> No
     target, other = OutboundPeer(cluster, B), OutboundPeer(cluster, C)
     cluster.myself.config_epoch = cluster.current_epoch = 9
     send_claim(target, B, 2, gets=MINE)
-    cluster.operations.set_slot_migrating(MINE, B, NOW)
+    set_slot_migrating(cluster.operations, MINE, B, NOW)
     send_claim(target, B, 2, gets=MINE)
     assert cluster.slotmap.owner_of(MINE) == ME, "a claim sent before the handover may be stale"
     send_claim(other, C, 3, gets=MINE)
@@ -96,7 +98,7 @@ def test_importing_slot_that_no_node_claims_is_taken() -> None:
     cluster = cluster_of_four()
     source = OutboundPeer(cluster, B)
     send_claim(source, B, 2)
-    cluster.operations.set_slot_importing(THEIRS, B, NOW)
+    set_slot_importing(cluster.operations, THEIRS, B, NOW)
     unowned_slots.claim_unowned_slots(cluster, NOW)
     unowned_slots.claim_unowned_slots(cluster, NOW + 3 * T)
     assert cluster.slotmap.owner_of(THEIRS) == B, "as long as the source claims it"
@@ -110,7 +112,7 @@ def test_importing_slot_that_no_node_claims_is_taken() -> None:
 
 def test_target_takes_a_slot_that_only_the_source_was_told_about_once_every_node_has_answered() -> None:
     cluster = cluster_of_four()
-    cluster.operations.set_slot_importing(THEIRS, B, NOW)
+    set_slot_importing(cluster.operations, THEIRS, B, NOW)
     send_claim(OutboundPeer(cluster, B), B, 2, gives=THEIRS)
     unowned_slots.claim_unowned_slots(cluster, NOW)
     for node in (B, C, D):
@@ -123,7 +125,7 @@ def test_target_takes_a_slot_that_only_the_source_was_told_about_once_every_node
 @pytest.mark.parametrize("case", ["unclaimed", "a primary is silent", "another has it", "the target is not replaced"])
 def test_source_reclaims_a_slot_whose_target_was_replaced(case: str) -> None:
     cluster = cluster_of_four()
-    cluster.operations.set_slot_node(MINE, B, False, NOW)
+    set_slot_node(cluster.operations, MINE, B, False, NOW)
     if case == "the target is not replaced":
         send_claim(OutboundPeer(cluster, B), B, 2)
     else:
@@ -153,8 +155,8 @@ def after_import() -> ClusterMachine:
     cluster = cluster_of_four()
     for node, epoch in ((B, 2), (C, 3)):
         send_claim(OutboundPeer(cluster, node), node, epoch)
-    cluster.operations.set_slot_importing(THEIRS, B, NOW)
-    cluster.operations.set_slot_node(THEIRS, ME, True, NOW)
+    set_slot_importing(cluster.operations, THEIRS, B, NOW)
+    set_slot_node(cluster.operations, THEIRS, ME, True, NOW)
     assert cluster.slotmap.owner_of(THEIRS) == ME and cluster.myself.config_epoch > 3
     return cluster
 
@@ -186,8 +188,8 @@ def test_own_successor_gets_the_imported_slot_with_the_others() -> None:
         state, nodes=tuple(replace(item, shard_id=ShardId(ME)) if item.id == B else item for item in state.nodes)
     )
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
-    cluster.operations.set_slot_importing(THEIRS, B, NOW)
-    cluster.operations.set_slot_node(THEIRS, ME, True, NOW)
+    set_slot_importing(cluster.operations, THEIRS, B, NOW)
+    set_slot_node(cluster.operations, THEIRS, ME, True, NOW)
     send_claim(OutboundPeer(cluster, B), B, 40)
     assert cluster.slotmap.owner_of(THEIRS) == ME
     send_claim(OutboundPeer(cluster, D), D, 50, slots=slots_to_bitmap([*SLOTS[ME], THEIRS]))
@@ -203,7 +205,7 @@ def test_third_node_wins_the_imported_slot_with_a_higher_epoch() -> None:
 def test_slot_migrating_back_is_not_defended_against_its_source() -> None:
     cluster = after_import()
     send_claim(OutboundPeer(cluster, B), B, 2, gives=THEIRS)
-    cluster.operations.set_slot_migrating(THEIRS, B, NOW)
+    set_slot_migrating(cluster.operations, THEIRS, B, NOW)
     send_claim(OutboundPeer(cluster, B), B, 2)
     assert cluster.slotmap.owner_of(THEIRS) == B
 
@@ -211,7 +213,7 @@ def test_slot_migrating_back_is_not_defended_against_its_source() -> None:
 def test_setslot_node_bumps_the_epoch_even_without_an_importing_mark() -> None:
     """A failover clears open slots. Without a new epoch, the claim would lose to the source's."""
     cluster = cluster_of_four()
-    cluster.operations.set_slot_node(THEIRS, ME, True, NOW)
+    set_slot_node(cluster.operations, THEIRS, ME, True, NOW)
     assert cluster.myself.config_epoch > 3 and cluster.slotmap.recent_import_bits() == 1 << THEIRS
 
 

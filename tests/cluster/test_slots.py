@@ -21,9 +21,9 @@ from hashslot.cluster.slots import (
     parse_slot,
     parse_slot_assignment,
     ranges_to_bitmap,
-    slots_to_bitmap,
     slots_to_ranges,
 )
+from tests.support.machines import slots_to_bitmap
 
 slot_sets = st.sets(st.integers(0, 16383), max_size=200)
 
@@ -172,16 +172,14 @@ def test_ranges_and_bitmaps_round_trip(slots: set[int]) -> None:
 
 
 def test_bitmap_bit_order_matches_the_bus() -> None:
-    assert slots_to_bitmap([0, 7, 9, 16383])[:2] == b"\x81\x02"
-    assert slots_to_bitmap([16383])[2047] == 0x80
+    assert ranges_to_bitmap([(0, 0), (7, 7), (9, 9), (16383, 16383)])[:2] == b"\x81\x02"
+    assert ranges_to_bitmap([(16383, 16383)])[2047] == 0x80
     assert bitmap_to_ranges(b"\xff" * 2048) == [(0, 16383)]
     assert len(bitmap_to_ranges(b"\x55" * 2048)) == 8192
 
 
 @pytest.mark.parametrize("slot", [-1, 16384, 2**40])
 def test_bitmaps_reject_out_of_range_slots(slot: int) -> None:
-    with pytest.raises(IndexError):
-        slots_to_bitmap([slot])
     with pytest.raises(IndexError):
         ranges_to_bitmap([(slot, slot)])
     with pytest.raises(IndexError):

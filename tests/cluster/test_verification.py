@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from hashslot.cluster.epochs import MAX_EPOCH_JUMP
 from hashslot.cluster.events import CloseLink, Connect, DeliverPublish, Effect, Log, PauseWrites, Persist, SendMessage, Tick
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.events import LinkClosed, LinkOpened, MessageReceived
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import (
@@ -49,8 +48,10 @@ from tests.support.machines import (
     ping,
     primary,
     replica,
+    slots_to_bitmap,
     three_shard_machine,
 )
+from tests.support.setslot import set_slot_migrating
 
 ALL = slots_to_bitmap(range(SLOT_COUNT))
 PONG = MessageType.PONG
@@ -354,7 +355,7 @@ def test_newcomer_cannot_take_slots_from_a_healthy_owner() -> None:
     assert {node: cluster.slotmap.count(node) for node in (ME, B, C)} == {node: len(own) for node, own in SLOTS.items()}
     assert any(isinstance(item, Log) and "Cluster bus: rejected" in item.text for item in effects)
     slot = SLOTS[ME][0]
-    cluster.operations.set_slot_migrating(slot, STRANGER, NOW)
+    set_slot_migrating(cluster.operations, slot, STRANGER, NOW)
     cluster.step(MessageReceived(link, claim), NOW)
     assert cluster.slotmap.owner_of(slot) == STRANGER, "it gets a slot that is migrated to it"
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from hashslot.cluster.events import Effect, Log, Tick
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import MessageType, NodeFlag, Ping, Update
 from tests.support.machines import (
@@ -18,6 +17,7 @@ from tests.support.machines import (
     OutboundPeer,
     header,
     ping,
+    slots_to_bitmap,
     three_shard_machine,
 )
 

@@ -8,7 +8,8 @@ from hashslot.gossip.messages import Message
 
 
 def test_every_message_has_a_treatment_in_every_state() -> None:
-    assert {state: set(row) for state, row in TREATMENTS.items()} == dict.fromkeys(LinkState, set(get_args(Message)))
+    for state in LinkState:
+        assert set(TREATMENTS[state]) == set(get_args(Message))
 
 
 def test_only_links_that_this_node_opened_to_a_member_are_trusted() -> None:

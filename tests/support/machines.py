@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from random import Random
 
 from msgspec.structs import replace
@@ -14,11 +15,11 @@ from hashslot.cluster.events import (
 )
 from hashslot.cluster.machine import ClusterMachine, MachineSettings
 from hashslot.cluster.saved_state import SavedNode, SavedState
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.events import GossipEvent
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.messages import (
     NO_SLOTS,
+    SLOT_BITMAP_BYTES,
     SLOT_COUNT,
     BusHeader,
     Extensions,
@@ -35,6 +36,16 @@ ME, B, C, D = (NodeId(letter * 40) for letter in "5bcd")
 STRANGER = NodeId("9" * 40)
 THIRD = SLOT_COUNT // 3
 SLOTS = {ME: range(THIRD), B: range(THIRD, 2 * THIRD), C: range(2 * THIRD, SLOT_COUNT)}
+
+
+def slots_to_bitmap(slots: Iterable[int]) -> bytes:
+    """Return the 2048-byte bitmap in which exactly `slots` are set."""
+    bitmap = bytearray(SLOT_BITMAP_BYTES)
+    for slot in slots:
+        bitmap[slot >> 3] |= 1 << (slot & 7)
+    return bytes(bitmap)
+
+
 _BITMAPS = {node: slots_to_bitmap(slots) for node, slots in SLOTS.items()}
 
 

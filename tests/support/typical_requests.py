@@ -178,7 +178,7 @@ def build_requests() -> dict[str, list[bytes]]:
 
 
 def _request_from_syntax(command: Command) -> list[str]:
-    args = command.full_name.split()
+    args = command.name.upper().split("|")
     key = _KEYS.get(command.group, command.group) or command.name.partition(".")[0]
     return args + [arg for one in parse_syntax(command.syntax, len(args)) for arg in _argument_values(one, key)]
 

@@ -16,7 +16,7 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.types.tdigest import DEFAULT_COMPRESSION, WEIGHT_MAX, DigestOverflow, DigestTooLarge, DigestView, TDigest
+from hashslot.node.types.tdigest import DEFAULT_COMPRESSION, WEIGHT_MAX, DigestOverflow, DigestTooLarge, TDigest
 
 group = CommandGroup("module")
 
@@ -53,14 +53,6 @@ def _create_digest(compression: int) -> TDigest:
         return TDigest(compression)
     except DigestTooLarge:
         raise CommandError(_TOO_LARGE) from None
-
-
-def _lookup_view(ctx: Context, key: bytes) -> DigestView | None:
-    """Return a view for querying ranks and quantiles of the t-digest at `key`, or None if it has no observations.
-
-    Raises: CommandError if the key does not exist or holds another type.
-    """
-    return require_for_read(ctx, key, TDigest, _MISSING).view()
 
 
 @group.command(

@@ -54,7 +54,7 @@ def test_standalone_node_rejects_cluster_commands(name: str) -> None:
     redis = Harness()
     command = COMMANDS.find_by_full_name(name.encode())
     assert command is not None
-    args = command.full_name.split()
+    args = command.name.upper().split("|")
     args += ["1"] * (abs(command.arity) - len(args))
     assert redis.error(*args) == NOT_CLUSTERED
 

@@ -68,8 +68,8 @@ def test_every_write_command_has_a_generator() -> None:
     requests = [template for templates in TEMPLATES.values() for template in templates if isinstance(template[0], bytes)]
     lines = [*(blocking for blocking, _ in BLOCKING_COMMANDS), *sum(_WITHOUT_TEMPLATE.values(), ()), *_NOT_IN_CLUSTERS]
     requests += [line.encode().split() for line in lines]
-    generated = {COMMANDS.resolve(request).full_name for request in requests}
-    writes = {command.full_name for command in COMMANDS.iter_with_subcommands() if command.flags & Flag.WRITE}
+    generated = {COMMANDS.resolve(request).name for request in requests}
+    writes = {command.name for command in COMMANDS.iter_with_subcommands() if command.flags & Flag.WRITE}
     assert len(writes) > 150
     assert writes - generated == set()
 

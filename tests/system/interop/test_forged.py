@@ -18,7 +18,6 @@ import pytest
 from msgspec.structs import replace
 from redis.crc import key_slot
 
-from hashslot.cluster.slots import slots_to_bitmap
 from hashslot.gossip.codec import encode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import (
@@ -36,6 +35,7 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
+from tests.support.machines import slots_to_bitmap
 from tests.support.polling import until
 from tests.support.up import UpProcess
 

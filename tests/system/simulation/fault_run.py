@@ -32,6 +32,7 @@ from hashslot.gossip.messages import NodeFlag
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
+from tests.support.setslot import set_slot_stable
 from tests.system.simulation.fault_counts import FaultRunCounts
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.fault_nodes import FaultRunNode, contents, new_random, slot_of
@@ -411,7 +412,7 @@ class FaultRun(CheckedWorld):
                 if host.cluster.myself.is_primary and host is not owner:
                     self.move_keys(slot, host, owner)
                 if host.cluster.myself.is_primary:
-                    host.apply_effects(host.cluster.operations.set_slot_stable(slot, host.now_ms))
+                    host.apply_effects(set_slot_stable(host.cluster.operations, slot, host.now_ms))
 
     def move_keys(self, slot: int, source: FaultRunNode, target: FaultRunNode) -> None:
         """Move all keys of `slot` from `source` to `target`, as MIGRATE does."""

@@ -15,6 +15,7 @@ from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
+from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node, set_slot_stable
 
 
 def meet_and_wait(world: CheckedWorld, nodes: list[SimNode]) -> None:
@@ -151,15 +152,15 @@ def test_slot_moves_with_the_setslot_sequence_of_redis_cli() -> None:
     source, target, _ = nodes
     for node, order, other in ((target, "importing", source), (source, "migrating", target)):
         operations = node.cluster.operations
-        open_slot = operations.set_slot_importing if order == "importing" else operations.set_slot_migrating
-        node.apply_effects(open_slot(1, other.id, world.now_ms))
+        open_slot = set_slot_importing if order == "importing" else set_slot_migrating
+        node.apply_effects(open_slot(operations, 1, other.id, world.now_ms))
     assert not source.cluster.served_slots[1] and not target.cluster.served_slots[1]
     world.run(2000)
     assert {owner_names(world, node, 1) for node in nodes} == {"n0"}
     before = target.cluster.myself.config_epoch
-    target.apply_effects(target.cluster.operations.set_slot_node(1, target.id, True, world.now_ms))
+    target.apply_effects(set_slot_node(target.cluster.operations, 1, target.id, True, world.now_ms))
     assert target.cluster.myself.config_epoch > max(before, 3), "a new epoch for the new owner"
-    source.apply_effects(source.cluster.operations.set_slot_node(1, target.id, False, world.now_ms))
+    source.apply_effects(set_slot_node(source.cluster.operations, 1, target.id, False, world.now_ms))
     world.run_until(lambda: {owner_names(world, node, 1) for node in nodes} == {"n1"}, 1000)
     world.run_until(world.has_converged, 3000)
     assert target.cluster.served_slots[1] and not source.cluster.slotmap.migrating and not target.cluster.slotmap.importing
@@ -171,14 +172,14 @@ def test_owner_of_an_importing_slot_changes_only_by_setslot() -> None:
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
     importer, source, other = nodes
     first, _ = source.cluster.slotmap.ranges_of(source.id)[0]
-    importer.apply_effects(importer.cluster.operations.set_slot_importing(first, source.id, world.now_ms))
-    other.apply_effects(other.cluster.operations.set_slot_importing(first, source.id, world.now_ms))
-    other.apply_effects(other.cluster.operations.set_slot_node(first, other.id, False, world.now_ms))
-    source.apply_effects(source.cluster.operations.set_slot_node(first, other.id, False, world.now_ms))
+    importer.apply_effects(set_slot_importing(importer.cluster.operations, first, source.id, world.now_ms))
+    other.apply_effects(set_slot_importing(other.cluster.operations, first, source.id, world.now_ms))
+    other.apply_effects(set_slot_node(other.cluster.operations, first, other.id, False, world.now_ms))
+    source.apply_effects(set_slot_node(source.cluster.operations, first, other.id, False, world.now_ms))
     world.run(5000)
     assert owner_names(world, source, first) == other.name
     assert owner_names(world, importer, first) == source.name
-    importer.apply_effects(importer.cluster.operations.set_slot_stable(first, world.now_ms))
+    importer.apply_effects(set_slot_stable(importer.cluster.operations, first, world.now_ms))
     world.run_until(lambda: owner_names(world, importer, first) == other.name, 3000)
 
 
