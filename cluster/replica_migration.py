@@ -9,7 +9,7 @@ from __future__ import annotations
 from hashslot.cluster import in_sync_set, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.gossip.members import FAIL, MIGRATE_TO, PFAIL, Member
+from hashslot.gossip.members import MIGRATE_TO, PFAIL, Member
 
 DELAY_MS = 5000
 
@@ -41,28 +41,28 @@ def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
         core.orphaned_since_ms.clear()
         return
     primaries = [member for member in core.members.values() if member.is_primary and not member.is_failed]
-    orphans = [
-        member
-        for member in primaries
-        if member.flags & MIGRATE_TO and member.slot_count and not _count_working_replicas(member)
-    ]
-    ids = {member.id for member in orphans}
-    for node in [node for node in core.orphaned_since_ms if node not in ids]:
-        del core.orphaned_since_ms[node]
-    for node in ids:
-        core.orphaned_since_ms.setdefault(node, now_ms)
-    if not orphans or own_primary.is_failed or _count_working_replicas(own_primary) <= core.settings.migration_barrier:
-        return
-    most = max(_count_working_replicas(member) for member in primaries)
-    donors = [member for member in primaries if _count_working_replicas(member) == most]
-    ready = [
-        member for member in orphans if now_ms - core.orphaned_since_ms[member.id] > DELAY_MS and not member.flags & PFAIL
-    ]
-    if most < 2 or own_primary not in donors or not ready:
-        return
-    candidates = [member for donor in donors for member in donor.replicas if not member.flags & FAIL]
-    if min(candidates, key=lambda member: member.id) is core.myself:
-        target = min(ready, key=lambda member: member.id)
+    orphans = _track_orphans(core, primaries, now_ms)
+    if orphans and _is_chosen_to_move(core, own_primary, primaries):
+        target = min(orphans, key=lambda member: member.id)
         core.outbox.log(Level.NOTICE, f"Migrating to orphaned master {target.id}")
         core.orphaned_since_ms.clear()
         roles.replicate(core, target)
+
+
+def _track_orphans(core: ClusterCore, primaries: list[Member], now_ms: int) -> list[Member]:
+    """Record since when each of `primaries` has had no working replica, and return those that have waited long enough."""
+    orphans = [each for each in primaries if each.flags & MIGRATE_TO and each.slot_count]
+    orphans = [each for each in orphans if not _count_working_replicas(each)]
+    since_ms = core.orphaned_since_ms = {each.id: core.orphaned_since_ms.get(each.id, now_ms) for each in orphans}
+    return [each for each in orphans if now_ms - since_ms[each.id] > DELAY_MS and not each.flags & PFAIL]
+
+
+def _is_chosen_to_move(core: ClusterCore, own_primary: Member, primaries: list[Member]) -> bool:
+    """Return whether `own_primary` can spare this replica, and it has the lowest ID among those of the fullest shards."""
+    count = _count_working_replicas(own_primary)
+    if own_primary not in primaries or count <= max(core.settings.migration_barrier, 1):
+        return False
+    if any(_count_working_replicas(primary) > count for primary in primaries):
+        return False
+    donors = [primary for primary in primaries if _count_working_replicas(primary) == count]
+    return core.myself.id == min(replica.id for donor in donors for replica in donor.replicas if not replica.is_failed)

@@ -34,61 +34,64 @@ _DOWN = PFAIL | FAIL
 
 def tick(gossip: GossipCore, now_ms: int) -> None:
     """Check every member: reconnect, send pings that are due, set PFAIL on timeouts and expire handshakes."""
-    timeout_ms = gossip.timeout_ms
-    half_ms = timeout_ms // 2
-    if now_ms - gossip.ticked_ms > half_ms:
+    if now_ms - gossip.ticked_ms > gossip.timeout_ms // 2:
         adjust_after_suspend(gossip, now_ms)
     gossip.ticked_ms = gossip.caught_up_ms = now_ms
-    idle_ms = ping_period_ms(gossip)
-    suspects: dict[NodeId, Member] = {}
-    new_suspects: list[Member] = []
-    overdue: list[Member] = []
-    for member in gossip.members.all_members:
-        flags = member.flags
-        if flags & MYSELF:
-            continue
-        if flags & PFAIL:
-            suspects[member.id] = member
-        if flags & NOADDR:
-            # A different node answers at its address. Redis never marks such a member as failed, so its replicas wait
-            # forever.
-            member.ping_sent_ms = member.ping_sent_ms or now_ms
-            if not flags & HANDSHAKE and _handle_overdue_ping(gossip, member, now_ms):
-                new_suspects.append(member)
-            continue
-        link = member.link
-        if flags & HANDSHAKE:
-            if now_ms - member.created_ms > gossip.handshake_timeout_ms:
-                overdue.append(member)
-            elif link is None:
-                gossip.connect(member, now_ms)
-            continue
-        if link is None:
-            gossip.connect(member, now_ms)
-        elif member.meet_sent_ms:
-            _resend_meet_if_needed(gossip, member, link, now_ms)
-        if not member.ping_sent_ms:
-            is_due = now_ms - member.pong_received_ms > idle_ms or now_ms - member.acked_ping_ms > timeout_ms
-            if is_due and member.link is not None:
-                gossip.send_ping(member.link, MessageType.PING, now_ms)
-            if link is not None and len(link.pending_pings) > 1 and now_ms - link.pending_pings[0] > half_ms:
-                gossip.drop_link(link)  # PONGs have been lost, so the next ones cannot be matched to their PINGs.
-        elif now_ms - member.ping_sent_ms + member.prior_silence_ms > half_ms and _handle_overdue_ping(
-            gossip, member, now_ms
-        ):
-            new_suspects.append(member)
-    suspects.update((member.id, member) for member in new_suspects)
-    gossip.suspects = suspects
-    if new_suspects:
-        _spread_suspicion(gossip, new_suspects, now_ms)
-    for member in overdue:
-        handshake.abandon_handshake(gossip, member, now_ms)
+    _check_members(gossip, now_ms)
     if gossip.pending_fails or gossip.address_claims:
         verification.tick(gossip, now_ms)
     if len(gossip.members) >= LARGE_CLUSTER_SIZE:
         _ping_round_robin(gossip, now_ms)
     if gossip.ticks % TICKS_PER_RANDOM_PING == 0:
         _ping_random_member(gossip, now_ms)
+
+
+def _check_members(gossip: GossipCore, now_ms: int) -> None:
+    """Keep in contact with each other member, report those that have just timed out, and drop expired handshakes."""
+    period_ms = ping_period_ms(gossip)
+    suspects: dict[NodeId, Member] = {}
+    new_suspects: list[Member] = []
+    overdue: list[Member] = []
+    for member in gossip.members.all_members:
+        flags = member.flags
+        if flags & PFAIL:
+            suspects[member.id] = member
+        if not flags & (MYSELF | HANDSHAKE):
+            if _check_member(gossip, member, period_ms, now_ms):
+                new_suspects.append(member)
+        elif not flags & (MYSELF | NOADDR):
+            if now_ms - member.created_ms > gossip.handshake_timeout_ms:
+                overdue.append(member)
+            elif member.link is None:
+                gossip.connect(member, now_ms)
+    suspects.update((member.id, member) for member in new_suspects)
+    gossip.suspects = suspects
+    if new_suspects:
+        _spread_suspicion(gossip, new_suspects, now_ms)
+    for member in overdue:
+        handshake.abandon_handshake(gossip, member, now_ms)
+
+
+def _check_member(gossip: GossipCore, member: Member, period_ms: int, now_ms: int) -> bool:
+    """Reconnect to `member` or ping it, if its last PONG is older than `period_ms`. Return whether it has just timed out."""
+    link, timeout_ms = member.link, gossip.timeout_ms
+    if member.flags & NOADDR:
+        # A different node answers at its address. Redis never marks such a member as failed, so its replicas wait forever.
+        member.ping_sent_ms = member.ping_sent_ms or now_ms
+        return _handle_overdue_ping(gossip, member, now_ms)
+    if link is None:
+        gossip.connect(member, now_ms)
+    elif member.meet_sent_ms:
+        _resend_meet_if_needed(gossip, member, link, now_ms)
+    if member.ping_sent_ms:
+        is_late = now_ms - member.ping_sent_ms + member.prior_silence_ms > timeout_ms // 2
+        return is_late and _handle_overdue_ping(gossip, member, now_ms)
+    is_due = now_ms - member.pong_received_ms > period_ms or now_ms - member.acked_ping_ms > timeout_ms
+    if is_due and member.link is not None:
+        gossip.send_ping(member.link, MessageType.PING, now_ms)
+    if link is not None and len(link.pending_pings) > 1 and now_ms - link.pending_pings[0] > timeout_ms // 2:
+        gossip.drop_link(link)  # PONGs have been lost, so the next ones cannot be matched to their PINGs.
+    return False
 
 
 def adjust_after_suspend(gossip: GossipCore, now_ms: int) -> None:

@@ -146,23 +146,16 @@ class Report:
         metric = figure or self.scenario.chart.y or (self.figures[0] if self.figures else "")
         if not metric:
             raise ScenarioError("There is no metric to plot. Return one from the scenario, such as {'gap_ms': 12}.")
-        metric = resolve_name(metric, self.figures, "metric")
+        return self._draw_metric(title, resolve_name(metric, self.figures, "metric"))
+
+    def _draw_metric(self, title: str, metric: str) -> str:
+        """Return an SVG chart of `metric`: lines if the parameter on the x-axis is numeric, and otherwise bars."""
         x = self._choose_x_parameter()
-        others = [name for name in self.swept if name != x]
-        by = self.scenario.chart.by
-        if by in others:
-            others = [by, *(name for name in others if name != by)]
-        groups: dict[str, dict[Any, list[ScenarioRun]]] = {}
-        for run in (run for run in self.runs if run.figures.get(metric) is not None):
-            name = ", ".join(
-                _format_legend_value(parameter, run.parameters[parameter]) for parameter in others
-            ) or format_label(metric)
-            groups.setdefault(name, {}).setdefault(run.parameters[x] if x else "", []).append(run)
         xs: list[Any] = list(dict.fromkeys(run.parameters[x] if x else "" for run in self.runs))
         y_label, y_unit = _choose_unit(metric, _collect(metric, self.runs))
         summaries = {
             name: {x_value: [value / y_unit for value in self.summarize(metric, runs)] for x_value, runs in row.items()}
-            for name, row in groups.items()
+            for name, row in self._group_into_series(metric, x).items()
         }
         if all(isinstance(value, int | float) for value in xs) and len(xs) > 1:
             x_label, x_unit = _choose_unit(x, xs)
@@ -173,6 +166,16 @@ class Report:
             return draw_line_chart(title, x_label, y_label, lines)
         bars = {name: [row[at][1] if at in row else None for at in xs] for name, row in summaries.items()}
         return draw_bar_chart(title, format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
+
+    def _group_into_series(self, metric: str, x: str) -> dict[str, dict[Any, list[ScenarioRun]]]:
+        """Return the runs that have `metric`, by the legend text of their series and their value of the parameter `x`."""
+        others = sorted((name for name in self.swept if name != x), key=lambda name: name != self.scenario.chart.by)
+        series: dict[str, dict[Any, list[ScenarioRun]]] = {}
+        for run in self.runs:
+            if run.figures.get(metric) is not None:
+                legend = ", ".join(_format_legend_value(name, run.parameters[name]) for name in others)
+                series.setdefault(legend or format_label(metric), {}).setdefault(run.parameters.get(x, ""), []).append(run)
+        return series
 
     def _choose_x_parameter(self) -> str:
         """Return the name of the parameter to plot on the x-axis, among those that vary between runs; "" if none does.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
@@ -22,7 +21,6 @@ from hashslot.node.commands.streams.idempotency import record_idempotent_id
 from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import KEY_DELETE, KEY_METADATA, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
-from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.stream import NODE_BYTES_MAX, Stream
 from hashslot.node.types.stream_id import ID_MAX, MS_SHIFT, SEQUENCE_MASK, format_id, parse_id
 from hashslot.node.types.stream_producers import compute_message_id
@@ -215,24 +213,6 @@ def _parse_producer_option(options: _AddTrimOptions, args: Args, index: int, opt
     return index + 2
 
 
-@lru_cache(maxsize=256)
-def _parse_capped_options(strategy: bytes, sign: bytes, threshold: bytes) -> _AddTrimOptions | None:
-    """Parse the three arguments of an XADD trim clause, such as `MAXLEN ~ 1000`, into an options object.
-
-    Return None unless they are MAXLEN or MINID, `~` or `=`, and a valid threshold. This is a fast path for adding to a
-    capped stream with the ID `*`. The result is cached and shared, so callers must not modify it.
-    """
-    strategy = strategy.upper()
-    parsed_threshold = (
-        parse_int(threshold) if strategy == b"MAXLEN" else parse_id(threshold) if strategy == b"MINID" else None
-    )
-    if parsed_threshold is None or parsed_threshold < 0 or sign not in (b"~", b"="):
-        return None
-    return _AddTrimOptions(
-        id_index=5, strategy=strategy, threshold=parsed_threshold, threshold_index=4, approximate=sign == b"~"
-    )
-
-
 def _parse_trim_strategy(options: _AddTrimOptions, args: Args, index: int, strategy: bytes) -> int:
     """Parse the MAXLEN or MINID option at `args[index]` into `options`. Return the index of its threshold."""
     if options.strategy:
@@ -279,58 +259,55 @@ def xadd(ctx: Context, args: Args) -> Reply:
     With IDMP or IDMPAUTO (deduplication), a repeated message adds nothing and gets the ID of the original entry. The
     command is propagated with the actual ID and an exact trim threshold.
     """
-    key = args[1]
-    options, index = None, 2
-    if args[2] != b"*":
-        if len(args) <= 5 or args[5] != b"*" or (options := _parse_capped_options(args[2], args[3], args[4])) is None:
-            options = _parse_add_trim_options(ctx, args, True)
-        index = options.id_index
-    size = len(args) - index
-    if size == 3:  # Most entries have one field, and slicing is expensive.
-        field, value = args[-2], args[-1]
-        fields, values = [field], [value]
-        size = len(field) + len(value)
-    elif size < 3 or not size & 1:
-        raise arity_error("xadd")
-    else:
-        fields, values = args[index + 1 :: 2], args[index + 2 :: 2]
-        size = sum(map(len, fields)) + sum(map(len, values))
-    if options is not None and options.entry_id == 0 and not options.auto_sequence:
-        raise CommandError("ERR The ID specified in XADD must be greater than 0-0")
+    key, options = args[1], _parse_add_trim_options(ctx, args, True)
+    fields, values = _parse_entry(args, options)
     stream = existing = ctx.write_as(key, Stream)
     if stream is None:
-        if options is not None and not options.create_stream:
+        if not options.create_stream:
             return None
         stream = Stream()
-    if options is not None and options.producer:
+    if options.producer:
         options.idempotent_id = options.idempotent_id or compute_message_id(fields, values)
         if (duplicate_id := _find_duplicate_id(ctx, stream, options)) is not None:
             return duplicate_id
+    size = sum(map(len, fields)) + sum(map(len, values))
     if size > NODE_BYTES_MAX:
         raise CommandError("ERR Elements are too large to be stored")
-    if (options is None or options.entry_id is None) and stream.last_id < ID_MAX:
-        entry_id, id_text = stream.next_id(ctx.now_ms)
-    else:
-        entry_id = _resolve_explicit_id(stream, options)
-        id_text = format_id(entry_id)
+    entry_id, id_text = _choose_entry_id(stream, options, ctx.now_ms)
     if existing is None:
         ctx.set(key, stream)
-    node = ctx.node
-    stream.append(entry_id, fields, values, size, node.config)
+    stream.append(entry_id, fields, values, size, ctx.node.config)
+    _finish_xadd(ctx, args, stream, options, id_text)
+    if options.producer:
+        record_idempotent_id(ctx, key, stream, options.producer, options.idempotent_id, entry_id)
+    return id_text
+
+
+def _parse_entry(args: Args, options: _AddTrimOptions) -> tuple[list[bytes], list[bytes]]:
+    """Return the fields and the values in the XADD request `args`.
+
+    Raises: CommandError if there are none, a value is missing, or the ID in `options` is 0-0.
+    """
+    fields, values = args[options.id_index + 1 :: 2], args[options.id_index + 2 :: 2]
+    if not fields or len(fields) != len(values):
+        raise arity_error("xadd")
+    if options.entry_id == 0 and not options.auto_sequence:
+        raise CommandError("ERR The ID specified in XADD must be greater than 0-0")
+    return fields, values
+
+
+def _finish_xadd(ctx: Context, args: Args, stream: Stream, options: _AddTrimOptions, id_text: bytes) -> None:
+    """Trim `stream` if the XADD request `args` asks for it, notify observers, and propagate the entry as `id_text`."""
+    node, key = ctx.node, args[1]
     ctx.dirty += 1
     if ctx.observers:
         node.notify_observers(ctx.database, "xadd", key)
-    if options is not None and options.strategy and options.trim(ctx, stream) and ctx.observers:
+    if options.strategy and options.trim(ctx, stream) and ctx.observers:
         node.notify_observers(ctx.database, "xtrim", key)
     if node.replication.is_feeding or node.slow_path_flags:  # Skip rewriting the command if nothing consumes it.
-        if options is None:
-            ctx.propagate(args[0], key, id_text, *args[3:])
-        else:
-            has_full_id = options.entry_id is not None and not options.auto_sequence
-            options.propagate(ctx, args, stream, [args[index] if has_full_id else id_text, *args[index + 1 :]])
-    if options is not None and options.producer:
-        record_idempotent_id(ctx, key, stream, options.producer, options.idempotent_id, entry_id)
-    return id_text
+        given_id, *pairs = args[options.id_index :]
+        has_full_id = options.entry_id is not None and not options.auto_sequence
+        options.propagate(ctx, args, stream, [given_id if has_full_id else id_text, *pairs])
 
 
 def _find_duplicate_id(ctx: Context, stream: Stream, options: _AddTrimOptions) -> bytes | None:
@@ -347,23 +324,24 @@ def _find_duplicate_id(ctx: Context, stream: Stream, options: _AddTrimOptions) -
     return format_id(entry_id)
 
 
-def _resolve_explicit_id(stream: Stream, options: _AddTrimOptions | None) -> int:
-    """Return the new entry's ID for an XADD whose ID argument, parsed into `options`, is not `*`.
+def _choose_entry_id(stream: Stream, options: _AddTrimOptions, now_ms: int) -> tuple[int, bytes]:
+    """Return the ID of the entry that XADD adds to `stream`, as a number and as text.
 
-    For `<ms>-*`, the next free sequence number is filled in.
+    For `*` it comes from the time `now_ms`. For `<ms>-*`, the next free sequence number is filled in.
 
     Raises: CommandError if the ID is not greater than the stream's last ID, or the stream has run out of IDs.
     """
     last = stream.last_id
     if last == ID_MAX:
         raise CommandError("ERR The stream has exhausted the last possible ID, unable to add more items")
-    assert options is not None and options.entry_id is not None
+    if options.entry_id is None:
+        return stream.next_id(now_ms)
     entry_id = options.entry_id
     if options.auto_sequence and last >> MS_SHIFT == entry_id >> MS_SHIFT and last & SEQUENCE_MASK != SEQUENCE_MASK:
         entry_id = last + 1
     if entry_id <= last:
         raise CommandError("ERR The ID specified in XADD is equal or smaller than the target stream top item")
-    return entry_id
+    return entry_id, format_id(entry_id)
 
 
 @group.command(
