@@ -13,6 +13,8 @@ Importing this package is cheap, because pytest does so in every project that ha
 
 TYPE_CHECKING = False  # Type checkers treat this as true. Importing `typing` would add memory to the supervisor.
 
+__path__.append(f"{__path__[0]}/released")  # The modules that only hold aliases, such as `hashslot.servers`.
+
 __all__ = ["Cluster", "Node", "NodeHandle", "NotStarted", "RequestFault", "SentinelGroup", "Server"]
 
 _MODULES = {

@@ -16,7 +16,7 @@ from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.topology import TopologyError
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.simulation.compat import with_old_names
+from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.hosts import SimulatedHost
 from hashslot.simulation.network import NetworkFaults, SimClock, SimNetwork, random_below
 from hashslot.simulation.timeline import TimelineRecorder

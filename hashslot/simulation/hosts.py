@@ -12,7 +12,7 @@ from hashslot.cluster import events
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.simulation.compat import with_old_names
+from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.network import ConnectionEnd, SimConnection, round_randomly
 from hashslot.simulation.serving import ServingNode
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from hashslot.simulation.compat import execute_user_file
+from hashslot.released.scenario_files import execute_user_file
 from hashslot.simulation.values import ScenarioError
 
 MAX_FILE_BYTES = 1 << 28

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from hashslot.node.text.encodings import explain_invisible_character, normalize_text
+from hashslot.released.scenario_files import execute_user_file, with_old_names
 from hashslot.simulation.cluster import DEFAULTS, SimulatedCluster
-from hashslot.simulation.compat import execute_user_file, with_old_names
 from hashslot.simulation.timeline import Timeline
 from hashslot.simulation.values import ScenarioError, coerce_parameter, format_name, parse_duration_ms, resolve_name
 

@@ -18,7 +18,7 @@ from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.simulation.compat import with_old_names
+from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.values import ScenarioError
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
 from hashslot.gossip.events import Level
-from hashslot.simulation.compat import with_old_names
+from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.nodes import SimNode
 
 if TYPE_CHECKING:
