@@ -24,7 +24,6 @@ Handlers return plain Python values, and only this module knows their wire forma
     TemplateArray          array                   array
     Push                   push                    array
     CommandError           error                   error
-    CachedReply            its value               its value
     MultiReply             its values in sequence  its values in sequence
     EncodedReply           unchanged               unchanged
 """
@@ -127,18 +126,6 @@ class TemplateArray:
         """
         self.template = template
         self.rows = rows
-
-
-class CachedReply:
-    """An immutable reply that is sent repeatedly and encoded once per RESP version; see `node/engine/reply_cache.py`."""
-
-    __slots__ = ("resp2", "resp3", "value")
-
-    def __init__(self, value: Reply) -> None:
-        """Wrap the immutable reply `value`, so that it is encoded only once per RESP version."""
-        self.value = value
-        self.resp2: bytes | None = None
-        self.resp3: bytes | None = None
 
 
 class NamedPairs(list[Any]):
@@ -369,22 +356,6 @@ def _encode_flat_map3(value: FlatMap) -> bytes:
     return b"%%%d%b" % (len(value) // 2, flat[flat.index(b"\r") :])
 
 
-def _encode_cached2(value: CachedReply) -> bytes:
-    """Return the RESP2 encoding of a cached reply, computing it on first use."""
-    encoded = value.resp2
-    if encoded is None:
-        encoded = value.resp2 = encode2(value.value)
-    return encoded
-
-
-def _encode_cached3(value: CachedReply) -> bytes:
-    """Return the RESP3 encoding of a cached reply, computing it on first use."""
-    encoded = value.resp3
-    if encoded is None:
-        encoded = value.resp3 = encode3(value.value)
-    return encoded
-
-
 def _join_scored_members(
     value: ScoredMembers, headers: Sequence[bytes], encode_score: Callable[[float], bytes]
 ) -> bytes | None:
@@ -507,7 +478,6 @@ _ENCODERS2: Final[dict[type, Encoder]] = {
     NamedPairs: _encode_array2,
     EncodedArray: lambda value: value,
     TemplateArray: lambda value: _encode_template_array(value, encode2),
-    CachedReply: _encode_cached2,
     FlatMap: _encode_bulk_strings,
     Push: _encode_array2,
     MultiReply: _encode_multi2,
@@ -536,7 +506,6 @@ _ENCODERS3: Final[dict[type, Encoder]] = {
     ScoredMembers: _encode_scored3,
     TemplateArray: lambda value: _encode_template_array(value, encode3),
     FlatMap: _encode_flat_map3,
-    CachedReply: _encode_cached3,
     NamedPairs: _encode_named_pairs3,
     Push: _encode_push3,
     MultiReply: _encode_multi3,

@@ -51,7 +51,7 @@ class List:
         loaded: whether it was loaded from a file and needs `normalize_encoding` before it is modified.
     """
 
-    __slots__ = ("_block_ends", "_open_inner_block", "_version_token", "blocks", "count", "fill", "loaded", "packed", "size")
+    __slots__ = ("_block_ends", "_open_inner_block", "blocks", "count", "fill", "loaded", "packed", "size")
 
     def __init__(self) -> None:
         """Create an empty Redis list in the listpack encoding."""
@@ -64,7 +64,6 @@ class List:
         self._block_ends: list[int] | None = None
         self._open_inner_block: ListBlock | None = None
         """The block away from the ends that was unsealed last."""
-        self._version_token: bytes | None = None
 
     @staticmethod
     def from_nodes(nodes: list[ListBlock], *, stays_quicklist: bool = False) -> List:
@@ -91,14 +90,6 @@ class List:
     def __iter__(self) -> Iterator[bytes]:
         """Iterate over the elements from head to tail."""
         return iter(self.elements()) if self.packed is not None else chain.from_iterable(self.blocks)
-
-    def get_version_token(self) -> bytes:
-        """Return a token that stays the same object (`is`) until the list changes, to detect stale cached replies."""
-        if self.packed is not None:
-            return self.packed
-        if self._version_token is None:
-            self._version_token = b"%d" % id(self)
-        return self._version_token
 
     def elements(self) -> list[bytes]:
         """Return a new list of all elements, from head to tail."""
@@ -150,7 +141,7 @@ class List:
         """Convert a listpack to a quicklist whose nodes are limited by `fill` (`list-max-listpack-size`)."""
         if self.packed is not None:
             self.blocks = [ListBlock(self.elements(), self.size)] if self.count else []
-            self.packed = self._version_token = None
+            self.packed = None
         else:
             self.blocks[0].size = self.size
         self.fill = fill
@@ -161,7 +152,7 @@ class List:
         self.fill = None
         self.size = block.size
         self.packed = pack_elements(block.unseal())
-        self._block_ends = self._open_inner_block = self._version_token = None
+        self._block_ends = self._open_inner_block = None
         if self.packed is not None:
             self.blocks = _NO_BLOCKS
 
@@ -187,7 +178,6 @@ class List:
         """
         self.count = len(elements)
         self.size += size_delta
-        self._version_token = None
         if self.packed is not None:
             self.packed = pack_elements(elements)
             if self.packed is None:
@@ -205,7 +195,7 @@ class List:
             if self.fill is None:
                 self._push_to_listpack(values, head)
                 return
-        self._block_ends = self._version_token = None
+        self._block_ends = None
         self.count += len(values)
         size_max, count_max = NODE_CAPACITY[self.fill]
         blocks = self.blocks
@@ -262,7 +252,6 @@ class List:
         self.count += len(values)
         self.size += compute_entry_size(values[0]) if len(values) == 1 else sum(map(compute_entry_size, values))
         if packed is None:
-            self._version_token = None
             block = self.blocks[0].unseal()
             if head:
                 block[:0] = values[::-1]
@@ -304,7 +293,6 @@ class List:
         block = self.blocks[index]
         items = block.items if block.items and (head or not block.backwards) else block.unseal()
         value = items.pop(-1 if block.backwards else index)
-        self._version_token = None
         size = len(value)
         size = size + 2 if size < 64 and value >= ABOVE_INTEGERS else compute_entry_size(value)
         if self.fill is None:
@@ -349,7 +337,7 @@ class List:
             del elements[span]
             self._store_listpack(elements, -removed_bytes)
             return
-        self._block_ends = self._version_token = None
+        self._block_ends = None
         self.count -= count
         blocks = self.blocks
         whole_blocks = 0
@@ -428,7 +416,6 @@ class List:
             elements[index] = value
             self._store_listpack(elements, size_delta)
             return
-        self._version_token = None
         block_index, offset = self._locate(index)
         block = self.blocks[block_index]
         if block.size == PLAIN:
@@ -456,7 +443,7 @@ class List:
         for block_index, block in enumerate(self.blocks):
             if pivot in block:
                 self.count += 1
-                self._block_ends = self._version_token = None
+                self._block_ends = None
                 self._insert_at(block_index, self._unseal_block(block_index).index(pivot), value, after)
                 return True
         return False
@@ -552,7 +539,7 @@ class List:
         if removed_count:
             self.blocks[:] = [block for block in self.blocks if len(block)]
             self.count -= removed_count
-            self._block_ends = self._version_token = None
+            self._block_ends = None
             self.try_convert_to_listpack(limits)
         return removed_count
 

@@ -143,9 +143,7 @@ def encode_argument(arg: object) -> bytes:
 
 
 def decode_reply(reply: resp.Reply) -> resp.Reply:
-    """Convert a flattened map or a cached reply to plain Python values."""
-    if isinstance(reply, resp.CachedReply) and not isinstance(reply.value, resp.FlatMap):
-        return reply.value
+    """Convert a flattened map or a template array to plain Python values."""
     reader = hiredis.Reader()
     reader.feed(resp.encode3(reply))
     return reader.gets()
@@ -182,7 +180,7 @@ class Harness:
         """
         reply = self.node.executor.execute(self.client, [encode_argument(arg) for arg in args])
         reply = self._resolve_deferred(reply)
-        return decode_reply(reply) if isinstance(reply, (resp.CachedReply, resp.FlatMap, resp.TemplateArray)) else reply
+        return decode_reply(reply) if isinstance(reply, (resp.FlatMap, resp.TemplateArray)) else reply
 
     def error(self, *args: object) -> str:
         """Run a command that must fail, and return the error text."""

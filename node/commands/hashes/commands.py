@@ -23,7 +23,6 @@ from hashslot.node.engine.registry import (
     CommandGroup,
     Flag,
 )
-from hashslot.node.engine.reply_cache import ReplyCache
 from hashslot.node.engine.resp import OK, BulkStrings, FlatMap, Pairs, Reply
 from hashslot.node.text.numbers import (
     LLONG_MAX,
@@ -52,9 +51,6 @@ _RANDOM_FIELDS_MAX = 1 << 22
 With a negative count, HRANDFIELD repeats fields as often as requested. Redis continues until it runs out of memory or
 reaches the client's output buffer limit; we reply with an error instead.
 """
-
-
-_reply_cache = ReplyCache()
 
 
 # Reading --------------------------------------------------------------------------------------------------------------
@@ -102,15 +98,8 @@ def hmget(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for a hash of N fields.",
 )
 def hgetall(ctx: Context, args: Args) -> Reply:
-    """Handle HGETALL: reply with all fields and values of a hash.
-
-    For a small (packed) hash, the encoded reply is cached until the hash changes.
-    """
-    hash_value = lookup_visible_hash(ctx, args[1])
-    store = hash_value.store
-    if not isinstance(store, bytes):
-        return FlatMap(hash_value.flatten())
-    return _reply_cache.find(store, None) or _reply_cache.store(store, None, FlatMap(hash_value.flatten()))
+    """Handle HGETALL: reply with all fields and values of a hash."""
+    return FlatMap(lookup_visible_hash(ctx, args[1]).flatten())
 
 
 @group.command(

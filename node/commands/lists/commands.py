@@ -17,7 +17,6 @@ from hashslot.node.engine.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.engine.reply_cache import ReplyCache
 from hashslot.node.engine.resp import NULL_ARRAY, OK, BulkStrings, Reply
 from hashslot.node.text.numbers import LONG_MAX, parse_int
 from hashslot.node.types.list import List
@@ -40,11 +39,6 @@ _RANK_ZERO = (
     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from"
     " the end of the list"
 )
-
-_reply_cache = ReplyCache()
-
-_CACHED_ELEMENTS_MIN, _CACHED_ELEMENTS_MAX, _CACHED_BYTES_MAX = 8, 1000, 8192
-"""An LRANGE reply within these limits, in elements and total bytes, is cached until the list changes."""
 
 
 def parse_direction(text: bytes) -> bool:
@@ -484,10 +478,7 @@ def lindex(ctx: Context, args: Args) -> Reply:
     complexity="O(S+N) for N elements starting at distance S from the head, or from the nearer end of a long list.",
 )
 def lrange(ctx: Context, args: Args) -> Reply:
-    """Handle LRANGE: reply with the list elements in an inclusive range of indexes.
-
-    For a medium-sized range, the encoded reply is cached until the list changes.
-    """
+    """Handle LRANGE: reply with the list elements in an inclusive range of indexes."""
     start, stop = parse_integer(args[2]), parse_integer(args[3])
     list_value = ctx.read_as(args[1], List)
     if list_value is None:
@@ -496,16 +487,7 @@ def lrange(ctx: Context, args: Args) -> Reply:
     if start < 0:
         start = max(start + size, 0)
     stop = min(stop + size if stop < 0 else stop, size - 1)
-    if not _CACHED_ELEMENTS_MIN <= stop + 1 - start <= _CACHED_ELEMENTS_MAX:
-        return BulkStrings(list_value.range(start, stop))
-    stamp, cache_key = list_value.get_version_token(), (start, stop)
-    cached = _reply_cache.find(stamp, cache_key)
-    if cached is None:
-        values = BulkStrings(list_value.range(start, stop))
-        if sum(map(len, values)) > _CACHED_BYTES_MAX:
-            return values
-        cached = _reply_cache.store(stamp, cache_key, values)
-    return cached
+    return BulkStrings(list_value.range(start, stop))
 
 
 @group.command(

@@ -16,13 +16,11 @@ from hashslot.node.commands.sorted_sets.common import (
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.reply_cache import ReplyCache
 from hashslot.node.engine.resp import BulkStrings, Reply
 from hashslot.node.types.zset import ZSet
 
 group = CommandGroup("sorted-set")
 
-_reply_cache = ReplyCache()
 
 _READ = Flag.READONLY
 _FAST_READ = Flag.READONLY | Flag.FAST
@@ -160,21 +158,14 @@ def _apply_limit(start: int, stop: int, reverse: bool, offset: int, limit: int) 
 def _execute_range(ctx: Context, args: Args, by: bytes | None, reverse: bool | None) -> Reply:
     """Run ZRANGE or a variant such as ZREVRANGEBYSCORE, and reply with the members in the range.
 
-    `by` (RANK, SCORE or LEX) and `reverse` are what the command's name implies, or None to let the options decide. The
-    encoded reply for a small sorted set is cached until the set changes.
+    `by` (RANK, SCORE or LEX) and `reverse` are what the command's name implies, or None to let the options decide.
     """
     options = _parse_range_options(args, 4, by, reverse, stores=False)
     zset, start, stop = _resolve_range(ctx, args[1], args[2], args[3], options)
     if zset is None:
         return []
-    packed = zset.packed
-    cache_key = start, stop, options.reverse, options.with_scores
-    cached = None if packed is None else _reply_cache.find(packed, cache_key)
-    if cached is not None:
-        return cached
     members, scores = _read_range(zset, start, stop, options)
-    reply = interleave_scores(members, scores) if options.with_scores else BulkStrings(members)
-    return reply if packed is None else _reply_cache.store(packed, cache_key, reply)
+    return interleave_scores(members, scores) if options.with_scores else BulkStrings(members)
 
 
 # Reading --------------------------------------------------------------------------------------------------------------

@@ -7,11 +7,9 @@ import math
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hashslot.node.engine.reply_cache import ReplyCache
 from hashslot.node.engine.resp import (
     ANY_INTEGER,
     BulkStrings,
-    CachedReply,
     FlatMap,
     Pairs,
     ScoredMembers,
@@ -57,34 +55,3 @@ def test_template_array_encodes_like_a_list(rows: list[tuple[int, int]]) -> None
     template_array = TemplateArray([ANY_INTEGER, {b"50% of it": ANY_INTEGER}], rows)
     for encode in (encode2, encode3):
         assert encode(template_array) == encode([[first, {b"50% of it": second}] for first, second in rows])
-
-
-def test_cached_reply_is_encoded_once_per_protocol() -> None:
-    cached = CachedReply(FlatMap([b"a", b"1"]))
-    assert encode2(cached) == b"*2\r\n$1\r\na\r\n$1\r\n1\r\n"
-    assert encode2(cached) is encode2(cached)
-    assert encode3(cached) == b"%1\r\n$1\r\na\r\n$1\r\n1\r\n"
-    assert encode3(cached) is encode3(cached)
-    assert encode2([cached, 1]) == b"*2\r\n*2\r\n$1\r\na\r\n$1\r\n1\r\n:1\r\n"
-
-
-def test_reply_cache_matches_by_object_identity_and_query() -> None:
-    cache = ReplyCache()
-    packed = bytes(bytearray(b"packed"))
-    cached = cache.store(packed, (0, 9), BulkStrings([b"a"]))
-    assert cache.find(packed, (0, 9)) is cached
-    assert cache.find(packed, (0, 8)) is None, "something else was asked for"
-    assert cache.find(bytes(bytearray(b"packed")), (0, 9)) is None, "an equal one is another collection"
-    big = bytes(10_000)
-    cache.store(big, None, BulkStrings())
-    assert cache.find(big, None) is None, "too big to be kept"
-
-
-def test_reply_cache_size_is_bounded() -> None:
-    cache = ReplyCache()
-    objects = [b"%d" % at for at in range(2000)]
-    for item in objects:
-        cache.store(item, None, BulkStrings([item]))
-    found = [(item, cache.find(item, None)) for item in objects]
-    assert sum(cached is not None for _, cached in found) <= 256
-    assert all(cached is None or cached.value == [item] for item, cached in found)

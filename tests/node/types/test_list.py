@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
 from dataclasses import dataclass
 
 import pytest
@@ -248,24 +247,3 @@ def test_a_full_block_is_not_sealed_and_opened_with_each_push_and_pop() -> None:
         value.pop(False, DEFAULT)
         value.push([b"%09d" % 5], False, DEFAULT)
     assert [block.items is None for block in value.blocks] == states
-
-
-def test_version_token_changes_only_with_the_contents() -> None:
-    changes: list[Callable[[List], object]] = [
-        lambda value: value.push([b"x"], True, DEFAULT),
-        lambda value: value.pop(False, DEFAULT),
-        lambda value: value.trim(1, 1, DEFAULT),
-        lambda value: value.replace(1, b"y", DEFAULT),
-        lambda value: value.insert(b"y", b"z", False),
-        lambda value: value.remove(b"z", 1, DEFAULT),
-        lambda value: value.pop_many(2, True, DEFAULT),
-    ]
-    for size in (10, 5000):
-        value = make_list([b"%09d" % at for at in range(size)])
-        for change in changes:
-            before = value.get_version_token()
-            value.get_element(3)
-            value.range(0, 5)
-            assert value.get_version_token() is before
-            change(value)
-            assert value.get_version_token() is not before

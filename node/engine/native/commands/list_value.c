@@ -3,12 +3,12 @@
 #include "rdb/listpack.h"
 #include "store/packed_sequence.h"
 
-enum { PACKED, BLOCKS, COUNT, SIZE, FILL, LOADED, BLOCK_ENDS, OPEN_INNER_BLOCK, VERSION_TOKEN, LIST_ATTRS };
+enum { PACKED, BLOCKS, COUNT, SIZE, FILL, LOADED, BLOCK_ENDS, OPEN_INNER_BLOCK, LIST_ATTRS };
 
 static ClassLayout LIST_CLASS = {
     .module = "hashslot.node.types.list",
     .name = "List",
-    .slots = {"packed", "blocks", "count", "size", "fill", "loaded", "_block_ends", "_open_inner_block", "_version_token"}};
+    .slots = {"packed", "blocks", "count", "size", "fill", "loaded", "_block_ends", "_open_inner_block"}};
 
 enum { ITEMS, SEALED, SEALED_COUNT, BLOCK_SIZE, BACKWARDS, BLOCK_ATTRS };
 
@@ -443,8 +443,7 @@ int list_save(ListRef *list) {
         memcpy(list->header, header, HEADER_SIZE);
         return 1;
     }
-    attr_set_none(object, &LIST_CLASS, BLOCK_ENDS); /* these are caches, so dropping them needs no undoing */
-    attr_set_none(object, &LIST_CLASS, VERSION_TOKEN);
+    attr_set_none(object, &LIST_CLASS, BLOCK_ENDS); /* this is a cache, so dropping it needs no undoing */
     return stage_attr(object, &LIST_CLASS, COUNT, PyLong_FromLongLong(list->count))
            && (list->is_quicklist || stage_attr(object, &LIST_CLASS, SIZE, PyLong_FromLongLong(list->size)));
 }
