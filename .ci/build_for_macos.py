@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from deploy.build_native import FLAGS, OBJECTS, SOURCES, WARNINGS, count_usable_cpus, cythonize
+from deploy.build_native import FLAGS, OBJECTS, SOURCES, WARNINGS, count_usable_cpus, cythonize, write_generated_headers
 
 COMPILER = (sys.executable, "-m", "ziglang", "cc", "-target", "aarch64-macos")
 
@@ -29,7 +29,8 @@ def build(python: Path, directory: Path) -> int:
     (headers,) = python.glob("include/python3.*")
     (library,) = python.glob("lib/libpython3.*.dylib")
     # Optimizing would take several times as long, and find nothing more.
-    command = [*COMPILER, *FLAGS, "-O0", "-g0", "-fno-sanitize=all", "-isystem", str(headers), "-I", str(SOURCES), "-c"]
+    command = [*COMPILER, *FLAGS, "-O0", "-g0", "-fno-sanitize=all", "-isystem", str(headers), "-I", str(SOURCES)]
+    command += ["-I", str(write_generated_headers(directory)), "-c"]
 
     def compile_file(source: Path) -> Path:
         """Compile `source` and return its object file."""

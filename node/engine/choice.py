@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from importlib import import_module
 from pathlib import Path
 
+from hashslot.node.engine.native.boundary import bind_engine
+
 _MODULE = "hashslot.node.engine.native.core"
 _NATIVE_DIRECTORY = Path(__file__).with_name("native")
 NOT_BUILT = "not_built.txt"
@@ -59,6 +61,9 @@ FALLBACK_REASON = find_fallback_reason(os.environ)
 
 NATIVE = not FALLBACK_REASON
 """Whether the native engine is in use."""
+
+if NATIVE:
+    bind_engine(getattr(import_module(_MODULE), "BOUNDARY", "OLDER_BUILD=1"))
 
 ENGINE = "native" if NATIVE else f"python ({FALLBACK_REASON})"
 """The engine's name for display: `native`, or `python` with the reason."""

@@ -12,6 +12,7 @@ from enum import Enum, IntFlag
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine import resp
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.registry import Args, Command
 
 if TYPE_CHECKING:
@@ -151,6 +152,7 @@ class TrackingOptions:
     redirect_broken: bool = False
 
 
+@shared_slots("CLIENT", "last_seen_ms last_request write_offset slow_path_flags database resp sent")
 class Client:
     """One connected client. Times are Unix time in ms, and sizes are in bytes.
 

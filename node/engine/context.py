@@ -18,6 +18,7 @@ from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import WRONG_TYPE, CommandError
 from hashslot.node.engine.keyspace import Database, Keys, Value
 from hashslot.node.engine.lazy_free import is_slow_to_free
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
 
@@ -52,6 +53,7 @@ class KeyspaceObserver(Protocol):
         """
 
 
+@shared_slots("CONTEXT", "now_ms")
 class Context:
     """The state of the running request.
 

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.resp import Reply
 
@@ -206,6 +207,7 @@ class HeldConnection(Protocol):
         """
 
 
+@shared_slots("GUARD", "lease_end_ns reply_until_ns report_writes_at_ns")
 class LeaseGuard:
     """Decides whether a cluster node may run requests and send replies, based on its lease and on write confirmation.
 

@@ -11,10 +11,12 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import accumulate
 
-_STEP_BITS = 5
+from hashslot.node.engine.native.boundary import shared_constant
+
+_STEP_BITS = shared_constant("HISTOGRAM_STEP_BITS", 5)
 _FINE_BITS = _STEP_BITS + 1
-_LONGEST_BITS = 36
-"""Longer durations (over a minute) share the last bucket. The native engine repeats these three constants."""
+_LONGEST_BITS = shared_constant("HISTOGRAM_LONGEST_BITS", 36)
+"""Longer durations (over a minute) share the last bucket."""
 _BUCKET_COUNT = (_LONGEST_BITS - _FINE_BITS + 2) << _STEP_BITS
 
 _FIRST_LEVEL_NS = 1024

@@ -15,13 +15,14 @@ from sys import getrefcount
 from typing import Any
 
 from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.types import count_elements
 from hashslot.node.types.json import Json
 
 if NATIVE:
     from hashslot.node.engine.native.core import Keyspace, KeyspaceSnapshot
 
-LAZY_FREE_THRESHOLD = 1000
+LAZY_FREE_THRESHOLD = shared_constant("LAZY_FREE_THRESHOLD", 1000)
 """Values with more elements than this are freed incrementally."""
 
 _LEAF_TYPES = frozenset((bytes, int, float, str, bool, type(None), bytearray, array, type))

@@ -11,6 +11,8 @@ from collections.abc import Iterable
 from enum import IntEnum
 from typing import ClassVar
 
+from hashslot.node.engine.native.boundary import shared_constant
+
 UNCOMMITTED = (
     b"-UNCOMMITTED The in-sync replicas did not confirm the data in time. "
     b"A write may or may not have taken effect: check before you repeat it.\r\n"
@@ -25,11 +27,11 @@ _INVALIDATION = b"\r\n$10\r\ninvalidate\r\n"
 class Reveals(IntEnum):
     """What a reply or a push message reveals about the data."""
 
-    NOTHING = 0
+    NOTHING = shared_constant("REVEALS_NOTHING", 0)
     """Nothing: the reply to PING, a refusal, or a message that was published outside a transaction or script."""
-    READ = 1
+    READ = shared_constant("REVEALS_READ", 1)
     """What a request has read. Repeating the request is safe."""
-    WRITE = 2
+    WRITE = shared_constant("REVEALS_WRITE", 2)
     """That a write has run."""
 
 

@@ -23,6 +23,7 @@ from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.histogram import LatencyHistogram
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.resp import Reply
 
@@ -148,6 +149,7 @@ KEY_DELETE = (KeySpec("RW delete"),)
 KEY_OVERWRITE = (KeySpec("OW update"),)
 
 
+@shared_slots("COMMAND", "calls nsec native_calls")
 @dataclass(slots=True, eq=False)
 class Command:
     """One command or subcommand: its handler, metadata and call statistics. Created by `CommandGroup.command`.

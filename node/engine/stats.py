@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field, fields
 
+from hashslot.node.engine.native.boundary import shared_slots
+
 _SAMPLES = 16
 _SAMPLE_MS = 100
 
@@ -36,6 +38,11 @@ class RateSampler:
         return sum(self._samples) / _SAMPLES
 
 
+@shared_slots(
+    "STATS",
+    "net_input_bytes net_output_bytes total_reads_processed total_writes_processed keyspace_hits "
+    "keyspace_misses evicted_keys expired_keys event_loop_cycles event_loop_ns",
+)
 @dataclass(slots=True)
 class Stats:
     """Counters since startup or the last CONFIG RESETSTAT."""

@@ -12,15 +12,23 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.memory.sizes import get_native_keyspace
 
 if TYPE_CHECKING:
     from hashslot.node.memory.interfaces import Node
 
 _POOL_SIZE = 16
-_ORDERS = {"lru": 1, "lrm": 1, "lfu": 2, "ttl": 3, "random": 4}
+_LRU = shared_constant("EVICT_LRU", 1)
+_ORDERS = {
+    "lru": _LRU,
+    "lrm": _LRU,
+    "lfu": shared_constant("EVICT_LFU", 2),
+    "ttl": shared_constant("EVICT_TTL", 3),
+    "random": shared_constant("EVICT_RANDOM", 4),
+}
 """LRU and LRM differ in what counts as a use, but choose keys the same way."""
-_VOLATILE_FLAG = 8
+_VOLATILE_FLAG = shared_constant("EVICT_VOLATILE", 8)
 _BUCKETS_PER_SEARCH = 1 << 15
 """`SCAN_BUCKETS_MAX` of `eviction.c`."""
 _BUCKETS_PER_KEY_MAX, _BUCKETS_PER_SLOT_MAX = 4, 16

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from hashslot.node.engine.native.boundary import shared_slots
 
+
+@shared_slots("BACKLOG", "_ring _write_index end_offset length size")
 class Backlog:
     """A ring buffer with the newest `size` bytes of the stream.
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-MEMORY_MAX: Final = 512 << 20
+from hashslot.node.engine.native.boundary import shared_constant
+
+MEMORY_MAX: Final = shared_constant("LUA_MEMORY_MAX", 512 << 20)
 """The most that Lua may hold after a garbage collection. It is checked every few thousand instructions, and before each call
 to Python. It also bounds a reply, and the arguments of a command.
 """
 
-ALLOCATION_MAX: Final = 768 << 20
+ALLOCATION_MAX: Final = shared_constant("LUA_ALLOCATION_MAX", 768 << 20)
 """The most that Lua may hold at any moment, garbage included. An allocation beyond it fails.
 
 Lua 5.1 does not collect garbage before it gives up, and lupa aborts the process if an allocation fails while Python passes

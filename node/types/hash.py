@@ -16,6 +16,7 @@ from operator import itemgetter
 from typing import Any, Protocol, TypeAlias, cast
 
 from hashslot.gossip.ids import RandomSource
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.field_tables import AnyFieldTable, to_table
 from hashslot.node.types.random_members import RandomSampling, shuffle_front
 
@@ -25,7 +26,8 @@ _ESCAPED = ((_ESCAPE, b"\xff\3"), (_FIELD, b"\xff\2"), (_VALUE, b"\xff\1"))
 _EMPTY_PACK = _FIELD
 _UNCHECKED_FIELDS_MAX, _UNCHECKED_BYTES_MAX = 512, 32 * 1024
 """A loaded hash up to this size is packed before its encoding is known. A larger one would be slow to search."""
-_DICT_EXPIRIES_MAX = 4096
+_DICT_EXPIRIES_MAX = shared_constant("DICT_EXPIRIES_MAX", 4096)
+_STALE_ITEMS_MAX = shared_constant("STALE_ITEMS_MAX", 64)
 _INCREMENTAL_PUT_MAX = 8
 """Up to this many pairs of one request are inserted into a packed hash one by one; with more, it is repacked."""
 
@@ -70,6 +72,7 @@ def snapshot_expiry_times(by_field: Mapping[bytes, int]) -> Mapping[bytes, int]:
     return dict(by_field) if isinstance(by_field, dict) else cast(ExpiryTable, by_field).snapshot()
 
 
+@shared_slots("EXPIRIES", "by_field _queue scheduled_ms", is_created_in_c=True)
 class FieldExpiries:
     """The expiry times of the fields of one hash, in Unix milliseconds.
 
@@ -101,7 +104,7 @@ class FieldExpiries:
         heappush(self._queue, (expiry_ms, field))
         if len(by_field) > _DICT_EXPIRIES_MAX and _expiry_table_class is not None:
             self.by_field, self._queue = _expiry_table_class(by_field), []
-        elif len(self._queue) > 2 * len(by_field) + 64:
+        elif len(self._queue) > 2 * len(by_field) + _STALE_ITEMS_MAX:
             self._rebuild_queue()
 
     def _find_earliest(self) -> tuple[bytes, int] | None:
@@ -135,6 +138,7 @@ class FieldExpiries:
         return expired
 
 
+@shared_slots("HASH", "store table expiries _sampling_index", is_created_in_c=True)
 class Hash(RandomSampling):
     """The value of a hash key.
 

@@ -22,6 +22,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal
 from weakref import ref
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
 if TYPE_CHECKING:
@@ -33,7 +34,7 @@ TEXT_DEPTH_MAX = 128
 DOCUMENT_DEPTH_MAX = 240
 """The maximum nesting of a stored document. orjson serializes 254 levels, and a reply may add two."""
 
-PACKED_BYTES_MAX = 256 * 1024
+PACKED_BYTES_MAX = shared_constant("JSON_PACKED_BYTES_MAX", 256 * 1024)
 """The longest text of a closed document. Opening it takes up to about 3 ms."""
 _PACKED_VALUES_MAX = 32 * 1024
 """The most values of a document that is worth serializing to see whether it fits."""
@@ -82,6 +83,7 @@ class JsonError(Exception):
         self.text = text
 
 
+@shared_slots("DOCUMENT", "text")
 class Json:
     """The value of a JSON key.
 

@@ -16,6 +16,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import accumulate, chain, islice
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.list_blocks import (
     ABOVE_INTEGERS,
     ENTRY_OVERHEAD_ESTIMATE,
@@ -35,12 +36,13 @@ from hashslot.node.types.list_blocks import (
 )
 
 _EMPTY_PACK = b"\0"
-OPEN_END_BLOCKS = 2
+OPEN_END_BLOCKS = shared_constant("OPEN_END_BLOCKS", 2)
 """The number of blocks that stay open at each end, so that pushing and popping across a block boundary does not seal
 and unseal a block each time.
 """
 
 
+@shared_slots("LIST", "packed blocks count size fill loaded _block_ends _open_inner_block", is_created_in_c=True)
 class List:
     """The value of a list key. It is never empty while the key exists.
 

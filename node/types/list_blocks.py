@@ -10,14 +10,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.text.numbers import parse_int
 
 LISTPACK_OVERHEAD = 7
-PLAIN = 1 << 62
+PLAIN = shared_constant("PLAIN_BLOCK", 1 << 62)
 """The `ListBlock.size` of a plain node, which holds one element without a listpack."""
 
-PACKED_MAX = 8192
-ENTRY_OVERHEAD_ESTIMATE = 8
+PACKED_MAX = shared_constant("LIST_PACKED_MAX", 8192)
+ENTRY_OVERHEAD_ESTIMATE = shared_constant("ENTRY_OVERHEAD_ESTIMATE", 8)
 """The overhead that Redis adds to an element's length when it checks whether a node has space for it."""
 _SIZE_LIMITS = (4096, 8192, 16384, 32768, 65536)
 _SAFE_SIZE = 8192
@@ -93,6 +94,7 @@ def _compute_integer_size(number: int) -> int:
     return 10
 
 
+@shared_slots("BLOCK", "items packed _count size backwards", is_created_in_c=True)
 class ListBlock:
     """A run of consecutive list elements.
 

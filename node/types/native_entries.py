@@ -12,6 +12,7 @@ from struct import Struct
 from typing import cast
 
 from hashslot.node.engine.native import core
+from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.types import field_tables, murmur, native_tables, vector_set
 from hashslot.node.types.expiry_tables import NativeExpiryTable
 from hashslot.node.types.hash import Hash, HashLimits, set_expiry_table_class
@@ -32,7 +33,7 @@ _FLOAT32_FLAG = 1 << 31
 _SCORE_BYTES = 8
 _STREAM_HEAD = Struct("=9Q6I")
 """The `PackedStream` struct of `node/engine/native/store/packed_stream.h`: four IDs, entry counts and sizes."""
-_STREAM_MAX = 8192
+_STREAM_MAX = shared_constant("STREAM_PACKED_MAX", 8192)
 """The maximum size of an inline stream, because every append copies it."""
 _JSON_VALUES_MAX = 256
 

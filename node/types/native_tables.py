@@ -9,6 +9,7 @@ from collections.abc import ItemsView, Iterator, Mapping
 from struct import Struct
 
 from hashslot.gossip.ids import RandomSource
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.native.core import ZsetTable, ZsetTableSnapshot
 from hashslot.node.types import pending_entries, score_tables
 from hashslot.node.types.pending_entries import ID_BATCH, Delivery
@@ -20,6 +21,7 @@ _DELIVERY_HEAD = Struct("=qq")
 """The payload of a pending entry is its delivery time, its delivery count and the name of its consumer."""
 
 
+@shared_slots("SCORE_TABLE", "")
 class NativeScoreTable(ZsetTable, Mapping[bytes, float]):
     """The `ScoreTable` of the native engine. As a mapping, it iterates in rank order."""
 
@@ -99,6 +101,7 @@ class _NativeScoreSnapshot:
         return self._snapshot.take(False, count)
 
 
+@shared_slots("PENDING", "")
 class NativePendingEntries(ZsetTable):
     """The `PendingEntries` of the native engine, in the format of `node/engine/native/commands/stream_groups.h`.
 

@@ -18,6 +18,7 @@ from itertools import islice
 from typing import Any, Protocol, TypeAlias
 
 from hashslot.gossip.ids import RandomSource
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.field_tables import AnyFieldTable, to_table
 from hashslot.node.types.random_members import RandomSampling, shuffle_front
@@ -45,6 +46,7 @@ class SetLimits(Protocol):
         """The longest member, in bytes, that a set may have in the listpack encoding (`set-max-listpack-value`)."""
 
 
+@shared_slots("SET", "store table loaded _sampling_index", is_created_in_c=True)
 class Set(RandomSampling):
     """The value of a set key.
 

@@ -14,13 +14,14 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Protocol
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.stream_groups import UNKNOWN, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, MS_SHIFT, format_id
 from hashslot.node.types.stream_node import Render, StreamNode
 from hashslot.node.types.stream_producers import Producers
 from hashslot.node.types.stream_radix import RadixNodeCounter
 
-NODE_BYTES_MAX = 1 << 30
+NODE_BYTES_MAX = shared_constant("NODE_BYTES_MAX", 1 << 30)
 """Redis's limit on the size of a node, and on the total size of one entry's fields and values."""
 
 _SEQUENCES_MAX = 1024
@@ -34,7 +35,7 @@ _COUNTERS_MAX = 40
 _first = attrgetter("first")
 _REMOVED_NODE = StreamNode(0, [])
 _CACHED_NODES_MAX = 2
-_RADIX_TRACKED_FROM = 256
+_RADIX_TRACKED_FROM = shared_constant("RADIX_TRACKED_FROM", 256)
 """A stream with this many nodes keeps its radix tree count up to date, so that XINFO never visits many nodes."""
 
 
@@ -58,6 +59,7 @@ def _get_node_bytes_limit(setting: int) -> int:
     return setting if 0 < setting <= NODE_BYTES_MAX else NODE_BYTES_MAX
 
 
+@shared_slots("STREAM", "_nodes _start length entries_added last_id first_id max_deleted_id groups _generation _radix")
 class Stream:
     """The value of a stream key, which may be empty.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.pending_entries import Delivery, create_pending_entries
 
 NEVER = -1
@@ -16,9 +17,10 @@ DELIVERIES_MAX = (1 << 63) - 1
 """The maximum delivery count. An entry that a consumer rejects as fatal is given this count at once."""
 
 _STALE_HEAP_ITEMS = 128
-_NACKED_BASE_MS = -(1 << 62)
+_NACKED_BASE_MS = shared_constant("NACKED_BASE_MS", -(1 << 62))
 
 
+@shared_slots("CONSUMER", "name pending seen_ms active_ms")
 class Consumer:
     """A consumer in a group. `seen_ms` is the time of its last request, and `active_ms` of its last delivery, or `NEVER`."""
 
@@ -35,6 +37,7 @@ class Consumer:
         self.pending = create_pending_entries()
 
 
+@shared_slots("GROUP", "last_id entries_read pending consumers nack_consumer _nack_count _idle_heap")
 class ConsumerGroup:
     """A consumer group.
 

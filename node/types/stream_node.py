@@ -14,6 +14,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.listpack import (
     SHORT_HEADS,
@@ -29,12 +30,12 @@ from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
 Render = Callable[[int, list[bytes]], bytes]
 """Formats an entry for a reply, given its ID and its alternating fields and values. The result is never empty."""
 
-DELETED = 1
-SAME_FIELDS = 2
+DELETED = shared_constant("STREAM_ENTRY_DELETED", 1)
+SAME_FIELDS = shared_constant("STREAM_ENTRY_SAME_FIELDS", 2)
 
 _INTS_MAX = 1024
 _INTS = [encode_int_entry(number) for number in range(_INTS_MAX)]
-_ENTRY_HEADS = [b"\x02\x01\x00\x01" + entry for entry in _INTS[:128]]
+_ENTRY_HEADS = [b"\x02\x01\x00\x01" + entry for entry in _INTS[: shared_constant("ENTRY_HEADS", 128)]]
 """The leading bytes of an entry that has the node's fields and millisecond, indexed by sequence offset."""
 _SHORT_TAILS = [tail + b"\x04\x01" for tail in SHORT_TAILS]
 """The bytes after the value of a single-field entry, indexed by the value's length."""
@@ -89,6 +90,9 @@ def read_text(data: bytes, pos: int) -> tuple[bytes, int]:
     return b"%d" % number, stop
 
 
+@shared_slots(
+    "NODE", "first fields head body offsets count deleted start generation rendered _entry_head_limit", is_created_in_c=True
+)
 class StreamNode:
     """One node of a stream.
 

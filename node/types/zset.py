@@ -15,12 +15,14 @@ from struct import Struct
 from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.score_tables import DictScoreTable, ScoreSnapshot, ScoreTable, create_score_table
 
 _SAMPLE_FROM_LIST_MAX = 128
-_PACKED_MEMBERS_MAX = 256
-_PACKED_BYTES_MAX = 16 * 1024
-_REMOVED_IN_PLACE_MAX, _REMOVALS_PER_COPY = 10_000, 4
+_PACKED_MEMBERS_MAX = shared_constant("ZSET_PACKED_MEMBERS_MAX", 256)
+_PACKED_BYTES_MAX = shared_constant("ZSET_PACKED_BYTES_MAX", 16 * 1024)
+_REMOVED_IN_PLACE_MAX = shared_constant("REMOVED_IN_PLACE_MAX", 10_000)
+_REMOVALS_PER_COPY = shared_constant("REMOVALS_PER_COPY", 4)
 """Copying a member costs as much as removing about four. `sorted_set_value.c` has the same numbers."""
 _SCORE_BYTES = 8
 _EMPTY_PACK = b"\0"
@@ -86,6 +88,7 @@ class LexRange(NamedTuple):
         return member < high.member or (member == high.member and not high.excluded)
 
 
+@shared_slots("ZSET", "_packed _count _table skiplist", is_created_in_c=True)
 class ZSet:
     """The value of a sorted set key. It is never empty while the key exists.
 

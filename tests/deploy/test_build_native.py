@@ -63,7 +63,7 @@ def test_an_sdist_becomes_a_native_wheel_without_git_and_cython(tmp_path: Path) 
     (wheel,) = tmp_path.glob("*.whl")
     assert f"cp3{sys.version_info.minor}-linux" in wheel.name or sys.platform != "linux"
     names = {name for name in zipfile.ZipFile(wheel).namelist() if name.startswith(NATIVE)}
-    assert names == {f"{NATIVE}__init__.py", f"{NATIVE}core.pyi", f"{NATIVE}{build_native.MODULE}"}
+    assert names == {NATIVE + name for name in ("__init__.py", "boundary.py", "core.pyi", build_native.MODULE)}
     assert version_of(wheel, tmp_path / "installed").endswith("engine=native")
 
 

@@ -7,6 +7,7 @@ from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.commands.lists.commands import parse_numkeys
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
+from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_DELETE,
@@ -42,7 +43,7 @@ _MULTIPLE_MEMBERS_HISTORY = "Accepts more than one `member`."
 
 _RANDOM_MEMBERS_MAX = 1 << 23
 """The most members in an SRANDMEMBER reply. A negative count repeats members, and could otherwise exhaust memory."""
-_SREM_BATCH_SIZE = 1024
+_SREM_BATCH_SIZE = shared_constant("SREM_BATCH_SIZE", 1024)
 """SPOP with a count is propagated as SREM commands of at most this many members each."""
 
 

@@ -7,5 +7,6 @@
 - algorithms/: HyperLogLog, MurmurHash, vectors and the HNSW graph
 - bridge/: direct access from C to Python objects, and Cython declarations of the C headers
 
+boundary.py declares the attributes and constants that C shares with Python.
 core.pyx includes the Cython parts, core.pyi declares what Python uses, and deploy/build_native.py compiles it all.
 """

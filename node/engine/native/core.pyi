@@ -14,6 +14,9 @@ KIND_ZSET: int
 KIND_STREAM: int
 KIND_JSON: int
 
+BOUNDARY: str
+"""What the engine was compiled for, as `boundary.bind_engine` takes it."""
+
 def register_packed_type(
     kind: int, cls: type, pack: Callable[[Any, Any], bytes | None], unpack: Callable[[bytes], Any]
 ) -> None:

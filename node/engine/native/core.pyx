@@ -20,6 +20,8 @@ from c_engine cimport *
 from c_requests cimport *
 from c_system cimport *
 
+BOUNDARY = BOUNDARY_DEFINITIONS.decode()
+
 cdef object log = logging.getLogger("hashslot")
 
 include "store/keyspace.pxi"

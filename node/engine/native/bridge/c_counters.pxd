@@ -1,16 +1,20 @@
-"""Cython declarations for bridge/counters.h and bridge/pyclass.h, which document them."""
+"""Cython declarations for bridge/counters.h and bridge/pyclass.h, which document them, and for the generated layouts."""
 
 from libc.stdint cimport int64_t
 
 cdef extern from "bridge/counters.h":
     ctypedef struct ClassLayout:
         pass
-    ClassLayout COMMAND, STATS, CLIENT, GUARD, CONTEXT
-    int CALLS, NSEC, NATIVE_CALLS
-    int INPUT_BYTES, OUTPUT_BYTES, READS, WRITES, HITS, MISSES, EVICTED, EXPIRED, ITERATIONS, ITERATIONS_NS, STATS_ATTRS
-    int LAST_SEEN, LAST_REQUEST, WRITE_OFFSET, SLOW_PATH_FLAGS, CLIENT_DATABASE, RESP, SENT
-    int LEASE_END, WRITE_REPLIES_UNTIL, REPORT_WRITES_AT
-    int NOW
+    ClassLayout COMMAND_CLASS, STATS_CLASS, CLIENT_CLASS, GUARD_CLASS, CONTEXT_CLASS
+    int COMMAND_CALLS, COMMAND_NSEC, COMMAND_NATIVE_CALLS
+    int STATS_NET_INPUT_BYTES, STATS_NET_OUTPUT_BYTES, STATS_TOTAL_READS_PROCESSED, STATS_TOTAL_WRITES_PROCESSED
+    int STATS_KEYSPACE_HITS, STATS_KEYSPACE_MISSES, STATS_EVICTED_KEYS, STATS_EXPIRED_KEYS, STATS_EVENT_LOOP_CYCLES
+    int STATS_EVENT_LOOP_NS, STATS_ATTRS
+    int CLIENT_LAST_SEEN_MS, CLIENT_LAST_REQUEST, CLIENT_WRITE_OFFSET, CLIENT_SLOW_PATH_FLAGS, CLIENT_DATABASE
+    int CLIENT_RESP, CLIENT_SENT
+    int GUARD_LEASE_END_NS, GUARD_REPLY_UNTIL_NS, GUARD_REPORT_WRITES_AT_NS
+    int CONTEXT_NOW_MS
+    const char *BOUNDARY_DEFINITIONS
     int resolve_counter_classes() except -1
     int attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except -1
     int attr_add_int(object owner, const ClassLayout *layout, int attr, int64_t amount) except -1

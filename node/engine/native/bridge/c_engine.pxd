@@ -60,6 +60,7 @@ cdef extern from "store/table.h" nogil:
         int64_t budget
         bint frees_tables
         Table *leaf
+    enum: CURSOR_SHIFT, CURSOR_SLOT_BITS
     TableIterator iterator_at(SlotTables *s, uint32_t slot, uint32_t end, uint64_t hash)
     uint64_t *iterator_next(TableIterator *it)
     bint defrag_tables(int64_t max_buckets)

@@ -10,7 +10,7 @@ cdef uint64_t *histogram_buckets(histogram) except NULL:
 
 
 cdef class NativeCounters:
-    """The counts since the last flush. `pending` is indexed like the attributes of STATS in bridge/counters.h."""
+    """The counts since the last flush. `pending` is indexed like the shared slots of `Stats`."""
 
     cdef object node, stats
     cdef object on_change  # called once, when the next change of the data is flushed; may be None
@@ -41,11 +41,11 @@ cdef class NativeCounters:
     cdef int flush_to_python(self, Engine *engine) except -1:
         """Add all pending counts to their Python objects and reset them."""
         cdef int attr
-        self.pending[HITS], self.pending[MISSES] = engine.hits, engine.misses
-        self.pending[EVICTED], self.pending[EXPIRED] = engine.evicted, engine.expired
+        self.pending[STATS_KEYSPACE_HITS], self.pending[STATS_KEYSPACE_MISSES] = engine.hits, engine.misses
+        self.pending[STATS_EVICTED_KEYS], self.pending[STATS_EXPIRED_KEYS] = engine.evicted, engine.expired
         engine.hits = engine.misses = engine.evicted = engine.expired = 0
         for attr in range(STATS_ATTRS):
-            attr_add_int(self.stats, &STATS, attr, self.pending[attr])
+            attr_add_int(self.stats, &STATS_CLASS, attr, self.pending[attr])
             self.pending[attr] = 0
         self.flush_changes(engine)
         while engine.unflushed_commands != NULL:
@@ -65,9 +65,9 @@ cdef class NativeCounters:
 
     cdef int flush_command(self, Engine *engine, Command *command) except -1:
         """Add a command's pending calls and time to its Python object and reset them."""
-        attr_add_int(<object>command.python, &COMMAND, CALLS, command.calls)
-        attr_add_int(<object>command.python, &COMMAND, NATIVE_CALLS, command.calls)
-        attr_add_int(<object>command.python, &COMMAND, NSEC, self.ticks_to_ns(command.ticks))
+        attr_add_int(<object>command.python, &COMMAND_CLASS, COMMAND_CALLS, command.calls)
+        attr_add_int(<object>command.python, &COMMAND_CLASS, COMMAND_NATIVE_CALLS, command.calls)
+        attr_add_int(<object>command.python, &COMMAND_CLASS, COMMAND_NSEC, self.ticks_to_ns(command.ticks))
         if command.histogram == NULL:  # no histogram yet: record these first calls at their average duration
             histogram = (<object>command.python).get_or_create_histogram()
             command.histogram = histogram_buckets(histogram)

@@ -1,4 +1,5 @@
 /* Access to Python objects and lists. bridge/pyclass.h documents the functions. */
+#define CLASS_LAYOUT(name, ...) ClassLayout name = {__VA_ARGS__};
 #include "bridge/pyclass.h"
 #include <structmember.h>
 

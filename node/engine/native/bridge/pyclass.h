@@ -16,7 +16,13 @@ typedef struct {
     Py_ssize_t offsets[CLASS_ATTRS_MAX]; /* the offset of each of `slots` */
 } ClassLayout;
 
-/* Import the class and look up the offsets. Return 0, or -1 if the class or an attribute does not exist. */
+/* The layouts of all classes that are marked with `shared_slots` (boundary.py). bridge/pyclass.c defines them. */
+#ifndef CLASS_LAYOUT
+#define CLASS_LAYOUT(name, ...) extern __attribute__((visibility("hidden"))) ClassLayout name;
+#endif
+#include "generated/layouts.h"
+
+/* Import the class and look up the offsets. Return 0, or -1 if out of memory: the import checks that they exist. */
 int class_resolve(ClassLayout *class);
 
 /* Return whether `object` is an instance of exactly this class, resolving the class on first use. */

@@ -30,6 +30,7 @@
 #define HASHSLOT_COMMANDS_HANDLER_H
 
 #include <Python.h>
+#include "generated/constants.h"
 #include "store/table.h"
 
 /* What a handler returns. BLOCKED comes from block_on_keys, and SUSPENDED from suspend_script (net/dispatch.h). */

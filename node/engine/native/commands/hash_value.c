@@ -10,18 +10,6 @@
 /* Each pair of a request searches a packed hash, so Python is faster if both are large. */
 enum { SEARCHED_PAIRS_MAX = 8, SEARCHED_BYTES_MAX = 32 * 1024 };
 
-enum { DICT_EXPIRIES_MAX = 4096 }; /* must match node/types/hash.py */
-
-enum { STORE, TABLE, EXPIRIES, SAMPLING_INDEX, HASH_ATTRS };
-
-static ClassLayout HASH_CLASS = {
-    .module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store", "table", "expiries", "_sampling_index"}};
-
-enum { BY_FIELD, QUEUE, SCHEDULED_MS, EXPIRIES_ATTRS };
-
-static ClassLayout EXPIRIES_CLASS = {
-    .module = "hashslot.node.types.hash", .name = "FieldExpiries", .slots = {"by_field", "_queue", "scheduled_ms"}};
-
 /* Escaping -------------------------------------------------------------------------------------------------------------- */
 
 /* Return whether a byte has a special meaning in a packed hash. */
@@ -76,8 +64,8 @@ static inline int64_t get_table_time(const Entry *e) { return (int64_t)load8(ent
  * and a snapshot may be reading the times. */
 static int open_expiries(const Call *call, PyObject *expiries, int writes, HashRef *hash) {
     if (!is_instance_of(&EXPIRIES_CLASS, expiries)) return 0;
-    PyObject *queue = attr_get(expiries, &EXPIRIES_CLASS, QUEUE);
-    hash->expiry_times = attr_get(expiries, &EXPIRIES_CLASS, BY_FIELD);
+    PyObject *queue = attr_get(expiries, &EXPIRIES_CLASS, EXPIRIES_QUEUE);
+    hash->expiry_times = attr_get(expiries, &EXPIRIES_CLASS, EXPIRIES_BY_FIELD);
     const ZsetTable *table = get_expiry_table(hash);
     if (table) {
         TreeCursor cursor;
@@ -103,8 +91,8 @@ int open_hash(Call *call, Request *r, int writes, HashRef *hash) {
     }
     PyObject *object = hash->object = entry_instance(e, &HASH_CLASS);
     if (!object) return 0;
-    PyObject *store = attr_get(object, &HASH_CLASS, STORE), *table = attr_get(object, &HASH_CLASS, TABLE);
-    PyObject *expiries = attr_get(object, &HASH_CLASS, EXPIRIES);
+    PyObject *store = attr_get(object, &HASH_CLASS, HASH_STORE), *table = attr_get(object, &HASH_CLASS, HASH_TABLE);
+    PyObject *expiries = attr_get(object, &HASH_CLASS, HASH_EXPIRIES);
     if (expiries != Py_None && !open_expiries(call, expiries, writes, hash)) return 0;
     hash->is_hashtable = table == Py_True;
     if ((hash->fields = as_field_table(store))) return hash->is_hashtable || !writes;
@@ -115,7 +103,7 @@ int open_hash(Call *call, Request *r, int writes, HashRef *hash) {
 
 int has_field_expiries(const Entry *e) {
     PyObject *object = entry_instance(e, &HASH_CLASS);
-    return object && attr_get(object, &HASH_CLASS, EXPIRIES) != Py_None;
+    return object && attr_get(object, &HASH_CLASS, HASH_EXPIRIES) != Py_None;
 }
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
@@ -237,20 +225,29 @@ int hash_persist(const HashRef *hash, const Slice *fields, int count, int step) 
     return DONE;
 }
 
+/* Return a new Hash that takes the reference to `store`, or NULL if out of memory. */
+static PyObject *new_hash_object(PyObject *store, int is_table) {
+    PyObject *attrs[HASH_ATTRS] = {[HASH_STORE] = store,
+                                   [HASH_TABLE] = PyBool_FromLong(is_table),
+                                   [HASH_EXPIRIES] = Py_NewRef(Py_None),
+                                   [HASH_SAMPLING_INDEX] = Py_NewRef(Py_None)};
+    return new_instance_with(&HASH_CLASS, attrs, HASH_ATTRS);
+}
+
 /* Give a hash an empty FieldExpiries, and a Hash to hold it if it has none. */
 static int create_expiries(HashRef *hash) {
     if (!hash->object) {
-        PyObject *attrs[] = {slice_to_bytes(&hash->packed), Py_NewRef(Py_False), Py_NewRef(Py_None), Py_NewRef(Py_None)};
-        hash->object = new_instance_with(&HASH_CLASS, attrs, HASH_ATTRS);
+        hash->object = new_hash_object(slice_to_bytes(&hash->packed), 0);
         if (!stage_object(&hash->key, hash->object)) return DECLINED;
     }
-    PyObject *attrs[] = {PyDict_New(), PyList_New(0), Py_NewRef(Py_None)};
-    hash->expiry_times = attrs[BY_FIELD];
-    return stage_attr(hash->object, &HASH_CLASS, EXPIRIES, new_instance_with(&EXPIRIES_CLASS, attrs, EXPIRIES_ATTRS));
+    PyObject *attrs[EXPIRIES_ATTRS] = {
+        [EXPIRIES_BY_FIELD] = PyDict_New(), [EXPIRIES_QUEUE] = PyList_New(0), [EXPIRIES_SCHEDULED_MS] = Py_NewRef(Py_None)};
+    hash->expiry_times = attrs[EXPIRIES_BY_FIELD];
+    return stage_attr(hash->object, &HASH_CLASS, HASH_EXPIRIES, new_instance_with(&EXPIRIES_CLASS, attrs, EXPIRIES_ATTRS));
 }
 
 static inline PyObject *get_expiries_attr(const HashRef *hash, int attr) {
-    return attr_get(attr_get(hash->object, &HASH_CLASS, EXPIRIES), &EXPIRIES_CLASS, attr);
+    return attr_get(attr_get(hash->object, &HASH_CLASS, HASH_EXPIRIES), &EXPIRIES_CLASS, attr);
 }
 
 /* Add (time, name) to a queue that `heapq` maintains. This needs no undoing: an item without that time in `by_field` is
@@ -269,8 +266,6 @@ static int push_expiry(PyObject *queue, PyObject *time, PyObject *name) {
 }
 
 int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at) {
-    enum { STALE_ITEMS_MAX = 64 }; /* must match `FieldExpiries.set` */
-
     if (!hash->expiry_times && !create_expiries(hash)) return DECLINED;
     ZsetTable *table = get_expiry_table(hash);
     for (int i = 0; table && i < count; i++) {
@@ -280,7 +275,7 @@ int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at
     }
     if (table) return DONE;
     if (PyDict_GET_SIZE(hash->expiry_times) + count > DICT_EXPIRIES_MAX) return DECLINED;
-    PyObject *queue = get_expiries_attr(hash, QUEUE);
+    PyObject *queue = get_expiries_attr(hash, EXPIRIES_QUEUE);
     if (PyList_GET_SIZE(queue) >= 2 * PyDict_GET_SIZE(hash->expiry_times) + STALE_ITEMS_MAX) return DECLINED;
     PyObject *time = PyLong_FromLongLong(expire_at);
     int ok = time != NULL;
@@ -293,7 +288,7 @@ int hash_expire(HashRef *hash, const Slice *fields, int count, int64_t expire_at
 }
 
 int is_hash_scheduled_by(const HashRef *hash, int64_t time_ms) {
-    PyObject *scheduled = get_expiries_attr(hash, SCHEDULED_MS);
+    PyObject *scheduled = get_expiries_attr(hash, EXPIRIES_SCHEDULED_MS);
     return scheduled != Py_None && PyLong_AsLongLong(scheduled) <= time_ms;
 }
 
@@ -301,7 +296,7 @@ int is_hash_scheduled_by(const HashRef *hash, int64_t time_ms) {
 static int store_draft(HashRef *hash) {
     Slice packed = {draft.data, draft.size};
     if (hash->object && (hash->expiry_times || Py_REFCNT(hash->object) > 1))
-        return stage_attr(hash->object, &HASH_CLASS, STORE, slice_to_bytes(&packed));
+        return stage_attr(hash->object, &HASH_CLASS, HASH_STORE, slice_to_bytes(&packed));
     return stage_copy(&hash->key, HASH, &packed);
 }
 
@@ -331,9 +326,9 @@ static int convert_to_table(HashRef *hash) {
     }
     hash->fields = as_field_table(store);
     if (object)
-        return stage_attr(object, &HASH_CLASS, STORE, store) && stage_attr(object, &HASH_CLASS, TABLE, Py_NewRef(Py_True));
-    PyObject *attrs[] = {store, Py_NewRef(Py_True), Py_NewRef(Py_None), Py_NewRef(Py_None)};
-    return stage_object(&hash->key, new_instance_with(&HASH_CLASS, attrs, HASH_ATTRS));
+        return stage_attr(object, &HASH_CLASS, HASH_STORE, store)
+               && stage_attr(object, &HASH_CLASS, HASH_TABLE, Py_NewRef(Py_True));
+    return stage_object(&hash->key, new_hash_object(store, 1));
 }
 
 /* The results of set_in_packed besides DONE and DECLINED. */

@@ -2,10 +2,6 @@
 #include "algorithms/json_text.h"
 #include "bridge/pyclass.h"
 
-enum { PACKED_BYTES_MAX = 256 * 1024 }; /* as in node/types/json.py */
-
-static ClassLayout DOCUMENT = {.module = "hashslot.node.types.json", .name = "Json", .slots = {"text"}};
-
 /* Set *text to the text of the JSON document in an entry. Return false if the document is open, or the entry holds another
  * type. */
 static int get_document_text(const Entry *e, Slice *text) {
@@ -13,9 +9,9 @@ static int get_document_text(const Entry *e, Slice *text) {
         *text = (Slice){entry_value(e), entry_value_size(e)};
         return 1;
     }
-    PyObject *document = entry_instance(e, &DOCUMENT);
-    if (!document || !PyBytes_CheckExact(attr_get(document, &DOCUMENT, 0))) return 0;
-    *text = bytes_as_slice(attr_get(document, &DOCUMENT, 0));
+    PyObject *document = entry_instance(e, &DOCUMENT_CLASS);
+    if (!document || !PyBytes_CheckExact(attr_get(document, &DOCUMENT_CLASS, DOCUMENT_TEXT))) return 0;
+    *text = bytes_as_slice(attr_get(document, &DOCUMENT_CLASS, DOCUMENT_TEXT));
     return 1;
 }
 
@@ -50,7 +46,7 @@ static int json_set_command(Call *call, Request *r) {
     uint64_t *bucket;
     Slice text, old_text;
     int nx = r->argc == 5 && is_keyword(&r->argv[4], "NX"), xx = r->argc == 5 && is_keyword(&r->argv[4], "XX");
-    if (r->argc != 4 + (nx || xx) || !is_root_path(&r->argv[2]) || r->argv[3].size > PACKED_BYTES_MAX) return DECLINED;
+    if (r->argc != 4 + (nx || xx) || !is_root_path(&r->argv[2]) || r->argv[3].size > JSON_PACKED_BYTES_MAX) return DECLINED;
     if (!json_compact(&r->argv[3], &text) || !find_for_write(call, r, &bucket)) return DECLINED;
     if (bucket && !get_document_text(bucket_entry(*bucket), &old_text)) return DECLINED;
     if (bucket ? nx : xx) return reply_nil(call);

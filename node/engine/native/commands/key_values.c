@@ -3,8 +3,6 @@
 #include "net/engine.h"
 #include "store/fields.h"
 
-enum { LAZY_FREE_THRESHOLD = 1000 }; /* must match node/engine/lazy_free.py */
-
 /* Call a Python function without side effects on `argument`. *function caches it. Return NULL if that fails. */
 static PyObject *call_function(PyObject **function, const char *module_name, const char *name, PyObject *argument) {
     if (!*function) {

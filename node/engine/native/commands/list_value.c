@@ -3,24 +3,6 @@
 #include "rdb/listpack.h"
 #include "store/packed_sequence.h"
 
-enum { PACKED, BLOCKS, COUNT, SIZE, FILL, LOADED, BLOCK_ENDS, OPEN_INNER_BLOCK, LIST_ATTRS };
-
-static ClassLayout LIST_CLASS = {
-    .module = "hashslot.node.types.list",
-    .name = "List",
-    .slots = {"packed", "blocks", "count", "size", "fill", "loaded", "_block_ends", "_open_inner_block"}};
-
-enum { ITEMS, SEALED, SEALED_COUNT, BLOCK_SIZE, BACKWARDS, BLOCK_ATTRS };
-
-static ClassLayout BLOCK_CLASS = {.module = "hashslot.node.types.list_blocks",
-                                  .name = "ListBlock",
-                                  .slots = {"items", "packed", "_count", "size", "backwards"}};
-
-/* These must match node/types/list.py and node/types/list_blocks.py. */
-enum { PACKED_MAX = 8192, ENTRY_OVERHEAD_ESTIMATE = 8, OPEN_END_BLOCKS = 2 };
-
-#define PLAIN (1ll << 62)
-
 enum { HEADER_SIZE = 8, BLOCK_SEARCH_MAX = 200 };
 
 /* Lookup ---------------------------------------------------------------------------------------------------------------- */
@@ -39,30 +21,30 @@ int open_list(Call *call, Request *r, int index, int writes, ListRef *list) {
         return 1;
     }
     PyObject *object = entry_instance(e, &LIST_CLASS);
-    if (!object || (writes && attr_get(object, &LIST_CLASS, LOADED) != Py_False)) return 0;
-    list->count = attr_get_int(object, &LIST_CLASS, COUNT);
-    list->is_quicklist = attr_get(object, &LIST_CLASS, FILL) != Py_None;
-    list->size = list->is_quicklist ? 0 : attr_get_int(object, &LIST_CLASS, SIZE);
-    if (attr_get(object, &LIST_CLASS, PACKED) == Py_None) {
+    if (!object || (writes && attr_get(object, &LIST_CLASS, LIST_LOADED) != Py_False)) return 0;
+    list->count = attr_get_int(object, &LIST_CLASS, LIST_COUNT);
+    list->is_quicklist = attr_get(object, &LIST_CLASS, LIST_FILL) != Py_None;
+    list->size = list->is_quicklist ? 0 : attr_get_int(object, &LIST_CLASS, LIST_SIZE);
+    if (attr_get(object, &LIST_CLASS, LIST_PACKED) == Py_None) {
         list->object = object;
         return BLOCK_CLASS.type || !class_resolve(&BLOCK_CLASS);
     }
     /* Python has unpacked the list. A write packs it into its entry again, so nothing else may refer to the object. */
-    list->packed = bytes_as_slice(attr_get(object, &LIST_CLASS, PACKED));
+    list->packed = bytes_as_slice(attr_get(object, &LIST_CLASS, LIST_PACKED));
     return !writes || Py_REFCNT(object) == 1;
 }
 
-static inline PyObject *get_blocks(const ListRef *list) { return attr_get(list->object, &LIST_CLASS, BLOCKS); }
+static inline PyObject *get_blocks(const ListRef *list) { return attr_get(list->object, &LIST_CLASS, LIST_BLOCKS); }
 
 static inline Py_ssize_t count_blocks(const ListRef *list) { return list->object ? PyList_GET_SIZE(get_blocks(list)) : 1; }
 
 static inline ListBlock read_block(PyObject *object) {
-    PyObject *items = attr_get(object, &BLOCK_CLASS, ITEMS);
+    PyObject *items = attr_get(object, &BLOCK_CLASS, BLOCK_ITEMS);
     if (items != Py_None)
         return (ListBlock){
-            object, items, {NULL, 0}, PyList_GET_SIZE(items), attr_get(object, &BLOCK_CLASS, BACKWARDS) == Py_True};
-    Slice sealed = bytes_as_slice(attr_get(object, &BLOCK_CLASS, SEALED));
-    return (ListBlock){object, NULL, sealed, attr_get_int(object, &BLOCK_CLASS, SEALED_COUNT), 0};
+            object, items, {NULL, 0}, PyList_GET_SIZE(items), attr_get(object, &BLOCK_CLASS, BLOCK_BACKWARDS) == Py_True};
+    Slice sealed = bytes_as_slice(attr_get(object, &BLOCK_CLASS, BLOCK_PACKED));
+    return (ListBlock){object, NULL, sealed, attr_get_int(object, &BLOCK_CLASS, BLOCK_COUNT), 0};
 }
 
 static inline ListBlock get_block(const ListRef *list, Py_ssize_t index) {
@@ -199,8 +181,11 @@ static void pack_open_block(const ListBlock *block, char *to) {
 
 /* Return a new open block that takes the reference to `items`, or NULL if out of memory. */
 static PyObject *create_block(PyObject *items, int64_t size, int is_reversed) {
-    PyObject *attrs[] = {items, PyBytes_FromStringAndSize(NULL, 0), PyLong_FromLong(0), PyLong_FromLongLong(size),
-                         PyBool_FromLong(is_reversed)};
+    PyObject *attrs[BLOCK_ATTRS] = {[BLOCK_ITEMS] = items,
+                                    [BLOCK_PACKED] = PyBytes_FromStringAndSize(NULL, 0),
+                                    [BLOCK_COUNT] = PyLong_FromLong(0),
+                                    [BLOCK_SIZE] = PyLong_FromLongLong(size),
+                                    [BLOCK_BACKWARDS] = PyBool_FromLong(is_reversed)};
     return new_instance_with(&BLOCK_CLASS, attrs, BLOCK_ATTRS);
 }
 
@@ -209,13 +194,14 @@ static inline int64_t get_block_size(PyObject *block) { return attr_get_int(bloc
 /* Seal a block to save memory, unless it cannot be sealed. */
 static int seal_block(PyObject *object) {
     ListBlock block = read_block(object);
-    size_t size = block.items && block.count && get_block_size(object) != PLAIN ? measure_open_block(&block) : 0;
+    size_t size = block.items && block.count && get_block_size(object) != PLAIN_BLOCK ? measure_open_block(&block) : 0;
     if (!size) return 1;
     PyObject *sealed = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size);
     if (sealed) pack_open_block(&block, PyBytes_AS_STRING(sealed));
-    return stage_attr(object, &BLOCK_CLASS, SEALED, sealed) && stage_attr(object, &BLOCK_CLASS, ITEMS, Py_NewRef(Py_None))
-           && stage_attr(object, &BLOCK_CLASS, SEALED_COUNT, PyLong_FromLongLong(block.count))
-           && stage_attr(object, &BLOCK_CLASS, BACKWARDS, Py_NewRef(Py_False));
+    return stage_attr(object, &BLOCK_CLASS, BLOCK_PACKED, sealed)
+           && stage_attr(object, &BLOCK_CLASS, BLOCK_ITEMS, Py_NewRef(Py_None))
+           && stage_attr(object, &BLOCK_CLASS, BLOCK_COUNT, PyLong_FromLongLong(block.count))
+           && stage_attr(object, &BLOCK_CLASS, BLOCK_BACKWARDS, Py_NewRef(Py_False));
 }
 
 /* Open the block at `index` and set *block. Opening one away from the ends seals the last that was opened there. The first
@@ -223,14 +209,14 @@ static int seal_block(PyObject *object) {
 static int open_block(ListRef *list, Py_ssize_t index, ListBlock *block) {
     *block = get_block(list, index);
     if (block->items) return 1;
-    PyObject *object = block->object, *previous = attr_get(list->object, &LIST_CLASS, OPEN_INNER_BLOCK);
+    PyObject *object = block->object, *previous = attr_get(list->object, &LIST_CLASS, LIST_OPEN_INNER_BLOCK);
     if (previous != object && index >= OPEN_END_BLOCKS && index < count_blocks(list) - OPEN_END_BLOCKS) {
         if (previous != Py_None && !seal_block(previous)) return 0;
-        if (!stage_attr(list->object, &LIST_CLASS, OPEN_INNER_BLOCK, Py_NewRef(object))) return 0;
+        if (!stage_attr(list->object, &LIST_CLASS, LIST_OPEN_INNER_BLOCK, Py_NewRef(object))) return 0;
     }
-    if (!stage_attr(object, &BLOCK_CLASS, ITEMS, unpack_elements(block, !index))
-        || !stage_attr(object, &BLOCK_CLASS, BACKWARDS, PyBool_FromLong(!index))
-        || !stage_attr(object, &BLOCK_CLASS, SEALED, PyBytes_FromStringAndSize(NULL, 0)))
+    if (!stage_attr(object, &BLOCK_CLASS, BLOCK_ITEMS, unpack_elements(block, !index))
+        || !stage_attr(object, &BLOCK_CLASS, BLOCK_BACKWARDS, PyBool_FromLong(!index))
+        || !stage_attr(object, &BLOCK_CLASS, BLOCK_PACKED, PyBytes_FromStringAndSize(NULL, 0)))
         return 0;
     *block = read_block(object);
     return 1;
@@ -249,8 +235,8 @@ static int remove_blocks(ListRef *list, Py_ssize_t index, Py_ssize_t count) {
     for (Py_ssize_t i = index; i < index + count; i++) {
         ListBlock block = get_block(list, i);
         list->count -= block.count;
-        if (block.object == attr_get(list->object, &LIST_CLASS, OPEN_INNER_BLOCK)
-            && !stage_attr(list->object, &LIST_CLASS, OPEN_INNER_BLOCK, Py_NewRef(Py_None)))
+        if (block.object == attr_get(list->object, &LIST_CLASS, LIST_OPEN_INNER_BLOCK)
+            && !stage_attr(list->object, &LIST_CLASS, LIST_OPEN_INNER_BLOCK, Py_NewRef(Py_None)))
             return 0;
     }
     return stage_list_removal(get_blocks(list), index, count);
@@ -264,10 +250,10 @@ static int unpack_list(ListRef *list) {
     PyObject *block = create_block(unpack_elements(&packed, 0), list->size, 0), *blocks = block ? PyList_New(1) : NULL;
     if (blocks) PyList_SET_ITEM(blocks, 0, block);
     else Py_XDECREF(block);
-    PyObject *attrs[LIST_ATTRS] = {[BLOCKS] = blocks, [COUNT] = PyLong_FromLong(0), [SIZE] = PyLong_FromLong(0)};
-    attrs[LOADED] = Py_NewRef(Py_False);
-    for (int attr = 0; attr < LIST_ATTRS; attr++)
-        if (attr == PACKED || attr == FILL || attr > LOADED) attrs[attr] = Py_NewRef(Py_None);
+    PyObject *attrs[LIST_ATTRS] = {[LIST_PACKED] = Py_NewRef(Py_None),     [LIST_BLOCKS] = blocks,
+                                   [LIST_COUNT] = PyLong_FromLong(0),      [LIST_SIZE] = PyLong_FromLong(0),
+                                   [LIST_FILL] = Py_NewRef(Py_None),       [LIST_LOADED] = Py_NewRef(Py_False),
+                                   [LIST_BLOCK_ENDS] = Py_NewRef(Py_None), [LIST_OPEN_INNER_BLOCK] = Py_NewRef(Py_None)};
     list->object = new_instance_with(&LIST_CLASS, attrs, LIST_ATTRS);
     return stage_object(&list->key, list->object);
 }
@@ -281,7 +267,7 @@ int list_prepare_to_add(ListRef *list, const Slice *values, int count) {
     if (!list->object && !unpack_list(list)) return 0;
     list->is_quicklist = 1;
     return stage_attr(get_block(list, 0).object, &BLOCK_CLASS, BLOCK_SIZE, PyLong_FromLongLong(list->size))
-           && stage_attr(list->object, &LIST_CLASS, FILL, PyLong_FromLongLong(list->setting));
+           && stage_attr(list->object, &LIST_CLASS, LIST_FILL, PyLong_FromLongLong(list->setting));
 }
 
 /* Give a list a new entry for `size` packed bytes, and return where the caller must write them. */
@@ -302,7 +288,7 @@ int list_shrink(ListRef *list) {
     list->size = get_block_size(block.object);
     if (!open_block(list, 0, &block)) return 0;
     size_t size = Py_REFCNT(list->object) == 1 ? measure_open_block(&block) : 0;
-    if (!size || size > PACKED_MAX) return stage_attr(list->object, &LIST_CLASS, FILL, Py_NewRef(Py_None));
+    if (!size || size > LIST_PACKED_MAX) return stage_attr(list->object, &LIST_CLASS, LIST_FILL, Py_NewRef(Py_None));
     char *to = stage_packed(list, size);
     if (to) pack_open_block(&block, to);
     return to != NULL;
@@ -327,7 +313,8 @@ static int insert_packed(ListRef *list, int64_t offset, const Slice *values, int
     size_t added = (size_t)count;
     for (int i = 0; i < count; i++) {
         added += values[i].size;
-        if (list->packed.size + added > PACKED_MAX || memchr(values[i].data, 0, values[i].size)) return unpack_list(list);
+        if (list->packed.size + added > LIST_PACKED_MAX || memchr(values[i].data, 0, values[i].size))
+            return unpack_list(list);
     }
     ListBlock block = get_block(list, 0);
     char *to = splice_packed(list, seek_element(&block, offset), 0, added);
@@ -357,7 +344,7 @@ int list_has_space(const ListRef *list, ListPosition position, const Slice *valu
     int64_t size_max, count_max;
     if (!list->is_quicklist) return 1;
     ListBlock block = get_block(list, position.block);
-    listpack_insert_limits(attr_get_int(list->object, &LIST_CLASS, FILL), &size_max, &count_max);
+    listpack_insert_limits(attr_get_int(list->object, &LIST_CLASS, LIST_FILL), &size_max, &count_max);
     return get_block_size(block.object) + (int64_t)value->size + ENTRY_OVERHEAD_ESTIMATE <= size_max
            && block.count < count_max;
 }
@@ -443,7 +430,7 @@ int list_save(ListRef *list) {
         memcpy(list->header, header, HEADER_SIZE);
         return 1;
     }
-    attr_set_none(object, &LIST_CLASS, BLOCK_ENDS); /* this is a cache, so dropping it needs no undoing */
-    return stage_attr(object, &LIST_CLASS, COUNT, PyLong_FromLongLong(list->count))
-           && (list->is_quicklist || stage_attr(object, &LIST_CLASS, SIZE, PyLong_FromLongLong(list->size)));
+    attr_set_none(object, &LIST_CLASS, LIST_BLOCK_ENDS); /* this is a cache, so dropping it needs no undoing */
+    return stage_attr(object, &LIST_CLASS, LIST_COUNT, PyLong_FromLongLong(list->count))
+           && (list->is_quicklist || stage_attr(object, &LIST_CLASS, LIST_SIZE, PyLong_FromLongLong(list->size)));
 }

@@ -4,8 +4,6 @@
 
 enum { DEFAULT_COUNT = 10, PATTERN_MAX = 256 };
 
-enum { CURSOR_SHIFT = 25, SLOT_BITS = 14 }; /* must match store/keyspace.pxi */
-
 int parse_scan_options(const Request *r, const char *names_only, ScanOptions *options) {
     int64_t cursor;
     int index = r->first_key + 1;
@@ -25,13 +23,13 @@ int parse_scan_options(const Request *r, const char *names_only, ScanOptions *op
 
 const Entry **scan_table(SlotTables *slots, ScanOptions *options, size_t *count) {
     static Buffer page = SCRATCH_BUFFER;
-    uint32_t slot = options->cursor & ((1 << SLOT_BITS) - 1);
-    TableIterator it = iterator_at(slots, slot, slots->count, options->cursor >> SLOT_BITS << CURSOR_SHIFT);
+    uint32_t slot = options->cursor & ((1 << CURSOR_SLOT_BITS) - 1);
+    TableIterator it = iterator_at(slots, slot, slots->count, options->cursor >> CURSOR_SLOT_BITS << CURSOR_SHIFT);
     uint64_t *bucket, last = 0;
     page.size = options->cursor = 0;
     if (!buffer_reserve(&page, 1)) return NULL;
     for (int64_t visited = 0; slot < slots->count && (bucket = iterator_next(&it)); visited++) {
-        uint64_t cursor = it.hash >> CURSOR_SHIFT << SLOT_BITS | it.slot;
+        uint64_t cursor = it.hash >> CURSOR_SHIFT << CURSOR_SLOT_BITS | it.slot;
         if (visited >= options->count && cursor != last) { /* a page never ends between keys with the same cursor */
             options->cursor = cursor;
             break;

@@ -2,11 +2,6 @@
 #include "commands/set_value.h"
 #include "store/packed_sequence.h"
 
-enum { STORE, TABLE, LOADED, SAMPLING_INDEX, SET_ATTRS };
-
-static ClassLayout SET_CLASS = {
-    .module = "hashslot.node.types.set", .name = "Set", .slots = {"store", "table", "loaded", "_sampling_index"}};
-
 enum { DIGITS = 20, INTSET_MAX = 1 << 30 };
 
 static const Slice NO_VALUE = {"", 0};
@@ -88,9 +83,9 @@ int open_set(Call *call, Request *r, int index, int writes, SetRef *set) {
     if (!set->key.entry) return 1;
     PyObject *object = entry_instance(set->key.entry, &SET_CLASS);
     if (object) {
-        PyObject *store = attr_get(object, &SET_CLASS, STORE);
-        int is_table = attr_get(object, &SET_CLASS, TABLE) == Py_True;
-        set->needs_encoding = attr_get(object, &SET_CLASS, LOADED) != Py_False;
+        PyObject *store = attr_get(object, &SET_CLASS, SET_STORE);
+        int is_table = attr_get(object, &SET_CLASS, SET_TABLE) == Py_True;
+        set->needs_encoding = attr_get(object, &SET_CLASS, SET_LOADED) != Py_False;
         if ((set->members = as_field_table(store))) {
             set->form = AS_TABLE;
             return is_table && !(writes && set->needs_encoding);
@@ -99,7 +94,7 @@ int open_set(Call *call, Request *r, int index, int writes, SetRef *set) {
         if (PyDict_CheckExact(store)) {
             set->form = AS_DICT;
             set->dict = store;
-            return attr_get(object, &SET_CLASS, SAMPLING_INDEX) == Py_None;
+            return attr_get(object, &SET_CLASS, SET_SAMPLING_INDEX) == Py_None;
         }
         if (!repack_set(call, &set->key, store)) return 0;
     }
@@ -197,7 +192,10 @@ int set_sample(const SetRef *set, int64_t count, Sample *sample) {
 static int convert_to_object(SetRef *set, enum SetForm form) {
     SetRef old = *set;
     PyObject *store = form == AS_TABLE ? new_field_table() : PyDict_New();
-    PyObject *attrs[] = {store, PyBool_FromLong(form == AS_TABLE), Py_NewRef(Py_False), Py_NewRef(Py_None)};
+    PyObject *attrs[SET_ATTRS] = {[SET_STORE] = store,
+                                  [SET_TABLE] = PyBool_FromLong(form == AS_TABLE),
+                                  [SET_LOADED] = Py_NewRef(Py_False),
+                                  [SET_SAMPLING_INDEX] = Py_NewRef(Py_None)};
     if (!stage_object(&set->key, new_instance_with(&SET_CLASS, attrs, SET_ATTRS))) return 0;
     set->form = form;
     set->dict = store;

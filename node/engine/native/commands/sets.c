@@ -145,8 +145,6 @@ static int srandmember_command(Call *call, Request *r) {
     return reply_array(call, sample.count) && reply_sample(call, &set, &sample);
 }
 
-enum { SREM_BATCH_SIZE = 1024 }; /* must match node/commands/sets/commands.py */
-
 /* Propagate the removal of the chosen members as SREM commands. Return -1 if out of memory. */
 static int propagate_removals(Call *call, const SetRef *set, const Sample *sample) {
     char digits[20];

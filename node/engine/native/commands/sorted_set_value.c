@@ -2,14 +2,6 @@
 #include "commands/sorted_set_value.h"
 #include "bridge/pyclass.h"
 
-enum { PACKED, COUNT, TABLE, SKIPLIST };
-
-static ClassLayout ZSET_CLASS = {"hashslot.node.types.zset", "ZSet", {"_packed", "_count", "_table", "skiplist"}, 0, {0}};
-static ClassLayout TABLE_CLASS = {"hashslot.node.types.native_tables", "NativeScoreTable", {0}, 0, {0}};
-
-#define PACKED_MEMBERS_MAX 256 /* these two must match node/types/zset.py */
-#define PACKED_BYTES_MAX (16 * 1024)
-
 /* Opening and reading --------------------------------------------------------------------------------------------------- */
 
 /* Describe a packed set of `set->count` members in *set. */
@@ -21,15 +13,15 @@ static void open_packed(Zset *set, const char *text, size_t size) {
 
 /* Describe a ZSet object in *set. Return false if its table is not native. */
 static int open_object(Zset *set, PyObject *object) {
-    PyObject *packed = attr_get(object, &ZSET_CLASS, PACKED), *table = attr_get(object, &ZSET_CLASS, TABLE);
-    PyObject *skiplist = attr_get(object, &ZSET_CLASS, SKIPLIST);
+    PyObject *packed = attr_get(object, &ZSET_CLASS, ZSET_PACKED), *table = attr_get(object, &ZSET_CLASS, ZSET_TABLE);
+    PyObject *skiplist = attr_get(object, &ZSET_CLASS, ZSET_SKIPLIST);
     set->needs_encoding = skiplist == Py_None;
     if (packed != Py_None) {
-        set->count = attr_get_int(object, &ZSET_CLASS, COUNT);
+        set->count = attr_get_int(object, &ZSET_CLASS, ZSET_COUNT);
         open_packed(set, PyBytes_AS_STRING(packed), (size_t)PyBytes_GET_SIZE(packed));
         return 1;
     }
-    if (!is_instance_of(&TABLE_CLASS, table)) return 0;
+    if (!is_instance_of(&SCORE_TABLE_CLASS, table)) return 0;
     set->object = object;
     set->table = object_zset_table(table);
     set->count = zset_table_count(set->table);
@@ -123,13 +115,13 @@ int reply_members(Call *call, const Zset *set, int64_t rank, int64_t count, int 
 static struct {
     int64_t count;
     size_t size;
-    double scores[PACKED_MEMBERS_MAX + 1];
-    char names[PACKED_BYTES_MAX + 64];
+    double scores[ZSET_PACKED_MEMBERS_MAX + 1];
+    char names[ZSET_PACKED_BYTES_MAX + 64];
 } work;
 
 /* Copy a packed set into `work`. Return false if it is too large. */
 static int work_begin(const Zset *set) {
-    if (set->count > PACKED_MEMBERS_MAX || set->members.size > sizeof work.names) return 0;
+    if (set->count > ZSET_PACKED_MEMBERS_MAX || set->members.size > sizeof work.names) return 0;
     work.count = set->count;
     work.size = set->members.size;
     if (!set->has_float_scores) memcpy(work.scores, set->scores, 8 * (size_t)work.count);
@@ -259,7 +251,8 @@ static int add_to_work(const Limits *limits, const Zset *set, Zadd *zadd) {
         int64_t rank = find_packed_member(work.names, work.size, member, &ptr);
         if (!decide_score(zadd, rank >= 0, rank < 0 ? 0 : work.scores[rank], zadd->members[i].score)) continue;
         if ((rank < 0 && outgrows_listpack(limits, work.count, member)) || memchr(member->data, 0, member->size)) return 0;
-        if (work.count >= PACKED_MEMBERS_MAX || (size_t)work.count * 8 + work.size + member->size >= PACKED_BYTES_MAX)
+        if (work.count >= ZSET_PACKED_MEMBERS_MAX
+            || (size_t)work.count * 8 + work.size + member->size >= ZSET_PACKED_BYTES_MAX)
             return 0;
         if (rank >= 0) work_remove(rank, 1, ptr, member->size + 1);
         work_add(zadd->score, member);
@@ -278,22 +271,22 @@ static int add_to_table(Call *call, const Zset *set, Zadd *zadd) {
         if (isnan(zadd->score)) return DECLINED;
         if (!zset_table_stage_put(set->table, member, is_listpack && zadd->score == 0 ? 0 : zadd->score, 0)) return DECLINED;
     }
-    if (is_listpack != set->is_listpack && !stage_attr(set->object, &ZSET_CLASS, SKIPLIST, Py_NewRef(Py_True)))
+    if (is_listpack != set->is_listpack && !stage_attr(set->object, &ZSET_CLASS, ZSET_SKIPLIST, Py_NewRef(Py_True)))
         return DECLINED;
     return reply_to_zadd(call, zadd);
 }
 
 /* Return a new ZSet in the listpack encoding with an empty table, or NULL if out of memory. */
 static PyObject *new_large_object(void) {
-    PyObject *table = new_instance(&TABLE_CLASS), *object = table ? new_instance(&ZSET_CLASS) : NULL;
+    PyObject *table = new_instance(&SCORE_TABLE_CLASS), *object = table ? new_instance(&ZSET_CLASS) : NULL;
     if (!object) {
         Py_XDECREF(table);
         return NULL;
     }
-    attr_set(object, &ZSET_CLASS, PACKED, Py_NewRef(Py_None));
-    attr_set(object, &ZSET_CLASS, COUNT, PyLong_FromLong(0)); /* small integers are preallocated */
-    attr_set(object, &ZSET_CLASS, TABLE, table);
-    attr_set(object, &ZSET_CLASS, SKIPLIST, Py_NewRef(Py_False));
+    attr_set(object, &ZSET_CLASS, ZSET_PACKED, Py_NewRef(Py_None));
+    attr_set(object, &ZSET_CLASS, ZSET_COUNT, PyLong_FromLong(0)); /* small integers are preallocated */
+    attr_set(object, &ZSET_CLASS, ZSET_TABLE, table);
+    attr_set(object, &ZSET_CLASS, ZSET_SKIPLIST, Py_NewRef(Py_False));
     return object;
 }
 
@@ -369,8 +362,6 @@ int zset_remove_members(Call *call, Request *r, Zset *set, const Slice *members,
 }
 
 int zset_remove_ranks(Call *call, Request *r, Zset *set, int64_t rank, int64_t count, const char *event) {
-    enum { REMOVED_IN_PLACE_MAX = 10000, REMOVALS_PER_COPY = 4 }; /* must match `ZSet.remove_ranks` */
-
     if (count > REMOVALS_PER_COPY * (set->count - count) + REMOVED_IN_PLACE_MAX) return DECLINED;
     if (set->table) zset_table_remove_ranks(set->table, rank, count);
     else if (count && count < set->count) {

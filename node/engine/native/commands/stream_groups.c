@@ -1,22 +1,7 @@
 /* Reads and modifies consumer groups. commands/stream_groups.h documents the public functions. */
 #include "commands/stream_groups.h"
 
-#define NACKED_BASE_MS (-(1ll << 62)) /* must match node/types/stream_groups.py */
-#define SMALL_DICT_MAX 4              /* up to this size, scanning a dict is faster than creating a key */
-
-enum { LAST_ID, ENTRIES_READ, GROUP_PENDING, CONSUMERS, NACK_CONSUMER, NACK_COUNT, IDLE_HEAP };
-
-static ClassLayout GROUP_CLASS = {
-    .module = "hashslot.node.types.stream_groups",
-    .name = "ConsumerGroup",
-    .slots = {"last_id", "entries_read", "pending", "consumers", "nack_consumer", "_nack_count", "_idle_heap"}};
-
-enum { NAME, CONSUMER_PENDING, SEEN_MS, ACTIVE_MS };
-
-static ClassLayout CONSUMER_CLASS = {
-    .module = "hashslot.node.types.stream_groups", .name = "Consumer", .slots = {"name", "pending", "seen_ms", "active_ms"}};
-
-static ClassLayout PENDING_CLASS = {.module = "hashslot.node.types.native_tables", .name = "NativePendingEntries"};
+#define SMALL_DICT_MAX 4 /* up to this size, scanning a dict is faster than creating a key */
 
 /* Opening --------------------------------------------------------------------------------------------------------------- */
 
@@ -51,8 +36,8 @@ int group_open(const Stream *stream, const Slice *name, StreamGroup *group) {
     if (stream->object && !find_by_name(stream_groups(stream), name, &group->object)) return 0;
     if (!group->object) return 1;
     if (!(group->pending = get_pending(group->object, &GROUP_CLASS, GROUP_PENDING))) return 0;
-    group->last_id = attr_get_id(group->object, &GROUP_CLASS, LAST_ID);
-    group->entries_read = PyLong_AsLongLongAndOverflow(attr_get(group->object, &GROUP_CLASS, ENTRIES_READ), &overflow);
+    group->last_id = attr_get_id(group->object, &GROUP_CLASS, GROUP_LAST_ID);
+    group->entries_read = PyLong_AsLongLongAndOverflow(attr_get(group->object, &GROUP_CLASS, GROUP_ENTRIES_READ), &overflow);
     return !overflow && group->entries_read < INT64_MAX / 2;
 }
 
@@ -66,24 +51,24 @@ int open_stream_and_group(Call *call, Request *r, Stream *stream, StreamGroup *g
 static int open_consumer_object(PyObject *object, StreamConsumer *consumer) {
     if (!(consumer->pending = get_pending(object, &CONSUMER_CLASS, CONSUMER_PENDING))) return 0;
     consumer->object = object;
-    consumer->name = bytes_as_slice(attr_get(object, &CONSUMER_CLASS, NAME));
+    consumer->name = bytes_as_slice(attr_get(object, &CONSUMER_CLASS, CONSUMER_NAME));
     return 1;
 }
 
 int consumer_open(const StreamGroup *group, const Slice *name, StreamConsumer *consumer) {
-    if (!find_by_name(attr_get(group->object, &GROUP_CLASS, CONSUMERS), name, &consumer->object)) return 0;
+    if (!find_by_name(attr_get(group->object, &GROUP_CLASS, GROUP_CONSUMERS), name, &consumer->object)) return 0;
     return !consumer->object || open_consumer_object(consumer->object, consumer);
 }
 
 int consumer_open_for_request(const Call *call, const StreamGroup *group, const Slice *name, StreamConsumer *consumer) {
     return group->object && consumer_open(group, name, consumer) && consumer->object
-           && stage_int_attr(consumer->object, &CONSUMER_CLASS, SEEN_MS, call->now_ms);
+           && stage_int_attr(consumer->object, &CONSUMER_CLASS, CONSUMER_SEEN_MS, call->now_ms);
 }
 
 /* Open the consumer that owns an entry of a group's list. */
 static int open_owner(const StreamGroup *group, const Entry *e, StreamConsumer *owner) {
     Delivery delivery = pending_delivery(e);
-    if (delivery.time_ms < 0) return open_consumer_object(attr_get(group->object, &GROUP_CLASS, NACK_CONSUMER), owner);
+    if (delivery.time_ms < 0) return open_consumer_object(attr_get(group->object, &GROUP_CLASS, GROUP_NACK_CONSUMER), owner);
     return consumer_open(group, &delivery.consumer, owner) && owner->object;
 }
 
@@ -131,7 +116,7 @@ int reply_pending_summary(Call *call, const StreamGroup *group) {
     int64_t total = zset_table_count(group->pending);
     if (!reply_array(call, 4) || !reply_integer(call, total)) return DECLINED;
     if (!total) return reply_nil(call) && reply_nil(call) && reply_null_array(call);
-    PyObject *consumers = attr_get(group->object, &GROUP_CLASS, CONSUMERS), *object;
+    PyObject *consumers = attr_get(group->object, &GROUP_CLASS, GROUP_CONSUMERS), *object;
     StreamConsumer *owners = malloc(((size_t)PyDict_GET_SIZE(consumers) + 1) * sizeof *owners);
     size_t count = 0;
     int ok = owners && reply_pending_id_at(call, group->pending, 0) && reply_pending_id_at(call, group->pending, total - 1);
@@ -151,7 +136,7 @@ int is_entry_referenced(const Stream *stream, StreamId id, int or_unread) {
     for (Py_ssize_t pos = 0; groups && PyDict_Next(groups, &pos, NULL, &group);) {
         const ZsetTable *pending = get_pending(group, &GROUP_CLASS, GROUP_PENDING);
         if (!pending) return -1;
-        if (pending_find(pending, id) || (or_unread && id > attr_get_id(group, &GROUP_CLASS, LAST_ID))) return 1;
+        if (pending_find(pending, id) || (or_unread && id > attr_get_id(group, &GROUP_CLASS, GROUP_LAST_ID))) return 1;
     }
     return 0;
 }
@@ -163,7 +148,8 @@ int stage_assignment(const StreamGroup *group, const StreamConsumer *consumer, S
     Slice member = id_to_member(id, parts);
     StreamConsumer owner = {0};
     const Entry *previous = zset_table_find(group->pending, &member);
-    if (attr_get(group->object, &GROUP_CLASS, IDLE_HEAP) != Py_None || (previous && !open_owner(group, previous, &owner)))
+    if (attr_get(group->object, &GROUP_CLASS, GROUP_IDLE_HEAP) != Py_None
+        || (previous && !open_owner(group, previous, &owner)))
         return 0;
     Entry *e = zset_table_stage_put(group->pending, &member, id_to_score(id), 16 + consumer->name.size);
     if (!e) return 0;
@@ -177,9 +163,9 @@ int stage_assignment(const StreamGroup *group, const StreamConsumer *consumer, S
 
 int stage_nack(const StreamGroup *group, StreamId id, int64_t count) {
     StreamConsumer nobody;
-    int64_t number = attr_get_int(group->object, &GROUP_CLASS, NACK_COUNT) + 1;
-    return open_consumer_object(attr_get(group->object, &GROUP_CLASS, NACK_CONSUMER), &nobody)
-           && stage_int_attr(group->object, &GROUP_CLASS, NACK_COUNT, number)
+    int64_t number = attr_get_int(group->object, &GROUP_CLASS, GROUP_NACK_COUNT) + 1;
+    return open_consumer_object(attr_get(group->object, &GROUP_CLASS, GROUP_NACK_CONSUMER), &nobody)
+           && stage_int_attr(group->object, &GROUP_CLASS, GROUP_NACK_COUNT, number)
            && stage_assignment(group, &nobody, id, NACKED_BASE_MS + number, count);
 }
 
@@ -191,12 +177,12 @@ int stage_acknowledgement(const StreamGroup *group, Entry *e) {
 }
 
 int stage_consumer_activity(const Call *call, const StreamConsumer *consumer) {
-    return stage_int_attr(consumer->object, &CONSUMER_CLASS, ACTIVE_MS, call->now_ms);
+    return stage_int_attr(consumer->object, &CONSUMER_CLASS, CONSUMER_ACTIVE_MS, call->now_ms);
 }
 
 int stage_group_position(const StreamGroup *group) {
-    return stage_id_attr(group->object, &GROUP_CLASS, LAST_ID, group->last_id)
-           && stage_int_attr(group->object, &GROUP_CLASS, ENTRIES_READ, group->entries_read);
+    return stage_id_attr(group->object, &GROUP_CLASS, GROUP_LAST_ID, group->last_id)
+           && stage_int_attr(group->object, &GROUP_CLASS, GROUP_ENTRIES_READ, group->entries_read);
 }
 
 /* Propagation ----------------------------------------------------------------------------------------------------------- */

@@ -5,25 +5,6 @@
 #include "store/packed.h"
 #include "store/packed_sequence.h"
 
-/* These must match node/types/stream.py and node/types/stream_node.py. */
-#define NODE_BYTES_MAX (1ll << 30)
-#define RADIX_TRACKED_FROM 256
-#define ENTRY_HEADS 128
-
-enum { NODES, START, LENGTH, ADDED, LAST_ID, FIRST_ID, MAX_DELETED_ID, GROUPS, GENERATION, RADIX };
-
-static ClassLayout STREAM_CLASS = {.module = "hashslot.node.types.stream",
-                                   .name = "Stream",
-                                   .slots = {"_nodes", "_start", "length", "entries_added", "last_id", "first_id",
-                                             "max_deleted_id", "groups", "_generation", "_radix"}};
-
-enum { FIRST, FIELDS, HEAD, BODY, OFFSETS, COUNT, DELETED, NODE_START, NODE_GENERATION, RENDERED, HEAD_LIMIT, NODE_ATTRS };
-
-static ClassLayout NODE_CLASS = {.module = "hashslot.node.types.stream_node",
-                                 .name = "StreamNode",
-                                 .slots = {"first", "fields", "head", "body", "offsets", "count", "deleted", "start",
-                                           "generation", "rendered", "_entry_head_limit"}};
-
 /* IDs ------------------------------------------------------------------------------------------------------------------- */
 
 /* Parse an unsigned integer of at most 20 digits. Return the address after it, or NULL if there is none. */
@@ -123,13 +104,14 @@ static int open_object(Stream *stream, const Entry *e) {
     int overflow;
     PyObject *object = stream->object = entry_instance(e, &STREAM_CLASS);
     if (!object || (!NODE_CLASS.type && class_resolve(&NODE_CLASS))) return 0;
-    stream->now = (StreamCounters){attr_get_int(object, &STREAM_CLASS, START),
-                                   PyList_GET_SIZE(attr_get(object, &STREAM_CLASS, NODES)),
-                                   attr_get_int(object, &STREAM_CLASS, LENGTH),
-                                   PyLong_AsLongLongAndOverflow(attr_get(object, &STREAM_CLASS, ADDED), &overflow),
-                                   attr_get_id(object, &STREAM_CLASS, LAST_ID),
-                                   attr_get_id(object, &STREAM_CLASS, FIRST_ID),
-                                   attr_get_id(object, &STREAM_CLASS, MAX_DELETED_ID)};
+    stream->now =
+        (StreamCounters){attr_get_int(object, &STREAM_CLASS, STREAM_START),
+                         PyList_GET_SIZE(attr_get(object, &STREAM_CLASS, STREAM_NODES)),
+                         attr_get_int(object, &STREAM_CLASS, STREAM_LENGTH),
+                         PyLong_AsLongLongAndOverflow(attr_get(object, &STREAM_CLASS, STREAM_ENTRIES_ADDED), &overflow),
+                         attr_get_id(object, &STREAM_CLASS, STREAM_LAST_ID),
+                         attr_get_id(object, &STREAM_CLASS, STREAM_FIRST_ID),
+                         attr_get_id(object, &STREAM_CLASS, STREAM_MAX_DELETED_ID)};
     return 1;
 }
 
@@ -146,13 +128,13 @@ int stream_open(Call *call, Request *r, int index, int writes, Stream *stream) {
 }
 
 PyObject *stream_groups(const Stream *stream) {
-    return stream->object ? attr_get(stream->object, &STREAM_CLASS, GROUPS) : NULL;
+    return stream->object ? attr_get(stream->object, &STREAM_CLASS, STREAM_GROUPS) : NULL;
 }
 
 /* Nodes ----------------------------------------------------------------------------------------------------------------- */
 
 static inline PyObject *node_object(const Stream *stream, int64_t index) {
-    return PyList_GET_ITEM(attr_get(stream->object, &STREAM_CLASS, NODES), index);
+    return PyList_GET_ITEM(attr_get(stream->object, &STREAM_CLASS, STREAM_NODES), index);
 }
 
 /* Describe the node at `index` in *node. */
@@ -171,17 +153,17 @@ static void get_node(const Stream *stream, int64_t index, StreamNode *node) {
                              .start = p->start};
         return;
     }
-    PyObject *object = node_object(stream, index), *body = attr_get(object, &NODE_CLASS, BODY);
-    PyObject *offsets = attr_get(object, &NODE_CLASS, OFFSETS);
+    PyObject *object = node_object(stream, index), *body = attr_get(object, &NODE_CLASS, NODE_BODY);
+    PyObject *offsets = attr_get(object, &NODE_CLASS, NODE_OFFSETS);
     *node = (StreamNode){.object = object,
-                         .first = attr_get_id(object, &NODE_CLASS, FIRST),
-                         .head = bytes_as_slice(attr_get(object, &NODE_CLASS, HEAD)),
+                         .first = attr_get_id(object, &NODE_CLASS, NODE_FIRST),
+                         .head = bytes_as_slice(attr_get(object, &NODE_CLASS, NODE_HEAD)),
                          .body = PyByteArray_AS_STRING(body),
                          .offsets = array_items(offsets),
                          .body_size = PyByteArray_GET_SIZE(body),
                          .entries = Py_SIZE(offsets),
-                         .count = attr_get_int(object, &NODE_CLASS, COUNT),
-                         .deleted = attr_get_int(object, &NODE_CLASS, DELETED),
+                         .count = attr_get_int(object, &NODE_CLASS, NODE_COUNT),
+                         .deleted = attr_get_int(object, &NODE_CLASS, NODE_DELETED),
                          .start = attr_get_int(object, &NODE_CLASS, NODE_START)};
 }
 
@@ -189,21 +171,21 @@ static void get_node(const Stream *stream, int64_t index, StreamNode *node) {
 static int make_writable(const Stream *stream, int64_t index, StreamNode *node) {
     if (!node->object) return 1;
     if (attr_get_int(node->object, &NODE_CLASS, NODE_GENERATION)
-        != attr_get_int(stream->object, &STREAM_CLASS, GENERATION)) {
+        != attr_get_int(stream->object, &STREAM_CLASS, STREAM_GENERATION)) {
         PyObject *copy = PyObject_CallMethod(stream->object, "_get_writable_node", "L", (long long)index);
         if (!copy) return 0;
         Py_DECREF(copy);
         get_node(stream, index, node);
     }
-    attr_set_none(node->object, &NODE_CLASS, RENDERED);
+    attr_set_none(node->object, &NODE_CLASS, NODE_RENDERED);
     return 1;
 }
 
 /* Stage the counters of a modified node. */
 static int store_node(Stream *stream, const StreamNode *node) {
     if (node->object)
-        return stage_int_attr(node->object, &NODE_CLASS, COUNT, node->count)
-               && stage_int_attr(node->object, &NODE_CLASS, DELETED, node->deleted)
+        return stage_int_attr(node->object, &NODE_CLASS, NODE_COUNT, node->count)
+               && stage_int_attr(node->object, &NODE_CLASS, NODE_DELETED, node->deleted)
                && stage_int_attr(node->object, &NODE_CLASS, NODE_START, node->start);
     stream->packed.count = (uint32_t)node->count;
     stream->packed.deleted = (uint32_t)node->deleted;
@@ -250,10 +232,10 @@ static int64_t count_entries_below(const StreamNode *node, StreamId id, int or_e
 /* Return the index of the last node that starts at or before `id`, or else of the first node. */
 static int64_t find_node(const Stream *stream, StreamId id) {
     int64_t low = stream->now.start, high = stream->now.end - 1;
-    if (id <= stream->now.first_id && low < high && attr_get_id(node_object(stream, low + 1), &NODE_CLASS, FIRST) > id)
+    if (id <= stream->now.first_id && low < high && attr_get_id(node_object(stream, low + 1), &NODE_CLASS, NODE_FIRST) > id)
         return low;
     for (int64_t middle = high; low < high; middle = (low + high + 1) / 2) {
-        if (attr_get_id(node_object(stream, middle), &NODE_CLASS, FIRST) <= id) low = middle;
+        if (attr_get_id(node_object(stream, middle), &NODE_CLASS, NODE_FIRST) <= id) low = middle;
         else high = middle - 1;
     }
     return low;
@@ -397,22 +379,22 @@ static PyObject *new_offsets(void) {
 /* Stage a new StreamNode object for an entry. It shares the fields and head of the node `like`, unless that is NULL. */
 static int append_node_object(const Stream *stream, const NewEntry *entry, PyObject *like) {
     uint64_t sequences_left = UINT64_MAX - (uint64_t)entry->id;
-    PyObject *nodes = attr_get(stream->object, &STREAM_CLASS, NODES), *offsets = new_offsets();
+    PyObject *nodes = attr_get(stream->object, &STREAM_CLASS, STREAM_NODES), *offsets = new_offsets();
     if (!offsets) return 0;
     PyObject *node = new_instance(&NODE_CLASS);
     PyObject *attrs[NODE_ATTRS + 1] = {
-        [FIRST] = id_to_python(entry->id),
-        [FIELDS] = like ? Py_NewRef(attr_get(like, &NODE_CLASS, FIELDS)) : list_fields(entry),
-        [HEAD] = like ? Py_NewRef(attr_get(like, &NODE_CLASS, HEAD))
-                      : PyBytes_FromStringAndSize(entry->head.data, (Py_ssize_t)entry->head.size),
-        [BODY] = PyByteArray_FromStringAndSize(NULL, 0),
-        [OFFSETS] = offsets,
-        [COUNT] = PyLong_FromLong(0),
-        [DELETED] = PyLong_FromLong(0),
+        [NODE_FIRST] = id_to_python(entry->id),
+        [NODE_FIELDS] = like ? Py_NewRef(attr_get(like, &NODE_CLASS, NODE_FIELDS)) : list_fields(entry),
+        [NODE_HEAD] = like ? Py_NewRef(attr_get(like, &NODE_CLASS, NODE_HEAD))
+                           : PyBytes_FromStringAndSize(entry->head.data, (Py_ssize_t)entry->head.size),
+        [NODE_BODY] = PyByteArray_FromStringAndSize(NULL, 0),
+        [NODE_OFFSETS] = offsets,
+        [NODE_COUNT] = PyLong_FromLong(0),
+        [NODE_DELETED] = PyLong_FromLong(0),
         [NODE_START] = PyLong_FromLong(0),
-        [NODE_GENERATION] = Py_NewRef(attr_get(stream->object, &STREAM_CLASS, GENERATION)),
-        [RENDERED] = Py_NewRef(Py_None),
-        [HEAD_LIMIT] = PyLong_FromLong(sequences_left < ENTRY_HEADS ? (long)sequences_left + 1 : ENTRY_HEADS),
+        [NODE_GENERATION] = Py_NewRef(attr_get(stream->object, &STREAM_CLASS, STREAM_GENERATION)),
+        [NODE_RENDERED] = Py_NewRef(Py_None),
+        [NODE_ENTRY_HEAD_LIMIT] = PyLong_FromLong(sequences_left < ENTRY_HEADS ? (long)sequences_left + 1 : ENTRY_HEADS),
         [NODE_ATTRS] = node};
     if (!check_all_created(attrs, NODE_ATTRS + 1)) return 0;
     for (int attr = 0; attr < NODE_ATTRS; attr++) attr_set(node, &NODE_CLASS, attr, attrs[attr]);
@@ -435,7 +417,7 @@ static int append_node(Stream *stream, const NewEntry *entry, const StreamNode *
 /* Append an encoded entry to the node of a packed stream. */
 static int append_to_packed(Stream *stream, Slice encoded) {
     PackedStream *p = &stream->packed;
-    if (sizeof *p + draft.size + encoded.size + 4 > PACKED_MAX) return 0;
+    if (sizeof *p + draft.size + encoded.size + 4 > STREAM_PACKED_MAX) return 0;
     if (draft_splice(p->head + p->body, 0, encoded.data, encoded.size) || buffer_append(&draft, (char *)&p->body, 4))
         return 0;
     stream->packed_node = draft.data;
@@ -447,11 +429,12 @@ static int append_to_packed(Stream *stream, Slice encoded) {
 
 /* Append an encoded entry to a node that is an object. */
 static int append_to_object(const StreamNode *node, Slice encoded) {
-    PyObject *body = attr_get(node->object, &NODE_CLASS, BODY), *offsets = attr_get(node->object, &NODE_CLASS, OFFSETS);
+    PyObject *body = attr_get(node->object, &NODE_CLASS, NODE_BODY),
+             *offsets = attr_get(node->object, &NODE_CLASS, NODE_OFFSETS);
     if (!stage_growth(offsets) || !array_append(offsets, (uint32_t)node->body_size)) return 0;
     if (!stage_growth(body) || PyByteArray_Resize(body, node->body_size + (Py_ssize_t)encoded.size)) return 0;
     memcpy(PyByteArray_AS_STRING(body) + node->body_size, encoded.data, encoded.size);
-    return stage_attr(node->object, &NODE_CLASS, COUNT, PyLong_FromLongLong(node->count + 1));
+    return stage_attr(node->object, &NODE_CLASS, NODE_COUNT, PyLong_FromLongLong(node->count + 1));
 }
 
 int stream_append(const Limits *limits, Stream *stream, StreamId id, const Slice *args, int count) {
@@ -460,7 +443,7 @@ int stream_append(const Limits *limits, Stream *stream, StreamId id, const Slice
     StreamNode node;
     int has_node = now->start < now->end;
     for (int i = 0; i < 2 * count; i++) entry.bytes += (int64_t)args[i].size;
-    if (entry.bytes > (stream->object ? INLINE_STRING_MAX : PACKED_MAX) || !encode_head(&entry)) return 0;
+    if (entry.bytes > (stream->object ? INLINE_STRING_MAX : STREAM_PACKED_MAX) || !encode_head(&entry)) return 0;
     if (has_node) get_node(stream, now->end - 1, &node);
     if (!has_node || !node_has_space(limits, &node, &entry)) {
         if (!append_node(stream, &entry, has_node ? &node : NULL)) return 0;
@@ -555,28 +538,29 @@ static int stage_counters(const Stream *stream) {
     const StreamCounters *now = &stream->now, *stored = &stream->stored;
     const ClassLayout *class = &STREAM_CLASS;
     PyObject *object = stream->object;
-    return (now->start == stored->start || stage_int_attr(object, class, START, now->start))
-           && stage_int_attr(object, class, LENGTH, now->length) && stage_int_attr(object, class, ADDED, now->added)
-           && (now->last_id == stored->last_id || stage_id_attr(object, class, LAST_ID, now->last_id))
-           && (now->first_id == stored->first_id || stage_id_attr(object, class, FIRST_ID, now->first_id))
+    return (now->start == stored->start || stage_int_attr(object, class, STREAM_START, now->start))
+           && stage_int_attr(object, class, STREAM_LENGTH, now->length)
+           && stage_int_attr(object, class, STREAM_ENTRIES_ADDED, now->added)
+           && (now->last_id == stored->last_id || stage_id_attr(object, class, STREAM_LAST_ID, now->last_id))
+           && (now->first_id == stored->first_id || stage_id_attr(object, class, STREAM_FIRST_ID, now->first_id))
            && (now->max_deleted_id == stored->max_deleted_id
-               || stage_id_attr(object, class, MAX_DELETED_ID, now->max_deleted_id));
+               || stage_id_attr(object, class, STREAM_MAX_DELETED_ID, now->max_deleted_id));
 }
 
 /* After nodes have been added or removed, update the radix tree count and free the removed nodes, like
  * `Stream._remove_front`. The stream stays valid if either runs out of memory. */
 static void settle_nodes(const Stream *stream) {
     const StreamCounters *now = &stream->now, *stored = &stream->stored;
-    PyObject *object = stream->object, *nodes = attr_get(object, &STREAM_CLASS, NODES);
-    if (attr_get(object, &STREAM_CLASS, RADIX) != Py_None || now->end - now->start >= RADIX_TRACKED_FROM) {
+    PyObject *object = stream->object, *nodes = attr_get(object, &STREAM_CLASS, STREAM_NODES);
+    if (attr_get(object, &STREAM_CLASS, STREAM_RADIX) != Py_None || now->end - now->start >= RADIX_TRACKED_FROM) {
         PyObject *result =
             PyObject_CallMethod(object, "_update_radix", "LL", (long long)stored->start, (long long)stored->end);
-        if (!result) attr_set_none(object, &STREAM_CLASS, RADIX);
+        if (!result) attr_set_none(object, &STREAM_CLASS, STREAM_RADIX);
         Py_XDECREF(result);
     }
     for (int64_t i = stored->start; i < now->start; i++) PyList_SetItem(nodes, i, Py_NewRef(Py_None));
     if (now->start * 2 >= now->end && !PyList_SetSlice(nodes, 0, now->start, NULL))
-        attr_set(object, &STREAM_CLASS, START, PyLong_FromLong(0));
+        attr_set(object, &STREAM_CLASS, STREAM_START, PyLong_FromLong(0));
     PyErr_Clear();
 }
 

@@ -35,9 +35,9 @@ void raise_if_killed(lua_State *L, const Sandbox *sandbox) {
 }
 
 char *grow_output(lua_State *L, Sandbox *sandbox, size_t size) {
-    char *to = size < MEMORY_MAX - sandbox->output.size ? buffer_grow(&sandbox->output, size + 1) : NULL;
+    char *to = size < LUA_MEMORY_MAX - sandbox->output.size ? buffer_grow(&sandbox->output, size + 1) : NULL;
     if (!to) raise_out_of_memory(L);
-    if (sandbox->output.capacity > MEMORY_MAX) sandbox->output.capacity = MEMORY_MAX;
+    if (sandbox->output.capacity > LUA_MEMORY_MAX) sandbox->output.capacity = LUA_MEMORY_MAX;
     return to;
 }
 
@@ -67,8 +67,8 @@ static void check_limits(lua_State *L, Sandbox *sandbox) {
     int64_t now_ns = monotonic_ns();
     sandbox->work = 0;
     if (!sandbox->started_ns) sandbox->started_ns = sandbox->polled_ns = now_ns;
-    if (sandbox->memory.used > MEMORY_MAX) collect_garbage(L, &sandbox->memory);
-    if (sandbox->memory.used > MEMORY_MAX) strcpy(sandbox->kill_error, OUT_OF_MEMORY);
+    if (sandbox->memory.used > LUA_MEMORY_MAX) collect_garbage(L, &sandbox->memory);
+    if (sandbox->memory.used > LUA_MEMORY_MAX) strcpy(sandbox->kill_error, OUT_OF_MEMORY);
     if (sandbox->running.is_direct) {
         if (sandbox->ticked_ns) sandbox->own_ns += now_ns - sandbox->ticked_ns;
         sandbox->ticked_ns = now_ns;

@@ -61,7 +61,7 @@ static void *allocate(void *data, void *block, size_t old_size, size_t size) {
         return NULL;
     }
     size_t used = memory->used + size - old_size;
-    if (used > ALLOCATION_MAX && size > old_size && memory->is_limited) return NULL;
+    if (used > LUA_ALLOCATION_MAX && size > old_size && memory->is_limited) return NULL;
     if (size >= LARGE_BLOCK_MIN) memory->on_large_block(memory);
     block = block ? resize_block(memory, block, old_size, size) : allocate_block(memory, size);
     if (block) memory->used = used;

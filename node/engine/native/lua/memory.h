@@ -2,11 +2,8 @@
 #ifndef HASHSLOT_LUA_MEMORY_H
 #define HASHSLOT_LUA_MEMORY_H
 #include "lua/api.h"
+#include "generated/constants.h"
 #include <stdint.h>
-
-/* The limits of node/scripts/limits.py, which explains them. */
-#define MEMORY_MAX ((size_t)512 << 20)
-#define ALLOCATION_MAX ((size_t)768 << 20)
 
 enum { SIZE_CLASS_BYTES = 16, SIZE_CLASSES = 48 };
 
@@ -33,7 +30,7 @@ typedef struct {
 typedef struct LuaMemory {
     lua_State *main;
     size_t used;
-    int is_limited;                             /* whether allocations beyond ALLOCATION_MAX fail */
+    int is_limited;                             /* whether allocations beyond LUA_ALLOCATION_MAX fail */
     char *arena, *arena_next, *arena_end;       /* small blocks come from here while it has space */
     void *free_blocks[SIZE_CLASSES];            /* a list of the arena's free blocks for each size */
     void (*on_large_block)(struct LuaMemory *); /* may not call functions of Lua that allocate */

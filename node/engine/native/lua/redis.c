@@ -21,7 +21,7 @@ static Slice *collect_arguments(lua_State *L, Sandbox *sandbox, int argc) {
             digits += DOUBLE_TEXT_MAX;
         } else return NULL;
     }
-    if (total > MEMORY_MAX) raise_out_of_memory(L); /* Lua stores a string only once, however often it is passed */
+    if (total > LUA_MEMORY_MAX) raise_out_of_memory(L); /* Lua stores a string only once, however often it is passed */
     return argv;
 }
 
@@ -43,7 +43,7 @@ static int run_command(lua_State *L) {
     Sandbox *sandbox = get_sandbox(L);
     RunningScript *running = &sandbox->running;
     Buffer *reply = &sandbox->command_reply;
-    count_work(L, sandbox, sandbox->memory.used > MEMORY_MAX ? WORK_PER_TICK : WORK_PER_CALL);
+    count_work(L, sandbox, sandbox->memory.used > LUA_MEMORY_MAX ? WORK_PER_TICK : WORK_PER_CALL);
     raise_if_killed(L, sandbox);
     int argc = lua.gettop(L);
     Slice *argv = collect_arguments(L, sandbox, argc);

@@ -321,7 +321,7 @@ static int string_rep(lua_State *L) {
     const char *text = luaL.checklstring(L, 1, &size);
     int count = (int)check_integer(L, 2);
     uint64_t total = count > 0 ? (uint64_t)size * (uint64_t)count : 0;
-    if (total >= MEMORY_MAX) raise_out_of_memory(L);
+    if (total >= LUA_MEMORY_MAX) raise_out_of_memory(L);
     begin_output(sandbox);
     char *to = reserve_output(L, sandbox, (size_t)total);
     if (total) memcpy(to, text, size);

@@ -9,13 +9,11 @@
 
 /* Add `calls` calls of `ticks` each to a command's latency histogram. */
 static void record_latency(const Engine *engine, uint64_t *histogram, uint64_t ticks, int calls) {
-    enum { FINE = 64, STEP_BITS = 5, LONGEST_BITS = 36 }; /* must match node/engine/histogram.py */
-
     if (!histogram || !engine->tracks_latency) return;
     uint64_t ns = (uint64_t)((double)ticks * engine->ns_per_tick);
-    if (ns >> LONGEST_BITS) ns = (1ull << LONGEST_BITS) - 1;
-    int shift = 58 - __builtin_clzll(ns | (FINE - 1));
-    histogram[((uint64_t)shift << STEP_BITS) + (ns >> shift)] += (uint64_t)calls;
+    if (ns >> HISTOGRAM_LONGEST_BITS) ns = (1ull << HISTOGRAM_LONGEST_BITS) - 1;
+    int shift = 63 - HISTOGRAM_STEP_BITS - __builtin_clzll(ns | ((2u << HISTOGRAM_STEP_BITS) - 1));
+    histogram[((uint64_t)shift << HISTOGRAM_STEP_BITS) + (ns >> shift)] += (uint64_t)calls;
 }
 
 void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks) {

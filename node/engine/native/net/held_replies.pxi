@@ -41,7 +41,7 @@ cdef class ReplySender:
         guard = self.service.guard
         cdef int64_t now_ns = 0 if guard is None else self.service.read_guard_clock()
         cdef int64_t limit = self.tracker.offset
-        if guard is not None and now_ns >= attr_get_time_ns(guard, &GUARD, WRITE_REPLIES_UNTIL):
+        if guard is not None and now_ns >= attr_get_time_ns(guard, &GUARD_CLASS, GUARD_REPLY_UNTIL_NS):
             self.service.needs_event_loop = True  # the guard steps the cluster state machine
             return self.sort_and_hold(links, now_ns)
         if limit != NO_LIMIT and limit < <int64_t>self.replication.offset:
@@ -58,7 +58,7 @@ cdef class ReplySender:
         guard, offset = self.service.guard, self.replication.offset
         cdef bint is_synchronous = self.queue.is_synchronous
         cdef bint disk_is_behind = self.service.feed.propagates and self.tracker.is_limited_by(self.disk_policy, offset)
-        cdef bint has_lease = guard is None or now_ns < attr_get_time_ns(guard, &GUARD, LEASE_END)
+        cdef bint has_lease = guard is None or now_ns < attr_get_time_ns(guard, &GUARD_CLASS, GUARD_LEASE_END_NS)
         for link in links:
             if link.unbuffered or link.connection is None:  # the replication stream is never held
                 self.send(link)

@@ -3,9 +3,6 @@
 #define HASHSLOT_NET_OUTPUT_LABELS_H
 #include "commands/handler.h"
 
-/* Must match `Reveals` in node/engine/output_labels.py. */
-enum { REVEALS_NOTHING, REVEALS_READ, REVEALS_WRITE };
-
 /* A part of the output that has not passed the queue of held replies, by its offsets in that output. */
 typedef struct {
     size_t start, end;

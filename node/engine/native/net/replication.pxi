@@ -59,7 +59,7 @@ cdef class ReplicationFeed:
         """Set each writer's replication offset, given that the pending commands start at `start_offset`."""
         cdef NativeTransport link
         for link in self.writers:
-            attr_set_int(link.client, &CLIENT, WRITE_OFFSET, start_offset + link.stream_end)
+            attr_set_int(link.client, &CLIENT_CLASS, CLIENT_WRITE_OFFSET, start_offset + link.stream_end)
             link.stream_end = 0
         self.writers.clear()
         return 0
@@ -81,7 +81,9 @@ cdef class ReplicationFeed:
             return False
         if self.database.index != replication._selected:
             return False
-        if guard is not None and service.read_guard_clock() >= attr_get_time_ns(guard, &GUARD, REPORT_WRITES_AT):
+        if guard is not None and (
+            service.read_guard_clock() >= attr_get_time_ns(guard, &GUARD_CLASS, GUARD_REPORT_WRITES_AT_NS)
+        ):
             return False
         for candidate in replica_links:
             if not isinstance(candidate, SocketTransport) or not (<SocketTransport>candidate).is_drained():
@@ -91,11 +93,11 @@ cdef class ReplicationFeed:
         backlog_append(replication.backlog, pending.data, pending.size)
         self.update_write_offsets(start_offset)
         if replica_links:
-            service.counters.pending[WRITES] += len(replica_links)
-            service.counters.pending[OUTPUT_BYTES] += pending.size * len(replica_links)
+            service.counters.pending[STATS_TOTAL_WRITES_PROCESSED] += len(replica_links)
+            service.counters.pending[STATS_NET_OUTPUT_BYTES] += pending.size * len(replica_links)
             service.node.stats.net_repl_output_bytes += pending.size * len(replica_links)
         for link in replica_links:
-            attr_add_int(link.client, &CLIENT, SENT, pending.size)
+            attr_add_int(link.client, &CLIENT_CLASS, CLIENT_SENT, pending.size)
             try:
                 link.send_stream(pending.data, pending.size)
             except Exception:

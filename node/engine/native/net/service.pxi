@@ -166,7 +166,7 @@ cdef class NativeService:
         if now_ms == self.engine.call.now_ms and not must_refresh:
             return 0
         self.engine.call.now_ms = now_ms
-        attr_set_int(self.context, &CONTEXT, NOW, now_ms)
+        attr_set_int(self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS, now_ms)
         if now_ms >= <int64_t>self.node.next_field_expiry_ms:
             must_refresh = True
             self.flush_to_python()
@@ -189,7 +189,7 @@ cdef class NativeService:
     cdef int refresh(self) except -1:
         """Reload the node state that the fast path depends on. Call this after Python code has run."""
         self.database = None
-        self.engine.call.now_ms = attr_get_int(self.context, &CONTEXT, NOW)
+        self.engine.call.now_ms = attr_get_int(self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
         cdef int64_t flags = self.node.slow_path_flags
         flags &= ~self.ignored_flags
         self.engine.costs.ns = NULL
@@ -214,7 +214,7 @@ cdef class NativeService:
         """Reload the end of the lease."""
         cdef int64_t until_ns
         if self.guard is not None:
-            until_ns = attr_get_time_ns(self.guard, &GUARD, LEASE_END)
+            until_ns = attr_get_time_ns(self.guard, &GUARD_CLASS, GUARD_LEASE_END_NS)
             if until_ns != self.lease_end_ns:
                 self.update_lease(until_ns)
         return 0
@@ -284,8 +284,8 @@ cdef class NativeService:
             self.check_after_bytes, self.needs_event_loop = NO_LIMIT, True
             self.loop.call_soon(self.node.memory.check_limits)
         self.send_all(stream_sent)
-        self.counters.pending[ITERATIONS] += 1
-        self.counters.pending[ITERATIONS_NS] += self.counters.ticks_to_ns(ticks_now() - self.start_ticks)
+        self.counters.pending[STATS_EVENT_LOOP_CYCLES] += 1
+        self.counters.pending[STATS_EVENT_LOOP_NS] += self.counters.ticks_to_ns(ticks_now() - self.start_ticks)
         return may_continue and not self.needs_event_loop
 
     cdef bint can_defer_flush(self) except -1:
@@ -514,9 +514,10 @@ cdef class NativeService:
 
     cdef int set_client_flag(self, NativeTransport link, int64_t flag, bint enabled) except -1:
         """Set or clear one of the SlowPathFlags of the current client."""
-        cdef int64_t flags = attr_get_int(link.client, &CLIENT, SLOW_PATH_FLAGS)  # a slot migration may have unsubscribed it
+        # A slot migration may have unsubscribed it.
+        cdef int64_t flags = attr_get_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS)
         link.flags = flags | flag if enabled else flags & ~flag
-        attr_set_int(link.client, &CLIENT, SLOW_PATH_FLAGS, link.flags)
+        attr_set_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS, link.flags)
         self.load_client_flags(link.flags)
         self.engine.has_transaction = link.has_transaction
         return 0
@@ -545,8 +546,8 @@ cdef class NativeService:
             return False
         if self.feed.is_synchronous:
             link.label_output(link.out.size - size, reveals)
-        self.counters.pending[OUTPUT_BYTES] += size
-        self.counters.pending[WRITES] += not link.is_queued
+        self.counters.pending[STATS_NET_OUTPUT_BYTES] += size
+        self.counters.pending[STATS_TOTAL_WRITES_PROCESSED] += not link.is_queued
         link.has_new_replies = True
         if self.feed.has_unsent or self.engine.has_propagated or self.engine.atomic_count:
             link.needs_confirmation = True
@@ -576,7 +577,7 @@ cdef class NativeService:
         self.out_of_time = False
         link.missing = 0
         self.renew_stale_time(now)
-        attr_copy(link.client, &CLIENT, LAST_SEEN, self.context, &CONTEXT, NOW)
+        attr_copy(link.client, &CLIENT_CLASS, CLIENT_LAST_SEEN_MS, self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
         if not link.fast_path_allowed and link.connection is not None and link.blocked_on is None:
             link.refresh_client(link.connection.can_use_fast_path)  # it may have been woken or released since
         while consumed < size and not link.closing and not self.out_of_time:
@@ -642,7 +643,7 @@ cdef class NativeService:
         if last != NULL and link.last_command != last:
             link.last_command = last
             Py_INCREF(<object>last.last_request)
-            attr_set(link.client, &CLIENT, LAST_REQUEST, <object>last.last_request)
+            attr_set(link.client, &CLIENT_CLASS, CLIENT_LAST_REQUEST, <object>last.last_request)
         return index
 
     cdef inline int record_writes(self) except -1:
@@ -676,9 +677,9 @@ cdef class NativeService:
         """Account for the native replies from offset `reply_start` of the link's buffer, and schedule them for sending."""
         if not link.has_new_replies:
             link.has_new_replies = True
-            self.counters.pending[WRITES] += 1
+            self.counters.pending[STATS_TOTAL_WRITES_PROCESSED] += 1
         link.needs_confirmation = link.needs_confirmation or self.feed.has_unsent
-        self.counters.pending[OUTPUT_BYTES] += link.out.size - reply_start
+        self.counters.pending[STATS_NET_OUTPUT_BYTES] += link.out.size - reply_start
         self.check_after_bytes -= link.out.size - reply_start
         self.new_output_bytes += link.out.size - reply_start
         return self.schedule_send(link)
@@ -711,8 +712,8 @@ cdef class NativeService:
         if link.client.closing:
             return size  # it has sent QUIT and only waits for its last replies
         self.needs_event_loop = True
-        self.counters.pending[READS] -= 1  # the protocol counts both again
-        self.counters.pending[INPUT_BYTES] -= size
+        self.counters.pending[STATS_TOTAL_READS_PROCESSED] -= 1  # the protocol counts both again
+        self.counters.pending[STATS_NET_INPUT_BYTES] -= size
         self.flush_to_python()
         self.check_heap_limit()
         link.protocol.data_received(PyBytes_FromStringAndSize(data, size))

@@ -135,8 +135,8 @@ cdef class SocketTransport(NativeTransport):
 
     cdef int count_read(self, ssize_t size) except -1:
         """Account for a read of `size` bytes."""
-        self.service.counters.pending[READS] += 1
-        self.service.counters.pending[INPUT_BYTES] += size
+        self.service.counters.pending[STATS_TOTAL_READS_PROCESSED] += 1
+        self.service.counters.pending[STATS_NET_INPUT_BYTES] += size
         self.service.check_after_bytes -= size
         self.total_received += size
         self.last_read = self.poller.batcher.record_read(self.last_read)

@@ -38,7 +38,7 @@ cdef class TlsTransport(SocketTransport):
     cdef int receive(self) except -1:
         cdef ssize_t size = recv(self.fd, self.poller.chunk, READ_SIZE, 0)
         if size > 0:
-            self.service.counters.pending[READS] += 1
+            self.service.counters.pending[STATS_TOTAL_READS_PROCESSED] += 1
             return self.decrypt_and_serve(PyBytes_FromStringAndSize(self.poller.chunk, size))
         return self.on_empty_read(size, errno)
 
@@ -71,7 +71,7 @@ cdef class TlsTransport(SocketTransport):
     cdef int serve_plaintext(self, bytes plaintext) except -1:
         """Execute the requests in decrypted input."""
         cdef Py_ssize_t size = len(plaintext)
-        self.service.counters.pending[INPUT_BYTES] += size
+        self.service.counters.pending[STATS_NET_INPUT_BYTES] += size
         self.service.check_after_bytes -= size
         self.total_received += size
         if not self.input.size:

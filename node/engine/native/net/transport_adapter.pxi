@@ -29,8 +29,8 @@ cdef class TransportAdapter(NativeTransport):
         self.protocol.resume_writing()
 
     def data_received(self, data):
-        self.service.counters.pending[READS] += 1
-        self.service.counters.pending[INPUT_BYTES] += len(data)
+        self.service.counters.pending[STATS_TOTAL_READS_PROCESSED] += 1
+        self.service.counters.pending[STATS_NET_INPUT_BYTES] += len(data)
         self.total_received += len(data)
         self.service.begin_iteration(1)
         if not self.input.size:

@@ -79,7 +79,7 @@ static int read_entry(ListpackReader *reader, PackedStream *p, int64_t fields, u
     if (!read_integer_element(reader, &flags) || flags < 0 || flags > 3 || *start != flags) return 0;
     if (!read_integer_element(reader, &ms) || !read_integer_element(reader, &sequence)) return 0;
     if (!(flags & STREAM_ENTRY_SAME_FIELDS)) {
-        if (!read_integer_element(reader, &fields) || fields < 1 || fields > PACKED_MAX) return 0;
+        if (!read_integer_element(reader, &fields) || fields < 1 || fields > STREAM_PACKED_MAX) return 0;
         fields *= 2;
         elements = fields + ENTRY_OVERHEAD;
     }
@@ -103,14 +103,15 @@ static int read_node(const Slice *listpack, PackedStream *p, const uint8_t **hea
         || !read_integer_element(&reader, &deleted))
         return 0;
     *head = reader.pos;
-    if (!read_integer_element(&reader, &fields) || fields < 1 || fields > PACKED_MAX || !skip_elements(&reader, fields))
+    if (!read_integer_element(&reader, &fields) || fields < 1 || fields > STREAM_PACKED_MAX
+        || !skip_elements(&reader, fields))
         return 0;
     if (!read_integer_element(&reader, &end) || end) return 0;
     const uint8_t *body = reader.pos;
     p->head = (uint32_t)(body - *head);
     p->body = (uint32_t)(reader.end - body);
     while (reader.pos < reader.end) {
-        if (p->entries == PACKED_MAX / 4) return 0;
+        if (p->entries == STREAM_PACKED_MAX / 4) return 0;
         offsets[p->entries] = (uint32_t)(reader.pos - body);
         if (!read_entry(&reader, p, fields, previous_id)) return 0;
     }
@@ -119,7 +120,7 @@ static int read_node(const Slice *listpack, PackedStream *p, const uint8_t **hea
 
 int rdb_read_stream(RdbInput *in, Buffer *packed) {
     static Buffer scratch = SCRATCH_BUFFER, key_scratch = SCRATCH_BUFFER;
-    static uint32_t offsets[PACKED_MAX / 4];
+    static uint32_t offsets[STREAM_PACKED_MAX / 4];
     uint64_t nodes, length, groups, last_stored[2] = {0, 0};
     PackedStream p = {.head = 0};
     Slice key, listpack;
@@ -128,14 +129,14 @@ int rdb_read_stream(RdbInput *in, Buffer *packed) {
         return 0;
     for (int byte = 0; byte < ID_BYTES; byte++)
         p.node_first[byte < 8] = p.node_first[byte < 8] << 8 | (uint8_t)key.data[byte];
-    if (!rdb_read_string(in, &listpack, &scratch) || listpack.size > PACKED_MAX) return 0;
+    if (!rdb_read_string(in, &listpack, &scratch) || listpack.size > STREAM_PACKED_MAX) return 0;
     if (!read_node(&listpack, &p, &head, offsets, last_stored)) return 0;
     if (!rdb_read_length(in, &length) || length != p.count || !read_id(in, p.last) || !read_id(in, p.first)) return 0;
     if (is_id_greater(last_stored, p.last)) return 0;
     if (!read_id(in, p.deleted_max) || !rdb_read_length(in, &p.added) || !rdb_read_length(in, &groups) || groups) return 0;
     size_t elements = (size_t)p.head + p.body, total = sizeof p + elements + 4 * (size_t)p.entries;
     packed->size = 0;
-    if (total > PACKED_MAX || !buffer_reserve(packed, total)) return 0;
+    if (total > STREAM_PACKED_MAX || !buffer_reserve(packed, total)) return 0;
     memcpy(packed->data, &p, sizeof p);
     memcpy(packed->data + sizeof p, head, elements);
     memcpy(packed->data + sizeof p + elements, offsets, 4 * (size_t)p.entries);

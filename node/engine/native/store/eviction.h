@@ -3,11 +3,8 @@
  * retains the best candidates between calls. */
 #ifndef HASHSLOT_STORE_EVICTION_H
 #define HASHSLOT_STORE_EVICTION_H
+#include "generated/constants.h"
 #include "store/table.h"
-
-/* The policies, numbered as in node/memory/eviction.py. EVICT_VOLATILE is added to restrict one to keys with an expiry
- * time. */
-enum { NO_EVICTION, EVICT_LRU, EVICT_LFU, EVICT_TTL, EVICT_RANDOM, EVICT_VOLATILE = 8 };
 
 /* A key as it was when it was sampled. The higher its `score`, the sooner it is evicted. */
 typedef struct {

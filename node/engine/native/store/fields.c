@@ -6,17 +6,11 @@
 PyTypeObject *field_table_type;
 Py_ssize_t field_table_offset;
 
-static ClassLayout OWNER_CLASSES[] = {
-    {.module = "hashslot.node.types.hash", .name = "Hash", .slots = {"store"}},
-    {.module = "hashslot.node.types.set", .name = "Set", .slots = {"store"}},
-};
-
 SlotTables *entry_field_table(const Entry *e) {
-    for (int i = 0; i < 2; i++) {
-        PyObject *owner = entry_instance(e, &OWNER_CLASSES[i]);
-        if (owner) return as_field_table(attr_get(owner, &OWNER_CLASSES[i], 0));
-    }
-    return NULL;
+    PyObject *owner = entry_instance(e, &HASH_CLASS);
+    if (owner) return as_field_table(attr_get(owner, &HASH_CLASS, HASH_STORE));
+    owner = entry_instance(e, &SET_CLASS);
+    return owner ? as_field_table(attr_get(owner, &SET_CLASS, SET_STORE)) : NULL;
 }
 
 PyObject *new_field_table(void) {

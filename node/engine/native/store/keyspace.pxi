@@ -138,7 +138,6 @@ def defrag_step(int64_t max_buckets):
 
 
 cdef enum:
-    CURSOR_SHIFT = 25  # a SCAN cursor holds the hash bits above this
     FREE_NS_MAX = 300_000
 
 
@@ -191,11 +190,11 @@ cdef class KeyTables:
             end = slot + 1
         if slot >= end:
             return 0, []
-        cdef TableIterator it = iterator_at(&self.slots, slot, end, cursor >> 14 << CURSOR_SHIFT)
+        cdef TableIterator it = iterator_at(&self.slots, slot, end, cursor >> CURSOR_SLOT_BITS << CURSOR_SHIFT)
         found = self.read_page(&it, count, hidden)
         if it.slot >= end:
             return 0, found
-        return it.hash >> CURSOR_SHIFT << 14 | it.slot, found
+        return it.hash >> CURSOR_SHIFT << CURSOR_SLOT_BITS | it.slot, found
 
     def get_key_at(self, uint64_t index, hidden=()):
         """Return the key at position `index`, counting from 0 and skipping the slots in `hidden`."""

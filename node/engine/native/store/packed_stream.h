@@ -4,13 +4,9 @@
 #define HASHSLOT_STORE_PACKED_STREAM_H
 #include <stdint.h>
 
-#define PACKED_MAX 8192 /* in bytes; must match node/types/native_entries.py */
-
 typedef struct {
     uint64_t node_first[2], last[2], first[2], deleted_max[2], added; /* IDs are {sequence, ms} */
     uint32_t count, deleted, start, entries, head, body;              /* `head` and `body` are sizes in bytes */
 } PackedStream;
-
-enum { STREAM_ENTRY_DELETED = 1, STREAM_ENTRY_SAME_FIELDS = 2 }; /* flags of a stream entry */
 
 #endif

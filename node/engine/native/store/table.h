@@ -268,6 +268,9 @@ typedef struct {
     int hash_bits_used; /* hash bits consumed by the directories above `leaf` */
 } TableIterator;
 
+/* A SCAN cursor is the bits of a hash above CURSOR_SHIFT, followed by the slot. */
+enum { CURSOR_SHIFT = 25, CURSOR_SLOT_BITS = 14 };
+
 /* Return an iterator over the slots from `slot` up to `end` that starts at `hash` in the first slot. */
 TableIterator iterator_at(SlotTables *s, uint32_t slot, uint32_t end, uint64_t hash);
 

@@ -1,0 +1,77 @@
+"""Declare the attributes and constants that C code shares with Python.
+
+A class or a constant is marked where it is defined. deploy/build_native.py finds the marks and generates the C headers
+`layouts.h` and `constants.h` from them, so their arguments must be literals, or arithmetic on literals. At import, each mark
+is compared with its class and with what the engine was compiled for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import MemberDescriptorType
+from typing import TypeVar
+
+_Class = TypeVar("_Class", bound=type)
+
+_declared: dict[str, str] = {}
+"""A name in C -> its definition, for the modules imported so far."""
+_compiled: dict[str, str] = {}
+"""The same for the whole engine, as it was built. Empty on the Python engine."""
+
+
+def shared_slots(prefix: str, slots: str, *, is_created_in_c: bool = False) -> Callable[[_Class], _Class]:
+    """Return a class decorator that lets C read and write the `slots`, which are separated by spaces.
+
+    C calls the class `PREFIX_CLASS`, and the slot `_name` or `name` `PREFIX_NAME`. If `is_created_in_c`, C makes instances
+    without calling `__init__`, so `slots` must be complete.
+
+    The decorator raises ImportError if the class has other slots, or the engine was built for others.
+    """
+
+    def check(cls: _Class) -> _Class:
+        """Check that `cls` has the slots, and return it."""
+        existing = {name for name in dir(cls) if isinstance(getattr(cls, name, None), MemberDescriptorType)}
+        if missing := [name for name in slots.split() if name not in existing]:
+            raise ImportError(
+                f"C uses the slot {cls.__name__}.{missing[0]}, which does not exist. Rename it in both places."
+            )
+        if is_created_in_c and (unset := existing.difference(slots.split())):
+            raise ImportError(f"C creates instances of {cls.__name__}, so it must also set the slot {min(unset)}.")
+        _declare(f"{prefix}_CLASS", " ".join([cls.__module__, cls.__name__, *slots.split()]))
+        return cls
+
+    return check
+
+
+def shared_constant(name: str, value: int) -> int:
+    """Return `value`, which C knows as `name`.
+
+    Raises: ImportError if the engine was built with another value.
+    """
+    _declare(name, str(value))
+    return value
+
+
+def bind_engine(definitions: str) -> None:
+    """Compare all marks, now and in later imports, with the engine's `definitions`: one "name=definition" per line.
+
+    Raises: ImportError if one differs.
+    """
+    _compiled.update(line.split("=") for line in definitions.splitlines())
+    for name, definition in _declared.items():
+        _check_compiled(name, definition)
+
+
+def _declare(name: str, definition: str) -> None:
+    """Record what the C `name` stands for. Raises: ImportError if the engine was built with another definition."""
+    _declared[name] = definition
+    _check_compiled(name, definition)
+
+
+def _check_compiled(name: str, definition: str) -> None:
+    """Raise ImportError if the native engine is in use, and was not built with this `definition` of `name`."""
+    if _compiled and _compiled.get(name) != definition:
+        raise ImportError(
+            f"{name} is now {definition!r}, but the native engine was built with {_compiled.get(name)!r}. "
+            "Rebuild it with: python deploy/build_native.py"
+        )
