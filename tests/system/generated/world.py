@@ -138,9 +138,10 @@ class World:
 
     def stop(self, hosts: Sequence[Host], number: int = signal.SIGTERM, gap_s: float = 0.0) -> None:
         """Send a signal to `hosts`, `gap_s` apart, and wait until their nodes have exited."""
+        for host in hosts:  # The last ones lose their majority first, and then close connections with unconfirmed writes.
+            self.begin_absence(host)
         for host in hosts:
             self.note(f"{signal.Signals(number).name} {host.name}")
-            self.begin_absence(host)
             self.platform.send_signal(host, number)
             self.actors.sleep(gap_s)
         for host in hosts:
