@@ -149,7 +149,7 @@ KEY_DELETE = (KeySpec("RW delete"),)
 KEY_OVERWRITE = (KeySpec("OW update"),)
 
 
-@shared_slots("COMMAND", "calls nsec native_calls")
+@shared_slots("COMMAND", "calls nsec native_calls declined_for_request declined_for_key declined_for_memory")
 @dataclass(slots=True, eq=False)
 class Command:
     """One command or subcommand: its handler, metadata and call statistics. Created by `CommandGroup.command`.
@@ -194,6 +194,12 @@ class Command:
     calls: int = 0
     native_calls: int = 0
     """The part of `calls` that the native engine has completed."""
+    declined_for_request: int = 0
+    """How often the native handler has declined because the reply is an error, or it lacks an option or an encoding."""
+    declined_for_key: int = 0
+    """The same because Python must first delete an expired key, or save a key for a snapshot."""
+    declined_for_memory: int = 0
+    """The same because Python must evict, or an allocation has failed."""
     nsec: int = 0
     rejected: int = 0
     failed: int = 0
@@ -468,6 +474,7 @@ class CommandTable:
         """Reset the call statistics of all commands."""
         for command in self.iter_with_subcommands():
             command.calls = command.native_calls = command.nsec = command.rejected = command.failed = 0
+            command.declined_for_request = command.declined_for_key = command.declined_for_memory = 0
             if command.histogram is not None:
                 command.histogram.clear()
 

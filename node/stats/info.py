@@ -423,12 +423,18 @@ def _build_commandstats_section(node: Node) -> InfoFields:
 
 
 def _build_slowpath_section(node: Node) -> InfoFields:
-    """Return the fields of INFO slowpath: for each command, how many of its calls Python has completed, if any."""
-    return {
-        f"slowpath_{command.name}": f"calls={command.calls - command.native_calls}"
-        for command in node.commands.iter_with_subcommands()
-        if command.calls > command.native_calls
-    }
+    """Return the fields of INFO slowpath: how many calls of each command Python has completed, and why."""
+    fields: InfoFields = {}
+    for command in node.commands.iter_with_subcommands():
+        if command.calls > command.native_calls:
+            counts = {
+                "calls": command.calls - command.native_calls,
+                "request": command.declined_for_request,
+                "key": command.declined_for_key,
+                "memory": command.declined_for_memory,
+            }
+            fields[f"slowpath_{command.name}"] = ",".join(f"{name}={count}" for name, count in counts.items() if count)
+    return fields
 
 
 def _build_latencystats_section(node: Node) -> InfoFields:

@@ -155,7 +155,7 @@ typedef struct {
     Slice member;
 } GeoResult;
 
-static Buffer found; /* an array of GeoResult */
+static Buffer found = SCRATCH_BUFFER; /* an array of GeoResult */
 
 static inline int is_nearer(const GeoResult *a, const GeoResult *b) {
     return a->sort_key < b->sort_key || (a->sort_key == b->sort_key && a->index < b->index);
@@ -225,7 +225,6 @@ static int run_search(Call *call, Request *r, int index, GeoSearch *search) {
     if (search->order && count > 1) sort_results(results, count, wanted);
     int ok = count >= 0 && reply_array(call, wanted);
     for (int64_t i = 0; ok && i < wanted; i++) ok = reply_result(call, search, results + i);
-    buffer_release_if_large(&found);
     return ok;
 }
 

@@ -2,6 +2,7 @@
 #include "commands/doubles.h"
 #include "commands/reply_bound.h"
 #include "rdb/rdb.h"
+#include "store/heap.h"
 
 /* Buffers --------------------------------------------------------------------------------------------------------------- */
 
@@ -28,8 +29,10 @@ char *buffer_grow(Buffer *buffer, size_t size) {
     size_t capacity = buffer->capacity ? buffer->capacity : 1024;
     while (capacity - buffer->size < size) capacity *= 2;
     char *ptr = realloc(buffer->data, capacity);
+    heap_failures += !ptr;
     if (!ptr) return NULL;
     int becomes_large = buffer->capacity <= RETAINED_BYTES_MAX && capacity > RETAINED_BYTES_MAX;
+    assert(large_scratch_count < SCRATCH_BUFFERS_MAX);
     if (buffer->is_scratch && becomes_large && large_scratch_count < SCRATCH_BUFFERS_MAX)
         large_scratch[large_scratch_count++] = buffer;
     buffer->data = ptr;

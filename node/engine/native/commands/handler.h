@@ -49,7 +49,7 @@ typedef struct {
     int is_scratch;
 } Buffer;
 
-/* The initializer of a static buffer whose contents are not needed between requests. */
+/* The initializer of every static buffer. Its contents are not needed between requests, and no handler frees it. */
 #define SCRATCH_BUFFER {.is_scratch = 1}
 
 /* Free a buffer, and leave it empty, if it is too large to keep for reuse. */

@@ -1,7 +1,7 @@
 /* The undo log of handlers. commands/journal.h documents the public functions. */
 #include "commands/journal.h"
 
-Buffer journal;
+Buffer journal = SCRATCH_BUFFER;
 
 int journal_end(int result) {
     const Change *changes = (const Change *)(void *)journal.data;
@@ -11,7 +11,6 @@ int journal_end(int result) {
         change->finish(change, result != DECLINED);
     }
     journal.size = 0;
-    buffer_release_if_large(&journal);
     if (result == DECLINED) PyErr_Clear();
     return result;
 }

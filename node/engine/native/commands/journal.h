@@ -22,6 +22,7 @@ static inline int journal_reserve(void) { return buffer_reserve(&journal, sizeof
 
 /* Record a change for which space has been reserved. */
 static inline void journal_add(Change change) {
+    assert(journal.capacity - journal.size >= sizeof change);
     memcpy(journal.data + journal.size, &change, sizeof change);
     journal.size += sizeof change;
 }

@@ -8,7 +8,7 @@
 
 enum { INDEX_MEMBERS_MIN = 16, INDEX_SLOTS_MAX = 1024 };
 
-static Buffer result; /* each member's size as a size_t, followed by its bytes */
+static Buffer result = SCRATCH_BUFFER; /* each member's size as a size_t, followed by its bytes */
 static int64_t result_count;
 
 /* The sets that a request names. A missing key is an empty set. */
@@ -46,12 +46,6 @@ static inline int read_result(size_t *offset, Slice *member) {
     member->data = result.data + *offset + sizeof member->size;
     *offset += sizeof member->size + member->size;
     return 1;
-}
-
-/* End a handler that returns `status`, freeing the result if it is large. */
-static int end_operation(int status) {
-    buffer_release_if_large(&result);
-    return journal_end(status);
 }
 
 /* Computing: each returns false if out of memory ------------------------------------------------------------------------ */
@@ -182,7 +176,7 @@ static int reply_operation(Call *call, Request *r, int (*compute)(const Operands
     Slice member;
     int ok = open_operands(call, r, 1, r->argc, &operands) && compute(&operands) && reply_set(call, result_count);
     for (size_t offset = 0; ok && read_result(&offset, &member);) ok = reply_element(call, member.data, member.size);
-    return end_operation(ok);
+    return journal_end(ok);
 }
 
 static int sinter_command(Call *call, Request *r) { return reply_operation(call, r, intersect); }
@@ -201,7 +195,7 @@ static int sintercard_command(Call *call, Request *r) {
         return DECLINED;
     if (limit < 0 || !open_operands(call, r, 2, end, &operands)) return DECLINED;
     int ok = filter_members(&operands, find_smallest(&operands), 1, limit ? limit : INT64_MAX);
-    return end_operation(ok && reply_integer(call, result_count));
+    return journal_end(ok && reply_integer(call, result_count));
 }
 
 /* Storing --------------------------------------------------------------------------------------------------------------- */
@@ -258,11 +252,11 @@ static int store_operation(Call *call, Request *r, int (*build)(const Limits *, 
     SetRef target;
     if (!open_operands(call, r, 2, r->argc, &operands) || !open_for_overwrite(call, r, 1, &target.key)) return DECLINED;
     int existed = target.key.entry != NULL;
-    if (!build(call->limits, &operands, &target)) return end_operation(DECLINED);
+    if (!build(call->limits, &operands, &target)) return journal_end(DECLINED);
     int64_t count = set_count(&target);
     if (count || existed) key_modified(call, target.key.name, count ? event : "del");
-    return end_operation(reply_integer(call, count)
-                         && (count ? set_save(&target) : !target.key.entry || stage_deletion(&target.key)));
+    return journal_end(reply_integer(call, count)
+                       && (count ? set_save(&target) : !target.key.entry || stage_deletion(&target.key)));
 }
 
 static int sinterstore_command(Call *call, Request *r) {

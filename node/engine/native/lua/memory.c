@@ -2,6 +2,7 @@
  * from a fixed arena. Everything else comes from malloc, so that the garbage of a large script can be given back to the
  * system. Neither counts as data for maxmemory. */
 #include "lua/memory.h"
+#include "store/poison.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -17,12 +18,15 @@ static inline void *allocate_block(LuaMemory *memory, size_t size) {
     if (size > SMALL_BLOCK_MAX) return malloc(size);
     void **list = &memory->free_blocks[size_class(size)], *block = *list;
     if (block) {
+        UNPOISON(block, sizeof block);
         *list = *(void **)block;
+        UNPOISON(block, size);
         __builtin_prefetch(*list, 1); /* it was freed a whole collection ago, so it has left the cache */
         return block;
     }
     size_t rounded = (size_class(size) + 1) * SIZE_CLASS_BYTES;
     if ((size_t)(memory->arena_end - memory->arena_next) < rounded) return malloc(size);
+    UNPOISON(memory->arena_next, size);
     memory->arena_next += rounded;
     return memory->arena_next - rounded;
 }
@@ -30,7 +34,9 @@ static inline void *allocate_block(LuaMemory *memory, size_t size) {
 static inline void free_block(LuaMemory *memory, void *block, size_t size) {
     if (is_in_arena(memory, block)) {
         void **list = &memory->free_blocks[size_class(size)];
+        UNPOISON(block, sizeof block);
         *(void **)block = *list;
+        POISON(block, (size_class(size) + 1) * SIZE_CLASS_BYTES);
         *list = block;
     } else if (block == memory->main) {
         free(block);
@@ -43,7 +49,10 @@ static inline void free_block(LuaMemory *memory, void *block, size_t size) {
 /* Return a block of `size` bytes with the contents of `block`, or NULL if out of memory. */
 static void *resize_block(LuaMemory *memory, void *block, size_t old_size, size_t size) {
     if (!is_in_arena(memory, block)) return realloc(block, size);
-    if (size_class(size) == size_class(old_size)) return block;
+    if (size_class(size) == size_class(old_size)) {
+        UNPOISON(block, size);
+        return block;
+    }
     void *resized = allocate_block(memory, size);
     if (!resized) return NULL;
     memcpy(resized, block, size < old_size ? size : old_size);
@@ -72,10 +81,9 @@ void install_allocator(lua_State *L, LuaMemory *memory) {
     memory->main = L;
     memory->is_limited = 1;
     memory->used = (size_t)lua.gc(L, LUA_GCCOUNT, 0) * 1024 + (size_t)lua.gc(L, LUA_GCCOUNTB, 0);
-#ifndef __SANITIZE_ADDRESS__ /* AddressSanitizer can check only blocks from malloc */
     memory->arena = memory->arena_next = malloc(ARENA_BYTES);
     if (memory->arena) memory->arena_end = memory->arena + ARENA_BYTES;
-#endif
+    POISON(memory->arena, memory->arena_end - memory->arena);
     lua.setallocf(L, allocate, memory);
     init_string_index(L, memory);
 }

@@ -1,7 +1,9 @@
 /* Executing requests, and the commands of scripts. net/execute.h and net/dispatch.h document the public functions. */
+#include "bridge/counters.h"
 #include "bridge/pyvalue.h"
 #include "commands/reply_bound.h"
 #include "net/borrowed_values.h"
+#include "net/contract.h"
 #include "net/dispatch.h"
 #include "net/execute.h"
 
@@ -34,6 +36,12 @@ static void count_slot_cost(Engine *engine, const Request *r, RequestCost cost, 
     costs->ns[slot] += (uint64_t)((double)cost.ticks * engine->ns_per_tick);
     costs->received[slot] += cost.request;
     costs->sent[slot] += cost.reply + propagated * costs->replica_count;
+}
+
+/* Count a call that a command's handler has declined, for INFO slowpath. `reason` is one of the command's attributes. */
+static __attribute__((noinline)) int decline(const Command *command, int reason) {
+    if (attr_add_int(command->python, &COMMAND_CLASS, reason, 1)) PyErr_Clear();
+    return DECLINED;
 }
 
 /* One request ----------------------------------------------------------------------------------------------------------- */
@@ -74,20 +82,36 @@ static int run_script(Engine *engine, Request *r) {
     return status;
 }
 
+/* Call the handler of an admitted request. */
+static inline int call_handler(Engine *engine, Request *r) {
+#ifndef NDEBUG
+    Fingerprint before = fingerprint_keys(r);
+#endif
+    int status = r->command->flags & CMD_SCRIPT ? run_script(engine, r) : r->command->handler(&engine->call, r);
+#ifndef NDEBUG
+    check_contract(&engine->call, r, status, before);
+#endif
+    return status;
+}
+
 /* Execute an admitted request, propagate it and report its changes. Return the handler's result. */
 static inline __attribute__((always_inline)) int execute_request(Engine *engine, Request *r, const char *chunk) {
     Call *call = &engine->call;
     size_t reply_start = call->out->size;
+    uint64_t failures = heap_failures;
     int status;
     do {
         call->out->size = reply_start;
         clear_effects(call);
         reply_bound = (ReplyBound){call->out, reply_start};
-        status = r->command->flags & CMD_SCRIPT ? run_script(engine, r) : r->command->handler(call, r);
+        status = call_handler(engine, r);
         reply_bound.out = NULL;
     } while (status == DECLINED && call->expired_key.data && delete_expired_key(engine, r));
     if (status == DECLINED || status == BLOCKED) call->out->size = reply_start;
-    if (status == DECLINED) return DECLINED;
+    if (status == DECLINED) {
+        if (call->expired_key.data || call->unsaved_key.data) return decline(r->command, COMMAND_DECLINED_FOR_KEY);
+        return decline(r->command, heap_failures == failures ? COMMAND_DECLINED_FOR_REQUEST : COMMAND_DECLINED_FOR_MEMORY);
+    }
     if (call->propagates && (call->changes || call->rewritten_count)) propagate_request(engine, r, chunk);
     for (size_t pos = 0; pos < call->events.size; pos += sizeof(KeyEvent))
         deliver_event(engine, (const KeyEvent *)(call->events.data + pos));
@@ -136,10 +160,12 @@ void relocate_keys(const Engine *engine, const Table **tables, Request *requests
 
 /* Execute a client's request, evicting first if needed. Return the handler's result. */
 static inline int execute_top_level(Engine *engine, Request *r, const char *chunk) {
-    if (!r->command->handler || !check_admission(engine, r) || !make_room(engine)) return DECLINED;
+    if (!r->command->handler || !check_admission(engine, r)) return DECLINED;
+    if (!make_room(engine)) return decline(r->command, COMMAND_DECLINED_FOR_MEMORY);
     if (r->command->flags & CMD_WRITE) {
         /* If the memory for a large request is refused, Python can still report that. */
-        if (engine->call.propagates && !buffer_reserve(&engine->stream, r->end - r->start + 64)) return DECLINED;
+        if (engine->call.propagates && !buffer_reserve(&engine->stream, r->end - r->start + 64))
+            return decline(r->command, COMMAND_DECLINED_FOR_MEMORY);
     }
     return execute_request(engine, r, chunk);
 }

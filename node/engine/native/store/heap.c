@@ -1,10 +1,13 @@
 /* The allocator for tables, entries and Python's objects. store/heap.h documents the public functions. */
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include "store/heap.h"
+#include "store/poison.h"
 
 int64_t heap_live, heap_python_live, heap_resident;
+uint64_t heap_failures;
 
 #ifndef MAP_ANONYMOUS
 #define MAP_ANONYMOUS MAP_ANON
@@ -49,6 +52,7 @@ static void *map_pages(size_t size, int flags) {
 
 /* Return memory to the operating system. */
 static void unmap_pages(void *ptr, size_t size) {
+    UNPOISON(ptr, size);
     if (munmap(ptr, size)) madvise(ptr, size, MADV_DONTNEED); /* munmap fails at the limit on the number of mappings */
 }
 
@@ -57,6 +61,7 @@ enum { RESERVE_SIZE = 32 << 20, RESERVE_MARGIN = 4 << 20 };
 static void *reserve; /* never touched, so it takes no physical memory */
 
 int heap_spend_reserve(size_t size) {
+    heap_failures++;
     if (!reserve || size > RESERVE_SIZE / 4) return 0;
     unmap_pages(reserve, RESERVE_SIZE);
     reserve = NULL;
@@ -82,6 +87,7 @@ static void *alloc_large(size_t size) {
         if (posix_memalign(&ptr, PAGE, total)) return heap_spend_reserve(total) ? alloc_large(size) : NULL;
     }
     memcpy(ptr, &origin, sizeof origin);
+    POISON((char *)ptr + MAPPING_HEADER + size, total - MAPPING_HEADER - size);
     heap_live += (int64_t)total;
     heap_resident += (int64_t)total;
     return (char *)ptr + MAPPING_HEADER;
@@ -92,6 +98,7 @@ static void free_large(void *block, size_t size) {
     uint64_t origin;
     void *ptr = (char *)block - MAPPING_HEADER;
     memcpy(&origin, ptr, sizeof origin);
+    assert(origin == MAPPED || origin == ALIGNED);
     heap_live -= (int64_t)mapped_size(size);
     heap_resident -= (int64_t)mapped_size(size);
     if (origin == MAPPED) unmap_pages(ptr, mapped_size(size));
@@ -104,47 +111,6 @@ void *heap_alloc_zeroed(size_t size) {
     void *block = heap_alloc(size);
     return block ? memset(block, 0, size) : NULL;
 }
-
-#if !HEAP_HAS_CHUNKS
-/* Under AddressSanitizer every block comes from malloc, so that overruns are caught, and defragmentation moves all
- * blocks. */
-
-static int evacuating;
-
-void *heap_alloc(size_t size) {
-    if (size > BLOCK_MAX) return alloc_large(size);
-    void *block = malloc(size);
-    if (block) heap_live += (int64_t)heap_block_size(size), heap_resident += (int64_t)heap_block_size(size);
-    return block;
-}
-
-void heap_free(void *block, size_t size) {
-    if (!block) return;
-    if (size > BLOCK_MAX) {
-        free_large(block, size);
-        return;
-    }
-    heap_live -= (int64_t)heap_block_size(size), heap_resident -= (int64_t)heap_block_size(size);
-    free(block);
-}
-
-void *heap_alloc_pinned(size_t size) { return NULL; }
-
-size_t heap_pinned_size(const void *block) { return 0; }
-
-int heap_free_pinned(void *block) { return 0; }
-
-void heap_release_idle(void) {}
-
-int heap_begin_defrag(void) { return evacuating = 1; }
-
-int heap_should_move(const void *block, size_t size) { return evacuating && size <= BLOCK_MAX; }
-
-int heap_release_evacuated(void) { return 0; }
-
-int64_t heap_end_defrag(void) { return evacuating = 0; }
-
-#else
 
 /* Chunks ---------------------------------------------------------------------------------------------------------------- */
 
@@ -237,21 +203,27 @@ static Chunk *new_chunk(unsigned class) {
     }
     uint32_t size = (uint32_t)class_size(class % CLASSES);
     *chunk = (Chunk){.touched = CHUNK_HEADER, .size = size, .capacity = (CHUNK_SIZE - CHUNK_HEADER) / size, .class = class};
+    POISON((char *)chunk + CHUNK_HEADER, CHUNK_SIZE - CHUNK_HEADER);
     chunk_list_add(&open_chunks[class], chunk);
     return chunk;
 }
 
-/* Take a block from a chunk of `class`. Return NULL if out of memory. */
-static inline void *take_block(unsigned class, int pinned) {
+/* Take a block of at least `size` bytes from a chunk. Return NULL if out of memory. */
+static inline void *take_block(size_t size, int pinned) {
+    unsigned class = size_class(size) + (pinned ? CLASSES : 0);
     Chunk *chunk = open_chunks[class];
     if (!chunk && !(chunk = new_chunk(class))) return NULL;
     void *block = chunk->free_list;
-    if (block) memcpy(&chunk->free_list, block, sizeof block);
-    else {
+    if (block) {
+        UNPOISON(block, sizeof block);
+        memcpy(&chunk->free_list, block, sizeof block);
+        POISON(block, sizeof block);
+    } else {
         block = (char *)chunk + chunk->touched;
         chunk->touched += chunk->size;
         if (!pinned) heap_resident += chunk->size;
     }
+    UNPOISON(block, size);
     heap_live += chunk->size;
     if (pinned) heap_python_live += chunk->size;
     if (++chunk->live == chunk->capacity) chunk_list_remove(&open_chunks[class], chunk);
@@ -260,7 +232,10 @@ static inline void *take_block(unsigned class, int pinned) {
 
 /* Put a block back into its chunk. */
 static inline void return_block(Chunk *chunk, void *block) {
+    assert(chunk->live && block != chunk->free_list && ((char *)block - (char *)chunk - CHUNK_HEADER) % chunk->size == 0);
+    UNPOISON(block, sizeof block);
     memcpy(block, &chunk->free_list, sizeof block);
+    POISON(block, chunk->size);
     chunk->free_list = block;
     heap_live -= chunk->size;
     if (chunk->live-- == chunk->capacity) chunk_list_add(&open_chunks[chunk->class], chunk);
@@ -284,7 +259,7 @@ static void release_chunk(Chunk *chunk) {
     unmap_pages(chunk, CHUNK_SIZE);
 }
 
-void *heap_alloc(size_t size) { return size > BLOCK_MAX ? alloc_large(size) : take_block(size_class(size), 0); }
+void *heap_alloc(size_t size) { return size > BLOCK_MAX ? alloc_large(size) : take_block(size, 0); }
 
 void heap_free(void *block, size_t size) {
     if (!block) return;
@@ -293,6 +268,7 @@ void heap_free(void *block, size_t size) {
         return;
     }
     Chunk *chunk = containing_chunk(block);
+    assert(chunk->class == size_class(size));
     return_block(chunk, block);
     if (chunk->live) return;
     if (chunk->is_evacuating) {
@@ -310,7 +286,7 @@ enum { IDLE_MAX = 8 };
 static Chunk *idle_chunks[IDLE_MAX];
 static int idle_count;
 
-void *heap_alloc_pinned(size_t size) { return take_block(CLASSES + size_class(size), 1); }
+void *heap_alloc_pinned(size_t size) { return take_block(size, 1); }
 
 size_t heap_pinned_size(const void *block) { return is_pinned(block) ? containing_chunk(block)->size : 0; }
 
@@ -386,4 +362,3 @@ int64_t heap_end_defrag(void) {
     }
     return free_bytes;
 }
-#endif

@@ -13,15 +13,10 @@
 #define BLOCK_MAX 65536u
 #define CHUNK_SIZE (1u << 18)
 
-#ifdef __SANITIZE_ADDRESS__
-#define HEAP_HAS_CHUNKS 0 /* every block comes from malloc, so that overruns are caught */
-#else
-#define HEAP_HAS_CHUNKS 1
-#endif
-
 extern int64_t heap_live;        /* bytes in all allocated blocks, rounded up to their size class */
 extern int64_t heap_python_live; /* the part of heap_live that Python has allocated (store/python_allocator.h) */
 extern int64_t heap_resident;    /* the rest of heap_live plus the free blocks in between */
+extern uint64_t heap_failures;   /* how often the operating system has refused memory, for this heap or a Buffer */
 
 /* Allocate a 16-byte aligned block. Return NULL if out of memory. */
 void *heap_alloc(size_t size);
@@ -32,7 +27,7 @@ void *heap_alloc_zeroed(size_t size);
 /* Free a block. `size` is the size that was requested for it. Does nothing for NULL. */
 void heap_free(void *block, size_t size);
 
-/* Allocate a block of at most BLOCK_MAX bytes for Python. Return NULL if out of memory. Requires HEAP_HAS_CHUNKS. */
+/* Allocate a block of at most BLOCK_MAX bytes for Python. Return NULL if out of memory. */
 void *heap_alloc_pinned(size_t size);
 
 /* Return the size of a block if it is from heap_alloc_pinned, and 0 for any other pointer. */

@@ -5,6 +5,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 #include "store/heap.h"
+#include "store/poison.h"
 #include "store/python_allocator.h"
 
 static PyMemAllocatorEx original_mem, original_object;
@@ -202,7 +203,8 @@ static void install_in_domain(PyMemAllocatorDomain domain, PyMemAllocatorEx *ori
 
 void python_allocator_install(int only_wrap) {
     if (original_mem.malloc) return;
-    pinned_limit = only_wrap || !HEAP_HAS_CHUNKS ? 0 : BLOCK_MAX + 1;
+    /* LeakSanitizer can find a leaked Python object only if it comes from malloc. */
+    pinned_limit = only_wrap || IS_SANITIZED ? 0 : BLOCK_MAX + 1;
     install_in_domain(PYMEM_DOMAIN_MEM, &original_mem);
     install_in_domain(PYMEM_DOMAIN_OBJ, &original_object);
 }

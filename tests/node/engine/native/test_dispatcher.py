@@ -189,7 +189,11 @@ def test_info_slowpath_counts_only_calls_that_python_completed() -> None:
     client = ServedNode(native=True).connect()
     client.execute("CONFIG RESETSTAT", "SET k x", "INCR k", "INCR n", "MULTI", "SORT l", "GET k", "EXEC")
     lines = client.execute("INFO slowpath").decode().split()
-    assert sorted(lines[3:]) == ["slowpath_config|resetstat:calls=1", "slowpath_incr:calls=1", "slowpath_sort:calls=1"]
+    assert sorted(lines[3:]) == [
+        "slowpath_config|resetstat:calls=1",
+        "slowpath_incr:calls=1,request=1",
+        "slowpath_sort:calls=1",
+    ]
     assert b"slowpath" not in client.execute("INFO")
 
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import gc
-import os
 import random
 from itertools import pairwise
 
 import psutil
-import pytest
 
 from hashslot.node.engine.resp import encode_request
 from tests.support.engines.connections import ServedNode, SocketClient, core
@@ -61,7 +59,6 @@ def test_defragmentation_returns_memory_a_few_megabytes_at_a_time() -> None:
     assert max(before - after for before, after in pairwise(resident)) <= 2 << 20
 
 
-@pytest.mark.skipif("LD_PRELOAD" in os.environ, reason="a sanitized heap has no chunks to defragment")
 def test_empty_chunks_do_not_pile_up_over_many_defragmentation_passes() -> None:
     """Each pass finds the retained, empty chunks of many size classes, and a request needs those classes meanwhile."""
     keys, mapped = core.Keyspace(1).by_slot[0], []

@@ -100,7 +100,6 @@ def test_member_takes_at_most_60_bytes_which_its_removal_frees(scores: str) -> N
     assert core.heap_usage()[0] - empty < full / 7
 
 
-@pytest.mark.skipif("LD_PRELOAD" in os.environ, reason="a sanitized heap has no chunks to defragment")
 def test_order_survives_defragmentation() -> None:
     gc.collect()
     table, model = _fill(200_000, "random")
