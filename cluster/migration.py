@@ -30,7 +30,7 @@ they may be lost. Here both sides follow these rules, which rely on durations bu
   The old claim may still be in flight, and the source would believe it and delete the keys. So the target reports that
   it has not taken over, and keeps its copy until the source has overridden the claim with a higher epoch.
 - A replica that replaces the target may have missed the claim, although the source saw it and deleted the keys. So it too
-  keeps its copy until it has heard from the source, and takes the slots if no node claims them.
+  keeps its copy until it has heard from the source, and takes the slots if the source has released them.
 """
 
 from __future__ import annotations
@@ -494,6 +494,8 @@ class ImportJob(MigrationJob):
         if status.holder_silent:
             # The source's successor may own the slots only in this node's table, or a third node only in its own.
             return
+        if self._claim_epoch < 0 and status.owner is None and not (status.is_released or status.is_split):
+            return  # A promoted replica may have only part of the keys, and slots also lack an owner during a failover.
         if status.owner == self.source and status.epoch <= self._claim_epoch:
             self._enter_stage(Stage.CLEANING_UP, now_ms)
             if now_ms - self.updated_ms < RECLAIM_WAIT_MS:

@@ -129,6 +129,8 @@ class OwnershipStatus(Struct, frozen=True):
     """A node that may own the slots has neither answered the poll nor failed: `owner`, or without one any primary."""
     owned_by_my_primary: bool = False
     """`owner` is the primary of this replica."""
+    is_released: bool = False
+    """The peer has joined this node's shard, or its own shard's primary has itself advertised slots without these."""
     is_split: bool = False
     """`owner` is None, but some of the slots are claimed. So they have moved on since this job's handover."""
 

@@ -489,6 +489,7 @@ class ClusterOperations:
             owner=None if owner is None else owner.id,
             owned_by_myself=owner is core.myself,
             owned_by_my_primary=owner is not None and owner is core.myself.primary,
+            is_released=peer is not None and self._has_released(peer, job.bits),
             is_split=owner is None and any(job.bits & core.slotmap.claimed_bits(node) for node in core.slotmap.owners()),
             is_primary=core.myself.is_primary,
             peer_failed=peer is None or peer.is_failed,
@@ -500,6 +501,13 @@ class ClusterOperations:
             polled=polled_ms is not None,
             holder_silent=bool(silent),
         )
+
+    def _has_released(self, source: Member, bits: int) -> bool:
+        """Return whether `source` has joined this node's shard, or its shard's primary claims none of the slots `bits`."""
+        if source.shard_id is not None and source.shard_id == self._core.myself.shard_id:
+            return True
+        header = self._core.shard_primary(source).verified_header
+        return header is not None and header.primary is None and not int.from_bytes(header.slots, "little") & bits
 
     # Epochs -------------------------------------------------------------------------------------------------------
 

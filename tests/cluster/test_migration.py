@@ -499,7 +499,8 @@ def test_promoted_replica_takes_the_slots_that_the_source_has_released() -> None
     job = make_import(tracking=True)
     assert step(job, OwnershipStatus(SOURCE)) == [JobAction.POLL]
     assert step(job, OwnershipStatus(SOURCE, majority_answered=True)) == []
-    taken = step(job, OwnershipStatus(None, majority_answered=True, peer_answered=True))
+    assert step(job, OwnershipStatus(None, majority_answered=True, peer_answered=True)) == [], "the source is failing over"
+    taken = step(job, OwnershipStatus(None, majority_answered=True, peer_answered=True, is_released=True))
     assert taken == [JobAction.RESERVE_EPOCH, JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL]
 
 
