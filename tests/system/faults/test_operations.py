@@ -3,13 +3,16 @@
 import os
 import shutil
 import signal
+import socket
 import time
+from contextlib import ExitStack
 
 import pytest
 import redis
 from click.testing import CliRunner
 
 from hashslot.cli.main import main
+from hashslot.cluster.slots import key_slot
 from hashslot.node.persistence.storage import get_written_aof_storage
 from tests.support.cluster import ProcessCluster, tag_of
 from tests.support.polling import until
@@ -205,3 +208,24 @@ def test_slots_do_not_migrate_to_a_primary_below_min_sync_replicas(tmp_path):
         nodes.execute(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target_id)
         until(lambda: "too few replicas" in str(nodes.execute(source, "CLUSTER", "GETSLOTMIGRATIONS")), "refused")
         assert read(nodes, source) == b"two copies"
+
+
+def test_replica_that_is_promoted_during_an_import_keeps_only_the_slots_that_the_source_has_released(tmp_path):
+    """The test plays the source's side of two migrations. DELSLOTS stands for a handover that the replica has missed."""
+    with create_cluster(tmp_path, {}) as nodes, nodes.client(nodes.primary_of(0)) as source:
+        target, replica = sorted(nodes.nodes_of(1), key=lambda node: node != nodes.primary_of(1))
+        keys = [key for key in (b"%d" % number for number in range(30)) if key_slot(key) < 5000][:2]
+        with ExitStack() as stack:
+            for name, key in zip("ab", keys, strict=True):
+                stream, slot = stack.enter_context(socket.create_connection(nodes.addresses[target])), key_slot(key)
+                job = f"SOURCE {nodes.ids[nodes.primary_of(0)]} NAME {name * 40} SLOTSRANGE {slot} {slot}"
+                stream.sendall(f"CLUSTER SYNCSLOTS ESTABLISH {job}\r\n".encode())
+                assert stream.recv(100) == b"+OK\r\n"
+                stream.sendall(b"SET %b imported\r\n" % key)
+                until(lambda slot=slot: nodes.execute(replica, "CLUSTER", "COUNTKEYSINSLOT", slot), "replicated")
+            source.execute_command("CLUSTER", "DELSLOTS", key_slot(keys[0]))
+            nodes.kill(target)
+        nodes.execute(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+        until(lambda: nodes.execute(replica, "GET", keys[0]) == b"imported", "serving the released slot")
+        until(lambda: not nodes.execute(replica, "CLUSTER", "COUNTKEYSINSLOT", key_slot(keys[1])), "rid of the other")
+        until(lambda: source.set(keys[1], "stays"), "still served by the source")

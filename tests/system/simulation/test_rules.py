@@ -108,7 +108,7 @@ DISABLED = {
         without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if self._claim_epoch < 0 or")
     ],
     "test_restarted_target_takes_no_slots_if_some_have_moved_to_a_third_node": [
-        without(migration.ImportJob, "_resolve_doubt", "status.is_split", "False")
+        without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if")
     ],
     # Synchronous replication
     "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],
