@@ -12,11 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.gossip.detector import should_mark_failed
-from hashslot.gossip.events import (
-    Connect,
-    Level,
-    LinkId,
-)
+from hashslot.gossip.events import Connect, Level, LinkId
 from hashslot.gossip.ids import Address, NodeId, RandomSource
 from hashslot.gossip.interfaces import ClusterLayer
 from hashslot.gossip.members import (
@@ -30,14 +26,7 @@ from hashslot.gossip.members import (
     Member,
     MemberTable,
 )
-from hashslot.gossip.messages import (
-    NO_EXTENSIONS,
-    Fail,
-    GossipEntry,
-    Message,
-    MessageType,
-    Ping,
-)
+from hashslot.gossip.messages import NO_EXTENSIONS, Fail, GossipEntry, Message, MessageType, Ping
 from hashslot.gossip.outbox import Outbox
 from hashslot.gossip.pings import build_gossip_section, build_own_extensions
 

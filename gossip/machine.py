@@ -14,15 +14,7 @@ from __future__ import annotations
 from hashslot.gossip import cron, gossip_section, handshake, inbound, verification
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.detector import can_clear_fail
-from hashslot.gossip.events import (
-    GossipEvent,
-    Level,
-    LinkAccepted,
-    LinkClosed,
-    LinkOpened,
-    MessageReceived,
-    Tick,
-)
+from hashslot.gossip.events import GossipEvent, Level, LinkAccepted, LinkClosed, LinkOpened, MessageReceived, Tick
 from hashslot.gossip.ids import Address
 from hashslot.gossip.link_rules import TREATMENTS, Treatment
 from hashslot.gossip.members import (
@@ -38,15 +30,7 @@ from hashslot.gossip.members import (
     BusLink,
     Member,
 )
-from hashslot.gossip.messages import (
-    BusHeader,
-    Fail,
-    LightPublish,
-    Message,
-    MessageFlag,
-    MessageType,
-    Ping,
-)
+from hashslot.gossip.messages import BusHeader, Fail, LightPublish, Message, MessageFlag, MessageType, Ping
 
 LINK_SILENT_TIMEOUTS = 2
 """A member's inbound link can be replaced by a newer one after it has been silent for this many node timeouts."""
