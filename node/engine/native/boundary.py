@@ -57,7 +57,9 @@ def bind_engine(definitions: str) -> None:
 
     Raises: ImportError if one differs.
     """
-    _compiled.update(line.split("=") for line in definitions.splitlines())
+    for line in definitions.splitlines():
+        name, definition = line.split("=")
+        _compiled[name] = definition
     for name, definition in _declared.items():
         _check_compiled(name, definition)
 
