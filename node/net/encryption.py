@@ -170,7 +170,13 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if plaintext and not self._raw.is_closing():
             inner.data_received(plaintext)
         if tls.ended or tls.error is not None:
+            self.eof_received()
             self.close()
+
+    def eof_received(self) -> None:
+        """Notify the plaintext protocol that the peer sends no more. The connection then closes."""
+        if self._inner is not None:
+            self._inner.eof_received()
 
     def pause_writing(self) -> None:
         """Notify the plaintext protocol that the socket's write buffer is full."""

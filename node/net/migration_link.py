@@ -394,6 +394,13 @@ class _ExportLink(asyncio.Protocol):
         elif isinstance(reply, Exception):
             self._step(migration.JobFailure(f"The target replied with an error: -{reply}"))
 
+    def eof_received(self) -> None:
+        """Abort the connection, because its target has closed it.
+
+        The default is to send the buffered output first. That never ends if the target's receive window is full.
+        """
+        self._transport.abort()
+
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail the outgoing slot migration, because the connection to its target is lost.
 
