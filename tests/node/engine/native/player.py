@@ -24,6 +24,7 @@ import traceback
 from collections import Counter
 from collections.abc import Callable
 from hashlib import blake2b
+from importlib import import_module
 from typing import Any, cast
 
 import hiredis
@@ -287,6 +288,7 @@ def main() -> None:
     logging.getLogger("hashslot").propagate = False
     sys.unraisablehook = lambda event: errors.texts.append(f"ignored in {event.object}: {event.exc_value!r}")
     field_tables.set_table_class(core.FieldTable)
+    import_module("hashslot.node.types.native_entries")  # Only the native engine loads it. Its functions are no leak.
     gc.freeze()
     while True:
         try:
