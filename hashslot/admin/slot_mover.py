@@ -167,6 +167,20 @@ class SlotMover:
                     self._describe_failure(move, f"stalled for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
                 )
         self._wait_for_new_owner(move)
+        self._wait_for_end_of_import(move.target, new_jobs[0]["name"])
+
+    def _wait_for_end_of_import(self, target: NodeId, name: str) -> None:
+        """Wait until `target` has ended its side of the successful job `name`, since it refuses to move those slots before.
+
+        The slots have moved, so neither a timeout nor an unreachable target is an error.
+        """
+        deadline = time.monotonic() + _TAKE_OVER_TIMEOUT_S
+        with suppress(AdminError):
+            while time.monotonic() < deadline and not self._interrupt.stop_requested:
+                states = {job["name"]: job.get("state") for job in self._list_migrations(target)}
+                if states.get(name) != "failover-granted":
+                    return
+                time.sleep(_POLL_S)
 
     def _find_cause(self, move: Move, export: dict[str, str]) -> str:
         """Return why the job `export` has failed. If its target ended it, the source knows only of a lost connection."""
