@@ -55,4 +55,4 @@ class WriteConfirmation(Struct):
     round_trips_ms: tuple[int, int, int] = (0, 0, 0)
     """The last three confirmation round-trip times, oldest first."""
     stalled: bool = False
-    """Replies have been withheld for so long that this was logged and no new writes are executed."""
+    """Withheld replies are overdue: this was logged, and no new writes are executed."""

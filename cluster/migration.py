@@ -30,7 +30,7 @@ they may be lost. Here both sides follow these rules, which rely on durations bu
   The old claim may still be in flight, and the source would believe it and delete the keys. So the target reports that
   it has not taken over, and keeps its copy until the source has overridden the claim with a higher epoch.
 - A replica that replaces the target may have missed the claim, although the source saw it and deleted the keys. So it too
-  keeps its copy until it has heard from the source, and takes the slots if the source has released them.
+  keeps its copy until the source has answered a ping, and takes the slots if the source has released them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What each kind of bus message may do on a link in each state. `verification.py` explains why."""
+"""The treatment of each kind of bus message on a link in each state. `verification.py` explains why."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from hashslot.gossip.messages import (
 
 
 class Treatment(Enum):
-    """What this node does with a message."""
+    """The way in which this node handles a message."""
 
     TRUST = "apply it, and its header"
     VERIFY = "answer it if it is a ping, and ask its sender to repeat any news on an outbound link"

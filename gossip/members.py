@@ -51,7 +51,7 @@ def sanitize_flags(flags: int, mask: int) -> int:
 
 
 class LinkState(IntEnum):
-    """What a bus link is for, and what is known about the node at its other end."""
+    """The direction of a bus link, and how far the node at its other end is identified."""
 
     UNIDENTIFIED = 0
     """Inbound, from an unknown node or from one that has another established link."""

@@ -25,7 +25,7 @@ _INVALIDATION = b"\r\n$10\r\ninvalidate\r\n"
 
 
 class Reveals(IntEnum):
-    """What a reply or a push message reveals about the data."""
+    """The most that a reply or a push message reveals about the data."""
 
     NOTHING = shared_constant("REVEALS_NOTHING", 0)
     """Nothing: the reply to PING, a refusal, or a message that was published outside a transaction or script."""

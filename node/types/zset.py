@@ -23,7 +23,7 @@ _PACKED_MEMBERS_MAX = shared_constant("ZSET_PACKED_MEMBERS_MAX", 256)
 _PACKED_BYTES_MAX = shared_constant("ZSET_PACKED_BYTES_MAX", 16 * 1024)
 _REMOVED_IN_PLACE_MAX = shared_constant("REMOVED_IN_PLACE_MAX", 10_000)
 _REMOVALS_PER_COPY = shared_constant("REMOVALS_PER_COPY", 4)
-"""Copying a member costs as much as removing about four. `sorted_set_value.c` has the same numbers."""
+"""Copying a member costs as much as removing about four."""
 _SCORE_BYTES = 8
 _EMPTY_PACK = b"\0"
 
