@@ -274,7 +274,7 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
         # This node has just received slots, or stopped being the only voter.
         lease.granted_ms = max(lease.granted_ms, now_ms)
     lease.needed = needed
-    if now_ms > lease.handover_until_ms:
+    if now_ms > lease.handover_until_ms or not core.myself.is_voter:
         lease.handover_until_ms = 0
     if not lease.revalidating_since_ms:
         return

@@ -78,6 +78,15 @@ def test_winner_of_a_manual_failover_holds_clients_until_it_serves(shard: Shard)
     assert limits == {0} and is_active(shard.replica) and winner.serves_until_ms > shard.world.now_ms
 
 
+def test_winner_of_a_manual_failover_holds_no_client_once_it_has_been_reset(shard: Shard) -> None:
+    shard.fail_over(shard.replica)
+    shard.world.run_until(lambda: is_active(shard.replica), TIMEOUT_MS)
+    winner = shard.replica.cluster
+    assert winner.lease.handover_until_ms
+    winner.operations.reset(hard=False, has_keys=False, now_ms=shard.world.now_ms)
+    assert not winner.ok and winner.serves_until_ms is None
+
+
 def test_standing_is_passed_on_after_the_old_primary_has_restarted() -> None:
     shard = Shard(replicas=2, shards=1)
     lose_zone(shard)
