@@ -18,6 +18,7 @@ from hashslot.admin import connection as admin_connection
 from hashslot.admin.cli import cluster as cluster_command
 from hashslot.admin.connection import AdminConnection, AdminError, ConnectOptions, NodeUnreachable
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.cluster import replica_migration
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from tests.system.generated.actors import Finding
 from tests.system.generated.connection import ConnectionLost, ErrorReply
@@ -141,3 +142,13 @@ class Operator:
         if not self.world.actors.poll(lambda: not self._find_problem(), _RECOVERY_S, 0.4):
             raise Finding("no recovery", self._find_problem())
         self.world.end_disruption()
+
+    def wait_for_replica_migrations(self) -> None:
+        """Wait until no more replicas move to primaries that have none. The cluster must be healthy."""
+        previous = None
+        while (counts := [len(self.list_replicas(host)) for host in self.list_primaries()]) != previous:
+            if min(counts) > 0 or max(counts) < 2:
+                return
+            previous = counts
+            self.world.actors.sleep(replica_migration.DELAY_MS / 1000 + 1)
+            self.wait_until_healthy()

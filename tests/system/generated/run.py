@@ -58,6 +58,7 @@ class _Run:
         if not actors.poll(lambda: all(actor.dead for actor in working), PATIENCE_S, 0.1):
             raise Finding("no reply", "a client does not finish")
         operations.wait_until_healthy()
+        operations.wait_for_replica_migrations()
         operations.run_tool("check", world.list_members()[0])
         self._check_data()
         self._check_memory(initial_memory)
