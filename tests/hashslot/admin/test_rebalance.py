@@ -283,6 +283,13 @@ def test_statistics_are_turned_on_with_a_value_that_the_server_knows(server, val
     assert choose_statistics_setting(server, {}) == value
 
 
+def test_remedy_for_a_cluster_with_valkey_is_one_command(tmp_path):
+    with ProcessCluster(tmp_path, ["hashslot", "valkey", "hashslot"]) as cluster:
+        error = run("rebalance", cluster.servers[0].address, "--by", "cpu", status=1).stderr
+        run(*shlex.split(error.partition("Turn them on: hashslot cluster ")[2]))
+        run("rebalance", cluster.servers[0].address, "--by", "cpu", "--sample", 0.1)
+
+
 def test_remedy_for_a_mixed_cluster_gives_each_node_its_own_value(tmp_path):
     with ProcessCluster(tmp_path, ["hashslot", "redis8", "hashslot"]) as cluster:
         error = run("rebalance", cluster.servers[0].address, "--by", "cpu", status=1).stderr
