@@ -16,7 +16,16 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from deploy.build_native import FLAGS, OBJECTS, SOURCES, WARNINGS, count_usable_cpus, cythonize, write_generated_headers
+from deploy.build_native import (
+    FLAGS,
+    OBJECTS,
+    SOURCES,
+    WARNINGS,
+    count_usable_cpus,
+    cythonize,
+    list_cython_modules,
+    write_generated_headers,
+)
 
 COMPILER = (sys.executable, "-m", "ziglang", "cc", "-target", "aarch64-macos")
 
@@ -36,12 +45,16 @@ def build(python: Path, directory: Path) -> int:
         """Compile `source` and return its object file."""
         result = directory / f"{source.parent.name}-{source.stem}.o"
         # Cython's output is held only to declared functions, which clang requires by default.
-        warnings = ["-w"] if source.name == "core.c" else [*WARNINGS, "-Werror"]
+        warnings = ["-w"] if source.parent == OBJECTS else [*WARNINGS, "-Werror"]
         subprocess.run([*command, *warnings, source, "-o", result], check=True)
         return result
 
     with ThreadPoolExecutor(count_usable_cpus()) as pool:
-        objects = list(pool.map(compile_file, [cythonize(OBJECTS), *sorted(SOURCES.glob("*/*.c"))]))
+        objects = list(
+            pool.map(
+                compile_file, [*[cythonize(path, OBJECTS) for path in list_cython_modules()], *sorted(SOURCES.glob("*/*.c"))]
+            )
+        )
     subprocess.run(
         [*COMPILER, "-shared", "-fno-sanitize=all", *objects, library, "-o", directory / "core.dylib"], check=True
     )

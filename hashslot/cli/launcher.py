@@ -34,7 +34,7 @@ from hashslot.cli.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeS
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import preload_engine
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.runtime.hidden_passwords import mask_passwords
@@ -359,8 +359,7 @@ class Launcher(NodeSupervisor):
         """Start all nodes without waiting for them to become ready."""
         with suppress(ImportError):
             import uvloop  # noqa: F401  Imported once here, for all children.
-        if NATIVE:
-            import hashslot.node.types.native_entries  # noqa: F401
+        preload_engine()
         # Keep shared pages from being copied. A child would otherwise write to them when the type cache releases names,
         # and when the garbage collector updates object headers.
         getattr(sys, "_clear_internal_caches" if sys.version_info >= (3, 13) else "_clear_type_cache")()

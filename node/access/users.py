@@ -22,7 +22,7 @@ from hashslot.node.settings.setting_types import to_bytes, to_text
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.access.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 _OBJECT_NAMES = {DenialReason.KEY: "key", DenialReason.CHANNEL: "channel", DenialReason.DATABASE: "database"}
 _RULES_CHANGED = (

@@ -24,14 +24,14 @@ from hashslot.node.aof.writer import AofWriter, IncrementFile
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.reply_tracker import UNLIMITED, ReplyPolicy
+from hashslot.node.engine.reply_tracker import UNLIMITED
 from hashslot.node.persistence.rdb_loader import LoadError
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_written_aof_storage
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.aof.interfaces import Node
     from hashslot.node.replication.compatibility import CommandGroup
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -151,8 +151,8 @@ class AppendOnlyFile:
         replication, offset = self._node.replication, self.safe_offset
         if self.lacks_synced_data and not replication.is_replica:
             offset = 0
-        replication.held_replies.tracker.spares_readers = bool(self.writer.error) or self.lacks_synced_data
-        replication.held_replies.set_limit(ReplyPolicy.ON_DISK, UNLIMITED if offset is None else offset)
+        may_wait_long = bool(self.writer.error) or self.lacks_synced_data
+        replication.held_replies.set_on_disk(UNLIMITED if offset is None else offset, spares_readers=may_wait_long)
         if replication.replica_side is not None:
             replication.replica_side.acknowledge_progress()
 
@@ -286,7 +286,7 @@ class AppendOnlyFile:
 
         Returns None, or an error message if the change is refused because the dataset is still loading.
         """
-        if self._node.slow_path_flags & SlowPathFlags.LOADING:
+        if self._node.flags.mask & SlowPathFlags.LOADING:
             return "the dataset is still being loaded"
         if enable and not self.is_enabled:
             self._abort_rewrite()
@@ -368,7 +368,7 @@ class AppendOnlyFile:
         if self.lacks_synced_data and self.consecutive_failures:
             error = error or "the rewrite after a full sync has failed"
         self.write_error = f"MISCONF Errors writing to the AOF file: {error}" if error else ""
-        node.set_slow_path_flag(SlowPathFlags.AOF_FAILED, bool(error))
+        node.flags.set(SlowPathFlags.AOF_FAILED, bool(error))
         if self._is_complete:
             node.reply_gate.on_fsync(self.writer.synced_offset)
         self._report_progress()
@@ -482,7 +482,7 @@ class AppendOnlyFile:
         self.writer.tick(monotonic_ms)
         if (
             self.current_rewrite is None
-            and not self._node.slow_path_flags & (SlowPathFlags.LOADING | SlowPathFlags.BUSY)
+            and not self._node.flags.mask & (SlowPathFlags.LOADING | SlowPathFlags.BUSY)
             and self._is_rewrite_due(now_ms)
         ):
             self._start_rewrite()

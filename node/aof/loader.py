@@ -30,7 +30,7 @@ from hashslot.node.aof.file_format import (
     parse_position,
 )
 from hashslot.node.aof.manifest import ManifestError
-from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.files import truncate_with_backup
@@ -49,7 +49,7 @@ from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.aof.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -126,8 +126,7 @@ class AofLoader:
             self._error = LoadError(f"The manifest {self._directory.manifest_path} cannot be parsed, {error}")
         except OSError as error:
             self._error = LoadError(f"The append-only file cannot be read: {error.filename}: {error.strerror}")
-        node.load_progress = self
-        node.set_slow_path_flag(SlowPathFlags.LOADING, True)
+        node.loading.begin(self)
         log.log(NOTICE, "Loading the append-only file from %s, %d bytes", self._directory.path, self.size)
         return True
 
@@ -164,7 +163,7 @@ class AofLoader:
             raise self._make_load_error(error) from None
         finally:
             self._release_resources()
-            node.update_next_field_expiry()
+            node.expiry.update_next_field_expiry()
 
     # Replication position ---------------------------------------------------------------------------------------------
 
@@ -180,7 +179,7 @@ class AofLoader:
             if found is not None:
                 position, annotation_end = found
                 offset = position.offset + path.stat().st_size - annotation_end
-                self._node.replication.offset = offset
+                self._node.replication.restore_offset(offset)
                 if self._node.cluster is not None:
                     self._node.cluster.on_data_loaded(position.shard, offset)
                 return
@@ -190,9 +189,9 @@ class AofLoader:
         node, client = self._node, self._client
         position, bytes_since_position = self._valid_position
         assert client is not None
-        node.replication.offset_is_meaningful = position is not None or not any(map(len, node.databases))
+        node.replication.set_offset_meaningful(position is not None or not any(map(len, node.databases)))
         if position is None:
-            node.replication.offset = 0
+            node.replication.restore_offset(0)
             return
         offset = position.offset + bytes_since_position
         is_replica = node.replication.is_replica or (node.cluster is not None and node.cluster.myself.is_replica)
@@ -476,8 +475,8 @@ class AofLoader:
         `on_done`.
         """
         node = self._node
-        node.update_next_field_expiry()
-        node.dirty = 0
+        node.expiry.update_next_field_expiry()
+        node.rdb_saver.reset_changes()
         elapsed_s = (node.io.clock_ms() - self.started_ms) / 1000
         log.log(NOTICE, "DB loaded from append only file: %.3f seconds", elapsed_s)
         self._clean_up_and_report(None)
@@ -490,8 +489,7 @@ class AofLoader:
         node = self._node
         self._release_resources()
         if error is None:
-            node.set_slow_path_flag(SlowPathFlags.LOADING, False)
-            node.load_progress = None
+            node.loading.end()
             node.stats.keyspace_hits = node.stats.keyspace_misses = 0
             node.commands.reset_stats()
         self._on_done(error)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.node.aof.loader import AofLoader
@@ -11,7 +10,7 @@ from hashslot.node.persistence.rdb_loader import LoadError
 
 if TYPE_CHECKING:
     from hashslot.node.aof.append_only_file import AppendOnlyFile
-    from hashslot.node.aof.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 
 def reload_aof(node: Node, aof: AppendOnlyFile, drop_keys: Callable[[], object]) -> None:
@@ -29,21 +28,10 @@ def reload_aof(node: Node, aof: AppendOnlyFile, drop_keys: Callable[[], object])
     drop_keys()
     node.blocking.serve_ready_keys()  # Blocked clients must not consume what the history only holds for a while.
     node.libraries.replace_all(node.libraries.compile_all(()))
-    with _hide_writes(node):
-        AofLoader(node, aof.directory, lambda error: None).replay_blocking(paths)
-
-
-@contextmanager
-def _hide_writes(node: Node) -> Iterator[None]:
-    """Keep the commands that run inside the context from the replicas, the AOF, the RDB file and observing clients."""
-    context, replication, saver = node.context, node.replication, node.rdb_saver
-    client, observers, was_feeding, could_save = context.client, node.observers[:], replication.is_feeding, saver.can_save
-    node.observers.clear()
-    replication.is_feeding = saver.can_save = False
+    could_save = node.rdb_saver.can_save
+    node.rdb_saver.allow_saving(False)
     try:
-        yield
+        with node.replication.mute(), node.observers.mute(), node.context.save_selection():
+            AofLoader(node, aof.directory, lambda error: None).replay_blocking(paths)
     finally:
-        node.observers[:] = observers
-        replication.is_feeding, saver.can_save = was_feeding, could_save
-        context.client = client
-        context.select_slot(client.database, 0)
+        node.rdb_saver.allow_saving(could_save)

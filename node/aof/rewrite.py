@@ -27,7 +27,7 @@ from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 
 if TYPE_CHECKING:
-    from hashslot.node.aof.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 
 _SLICES_PER_WRITE = 32
@@ -137,7 +137,7 @@ class AofRewrite:
             self._thread_busy = False
             self._finish()
             return
-        if self._node.slow_path_flags & SlowPathFlags.BUSY:
+        if self._node.flags.mask & SlowPathFlags.BUSY:
             # The script's writes so far would be in the base, and again in the incremental file when it ends.
             self._node.io.call_later(0, self._start_snapshot)
             return

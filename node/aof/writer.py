@@ -25,7 +25,7 @@ from hashslot.node.persistence.files import open_descriptor, sync_file
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.interfaces import NodeIO
+    from hashslot.node.engine.node_io import NodeIO
 
 log = logging.getLogger("hashslot")
 
@@ -142,7 +142,7 @@ class AofWriter:
         """Set after a failed fsync, because the kernel may have dropped unknown data, and after the queue was discarded."""
         self.delayed_fsyncs = 0
         """The number of fsyncs that took too long (aof_delayed_fsync)."""
-        self.flush_sleep_us = 0
+        self._flush_sleep_us = 0
         """Microseconds to block before a write, to simulate a slow disk (DEBUG AOF-FLUSH-SLEEP)."""
         self._io = io
         self._on_change = on_change
@@ -168,6 +168,10 @@ class AofWriter:
         self._safe_before_reset = 0, 0
         self.on_progress: Callable[[], None] = lambda: None
         """Called when `safe_offset` may have changed."""
+
+    def delay_writes(self, duration_us: int) -> None:
+        """Block for `duration_us` before each write from now on (DEBUG AOF-FLUSH-SLEEP)."""
+        self._flush_sleep_us = duration_us
 
     # Holding replies --------------------------------------------------------------------------------------------------
 
@@ -294,8 +298,8 @@ class AofWriter:
                     self._write_job = self._start_job(self._dequeue_data(), self._on_write_done)
                 return
             data, started_ms = self._dequeue_data(), self._io.monotonic_ms()
-            if self.flush_sleep_us:
-                time.sleep(self.flush_sleep_us / 1e6)
+            if self._flush_sleep_us:
+                time.sleep(self._flush_sleep_us / 1e6)
             self._record_write(data, *self._file.write(data))
             self._record_latency("aof-write", self._io.monotonic_ms() - started_ms)
         if (

@@ -12,17 +12,21 @@ client cannot block, so `ctx.block` returns the timeout reply at once. Redis 7.2
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.routing import DOWN
+from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.context import STILL_BLOCKED
+from hashslot.node.engine.context import STILL_BLOCKED, Context
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError, make_refusal
-from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.engine.observers import KeyspaceObservers
 from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.resp import EncodedReply, Reply, append_messages
@@ -31,10 +35,6 @@ from hashslot.node.types.list import List
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.zset import ZSet
 
-if TYPE_CHECKING:
-    from hashslot.node.clients.interfaces import Node
-
-UNBLOCKED_BY_ROLE_CHANGE = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 UNBLOCKED_BY_DELETED_STREAM = "UNBLOCKED the stream key no longer exists"
 """Redis 7.0's error for a consumer whose stream disappeared because its database was flushed or swapped."""
 
@@ -71,15 +71,25 @@ class BlockedClients:
 
     is_notified_natively = True
 
-    def __init__(self, node: Node) -> None:
-        """Create the empty registry of the clients of `node` that are blocked on keys, as by BLPOP or XREAD."""
-        self._node = node
+    def __init__(
+        self,
+        cluster: ClusterMachine | None,
+        context: Context,
+        databases: Sequence[Database],
+        executor: Executor,
+        io: NodeIO,
+        observers: KeyspaceObservers,
+        pubsub: PubSub,
+    ) -> None:
+        """Create the empty registry of the clients that are blocked on keys, as by BLPOP or XREAD."""
+        self._cluster, self._context, self._databases, self._executor = cluster, context, databases, executor
+        self._io, self._observers, self._pubsub = io, observers, pubsub
         self.observed_keys: dict[BlockingKey, dict[Client, BlockedRequest]] = {}
         """The clients blocked on each key, in the order in which they blocked."""
         self._by_client: dict[Client, BlockedRequest] = {}
         self.ready_keys: deque[BlockingKey] = deque()
         """Keys with blocked clients that have changed since the last `serve_ready_keys`."""
-        self._replaced_keys: set[BlockingKey] = set()
+        self.replaced_keys: set[BlockingKey] = set()
         """The ready keys whose database was flushed or swapped."""
         self.next_due_ms = LLONG_MAX
         """No request times out or is retried before this time. One timer is set for it, instead of one per request."""
@@ -97,7 +107,7 @@ class BlockedClients:
     @property
     def timeout_count(self) -> int:
         """The number of clients blocked with a timeout (INFO clients_in_timeout_table)."""
-        return sum(waiter.deadline_ms is not None for waiter in self._by_client.values())
+        return sum([waiter.deadline_ms is not None for waiter in self._by_client.values()])
 
     # Blocking and unblocking ------------------------------------------------------------------------------------------
 
@@ -116,39 +126,32 @@ class BlockedClients:
         After `timeout_ms` (0 waits forever) the reply is `at_timeout`.
         """
         command, args = request
-        now_ms = self._node.now_ms
-        waiter = BlockedRequest(
-            client=client,
-            command=command,
-            args=args,
-            keys=tuple(dict.fromkeys((client.database.index, key) for key in keys)),
-            kind=kind,
-            deferred=Deferred(blocks_client=True),
-            deadline_ms=now_ms + timeout_ms if timeout_ms else None,
-            timeout_reply=at_timeout,
-        )
+        index, deferred = client.database.index, Deferred(True)
+        awaited = tuple({(index, key): None for key in keys})
+        deadline_ms = self._context.now_ms + timeout_ms if timeout_ms else None
+        waiter = BlockedRequest(client, command, args, awaited, kind, deferred, deadline_ms, at_timeout)
         self._by_client[client] = waiter
-        client.blocked_key_count, client.arg_bytes = len(waiter.keys), sum(map(len, args))
-        for key in waiter.keys:
+        client.blocked_key_count, client.arg_bytes = len(awaited), sum(map(len, args))
+        for key in awaited:
             self.observed_keys.setdefault(key, {})[client] = waiter
-        if self not in self._node.observers:
-            self._node.observers.append(self)
-        if waiter.deadline_ms is not None:
-            self.schedule_tick(waiter.deadline_ms)
-        return waiter.deferred
+        if len(self._by_client) == 1:
+            self._observers.set_observing(self, True)
+        if deadline_ms is not None:
+            self._schedule_tick(deadline_ms)
+        return deferred
 
-    def schedule_tick(self, time_ms: int) -> None:
+    def _schedule_tick(self, time_ms: int) -> None:
         """Make sure that `tick` checks the blocked requests at `time_ms`, or earlier."""
         if time_ms < self.next_due_ms:
             self.next_due_ms = time_ms
             # One extra ms, because clocks count whole ms.
-            self._node.io.call_later(max(0, time_ms - self._node.now_ms) + 1, self._node.time_out_blocked_clients)
+            self._io.call_later(max(0, time_ms - self._context.now_ms) + 1, self.check_timeouts)
 
     def _schedule_next_tick(self) -> None:
         """Schedule `tick` for the earliest deadline or retry time of all blocked requests."""
         times = [ms for waiter in self._by_client.values() for ms in (waiter.deadline_ms, waiter.retry_ms) if ms is not None]
         self.next_due_ms = LLONG_MAX
-        self.schedule_tick(min(times, default=LLONG_MAX))
+        self._schedule_tick(min(times, default=LLONG_MAX))
 
     def schedule_retry(self, client: Client, time_ms: int) -> None:
         """Retry the client's blocked request at `time_ms` even if no key changes. Does nothing if it is not blocked."""
@@ -156,7 +159,7 @@ class BlockedClients:
         if waiter is None or (waiter.retry_ms is not None and waiter.retry_ms <= time_ms):
             return
         waiter.retry_ms = time_ms
-        self.schedule_tick(time_ms)
+        self._schedule_tick(time_ms)
 
     def unblock(self, client: Client, reply: Reply) -> bool:
         """Unblock `client` with `reply`. Return False if it is not blocked on keys."""
@@ -175,7 +178,7 @@ class BlockedClients:
 
         The command is not run again, but counts as one call in the command statistics.
         """
-        self._node.executor.record_unblocked(waiter.client, waiter.command, waiter.args, reply)
+        self._executor.record_unblocked(waiter.client, waiter.command, waiter.args, reply)
         self._send_reply(waiter, reply, [], Reveals.READ)
 
     def _send_reply(self, waiter: BlockedRequest, reply: Reply, messages: list[EncodedReply], reveals: Reveals) -> None:
@@ -185,7 +188,7 @@ class BlockedClients:
         """
         waiter.deferred.reveals = min(reveals, reply.reveals) if isinstance(reply, CommandError) else reveals
         if isinstance(reply, CommandError):
-            self._node.stats.record_error(reply.code)
+            self._context.stats.record_error(reply.code)
         self.remove_client(waiter.client)
         waiter.deferred.resolve(append_messages(reply, messages))
 
@@ -205,8 +208,12 @@ class BlockedClients:
             del waiting[client]
             if not waiting:
                 del self.observed_keys[key]
-        if not self._by_client and self in self._node.observers:
-            self._node.observers.remove(self)
+        if not self._by_client:
+            self._observers.set_observing(self, False)
+
+    def check_timeouts(self) -> None:
+        """Read the clock, and unblock the clients whose blocking command has timed out."""
+        self.tick(self._io.clock_ms())
 
     def tick(self, now_ms: int) -> None:
         """Retry the blocked requests whose keys have changed or whose retry time has come, and time out overdue ones.
@@ -231,26 +238,12 @@ class BlockedClients:
                 waiter.deadline_ms += delta_ms
         self._schedule_next_tick()
 
-    def disconnect_all(self) -> None:
-        """Reply UNBLOCKED to the clients that are blocked on keys or in WAIT, and close their connections, as Redis does.
-
-        Call this when the node starts to follow a new primary.
-        """
-        for client in list(self._node.clients.values()):
-            deferred = client.blocked_on
-            if client in self._by_client:
-                client.closing = True
-                self.unblock(client, make_refusal(UNBLOCKED_BY_ROLE_CHANGE))
-            elif deferred is not None and self._node.reply_gate.cancel(deferred):
-                client.closing = True
-                deferred.resolve(CommandError(UNBLOCKED_BY_ROLE_CHANGE))
-
     def recheck_routing(self) -> None:
         """Unblock clients with an error if this node can no longer serve their request.
 
         Call this when the node's role, its slots or the cluster state have changed.
         """
-        cluster = self._node.cluster
+        cluster = self._cluster
         for waiter in list(self._by_client.values()):
             if cluster is not None and not cluster.ok:  # Even if reads are allowed, no write will wake the client.
                 self.unblock(waiter.client, make_refusal(DOWN.text))
@@ -270,7 +263,7 @@ class BlockedClients:
         """
         flags = waiter.client.slow_path_flags | SlowPathFlags.ASKING
         try:
-            self._node.executor.bind_context(waiter.client, waiter.command, waiter.args, flags)
+            self._executor.bind_context(waiter.client, waiter.command, waiter.args, flags)
         except CommandError as error:
             if error.code in codes:
                 self._finish_without_retry(waiter, make_refusal(error.text))
@@ -281,9 +274,13 @@ class BlockedClients:
         """If clients are blocked on the changed `key`, queue their requests to be retried after the current command."""
         changed = (database.index, key)
         if changed in self.observed_keys:
-            self.ready_keys.append(changed)
-            if event == "expired":  # Expiry can happen without a write command, which would serve the key.
-                self._node.io.call_later(0, self._node.time_out_blocked_clients)
+            self.mark_ready(changed, event == "expired")
+
+    def mark_ready(self, key: BlockingKey, has_expired: bool) -> None:
+        """Queue the requests that are blocked on `key` to be retried."""
+        self.ready_keys.append(key)
+        if has_expired:  # Expiry can happen without a write command, which would serve the key.
+            self._io.call_later(0, self.check_timeouts)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """Schedule a retry for clients blocked on keys of `database`, which is being flushed or swapped with `by`.
@@ -291,39 +288,43 @@ class BlockedClients:
         `by` is None for a flush. A client is retried only if its key exists in `database` or in `by`: the new contents
         may hold the data that it waits for, and the old contents may hold the stream that it reads.
         """
-        databases = [database] if by is None else [database, by]
         changed = [
             (index, key)
             for index, key in self.observed_keys
-            if index == database.index and any(key in candidate.get_mapping(key) for candidate in databases)
+            if index == database.index
+            and (key in database.get_mapping(key) or (by is not None and key in by.get_mapping(key)))
         ]
         self.ready_keys.extend(changed)
-        self._replaced_keys.update(changed)
+        self.replaced_keys.update(changed)
 
     # Serving ------------------------------------------------------------------------------------------------------
 
     def serve_ready_keys(self) -> None:
         """Retry the requests that are blocked on changed keys (`ready_keys`), in the order in which they blocked."""
         if self.ready_keys:
-            self._node.io.clock_ms()  # The command that changed the keys may have been slow, so they may have expired.
+            self._io.clock_ms()  # The command that changed the keys may have been slow, so they may have expired.
+            self.visit_ready_waiters(self.serve_waiter)
+
+    def visit_ready_waiters(self, serve: Callable[[BlockedRequest, BlockingKey], object]) -> None:
+        """Empty `ready_keys`, calling `serve(request, key)` for each request that is still blocked on one of them."""
         while self.ready_keys:
             ready_key = self.ready_keys.popleft()
             for waiter in list(self.observed_keys.get(ready_key, {}).values()):
                 if self._by_client.get(waiter.client) is waiter:
-                    self.serve_waiter(waiter, ready_key)
-            self._replaced_keys.discard(ready_key)
+                    serve(waiter, ready_key)
+            self.replaced_keys.discard(ready_key)
 
     def serve_waiter(self, waiter: BlockedRequest, ready_key: BlockingKey) -> None:
         """Retry the request `waiter` if `ready_key`, which has changed, now holds what it waits for."""
-        if waiter.kind is None and ready_key in self._replaced_keys and not self._has_type(Stream, *ready_key):
+        if waiter.kind is None and ready_key in self.replaced_keys and not self._has_type(Stream, *ready_key):
             self._finish_without_retry(waiter, CommandError(UNBLOCKED_BY_DELETED_STREAM))
         elif waiter.kind is None or self._has_type(waiter.kind, *ready_key):
             self._retry(waiter)
 
     def _has_type(self, kind: type, index: int, key: bytes) -> bool:
         """Return whether `key` in database `index` holds an unexpired value of type `kind`."""
-        database = self._node.databases[index]
-        return type(database.get_mapping(key).get(key)) is kind and not database.is_expired(key, self._node.now_ms)
+        database = self._databases[index]
+        return type(database.get_mapping(key).get(key)) is kind and not database.is_expired(key, self._context.now_ms)
 
     def retry_all(self) -> None:
         """Run the requests of all blocked clients again, as if their keys had changed.
@@ -335,9 +336,9 @@ class BlockedClients:
 
     def _retry(self, waiter: BlockedRequest) -> None:
         """Run a blocked request again, and send its reply unless it is still blocked."""
-        with self._node.pubsub.hold_messages(waiter.client) as messages:
+        with self._pubsub.hold_messages(waiter.client) as messages:
             try:
-                reply = self._node.executor.retry_blocked(waiter.client, waiter.command, waiter.args)
+                reply = self._executor.retry_blocked(waiter.client, waiter.command, waiter.args)
             except CommandError as error:
                 reply = error
         if reply is not STILL_BLOCKED:

@@ -13,7 +13,6 @@ from msgspec import Struct
 from hashslot.cluster.slots import key_slot
 from hashslot.cluster.views import ClusterView, client_endpoint, client_port
 from hashslot.node.engine.adjustable_clock import AdjustableClock, ClockState
-from hashslot.node.engine.baseline import Baselines
 from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, InjectedError
 from hashslot.node.engine.executor import Postponed
@@ -24,7 +23,9 @@ from hashslot.node.text import glob
 
 if TYPE_CHECKING:
     from hashslot.gossip.ids import NodeId
-    from hashslot.node.clients.interfaces import Node
+    from hashslot.node.runtime.node import Node
+
+_TIMEOUT_TICK_MS = 10
 
 
 class InjectedFault(Struct, eq=False):
@@ -105,16 +106,16 @@ class MonitoredService(Struct, frozen=True):
 
 
 class FaultInjector:
-    """The state of REHEARSE: pending faults, the simulated partition, the clock, and the state that tests start from."""
+    """The state of REHEARSE: pending faults, the simulated partition and the clock."""
 
     def __init__(self, node: Node) -> None:
-        """Create the state of the REHEARSE test command for `node`: no faults, no partition and no saved data."""
+        """Create the state of the REHEARSE test command for `node`: no faults and no partition."""
         self._node = node
         config = node.config
         is_controlled = config.enable_rehearse_command and config.rehearse_dir
         self.directory = RehearseDirectory(config.rehearse_dir) if is_controlled else None
         self.clock = AdjustableClock(ClockState() if self.directory is None else self.directory.read_clock())
-        self.is_timeout_timer_running = False
+        self._is_counting_down = False
         """Whether a timer counts down timeouts, because the clock is frozen with `ClockState.real_timeouts`."""
         self._faults: list[InjectedFault] = []
         self.named_faults: dict[bytes, InjectedFault] = {}
@@ -123,9 +124,32 @@ class FaultInjector:
         """For each client ID with a delayed request, whether the delay has elapsed."""
         self.unreachable: frozenset[NodeId] = frozenset()
         """The members on the other side of the simulated partition."""
-        self.baselines = Baselines()
         self.monitored: MonitoredService | None = None
         """Set if this node serves as a Sentinel endpoint."""
+
+    def serve_as_sentinel(self, service: MonitoredService) -> None:
+        """Make SENTINEL commands report `service`."""
+        self.monitored = service
+
+    def shift_timeouts(self, delta_ms: int) -> None:
+        """Add `delta_ms` to the deadlines of blocked requests and of CLIENT PAUSE."""
+        self._node.blocking.shift_timeouts(delta_ms)
+        self._node.pause.shift_timeout(delta_ms)
+
+    def count_down_timeouts(self) -> None:
+        """Let timeouts pass in real time for as long as the clock is frozen with `ClockState.real_timeouts`."""
+        if not self._is_counting_down:
+            self._count_down(self._node.io.monotonic_ms())
+
+    def _count_down(self, since_ms: int) -> None:
+        """Bring timeouts forward by the real time since `since_ms`, and schedule the next step."""
+        now_ms = self._node.io.monotonic_ms()
+        self._is_counting_down = self.clock.state.real_timeouts
+        if self._is_counting_down:
+            if now_ms > since_ms:
+                self.shift_timeouts(since_ms - now_ms)
+                self._node.blocking.check_timeouts()
+            self._node.io.call_later(_TIMEOUT_TICK_MS, lambda: self._count_down(now_ms))
 
     def add_fault(self, fault: InjectedFault) -> None:
         """Queue `fault` after the faults that are already queued. It replaces one of the same name."""
@@ -144,7 +168,7 @@ class FaultInjector:
 
     def _update_slow_path_flag(self) -> None:
         """Keep requests on the slow path while any fault is queued or any request is delayed."""
-        self._node.set_slow_path_flag(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed))
+        self._node.flags.set(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed))
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
         """Apply the first queued fault that matches the request `args`: an error, a delay or a disconnect.
@@ -227,7 +251,7 @@ class FaultInjector:
         If `admitted` is given, the commands of all other clients are paused; with None, all clients are served.
         """
         self.unreachable = members
-        self._node.pause_all_except(admitted)
+        self._node.pause.pause_all_except(admitted)
         self._node.io.apply_partition()
 
     def is_partitioned_from(self, ip: str, port: int) -> bool:

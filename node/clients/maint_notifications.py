@@ -32,7 +32,7 @@ from hashslot.node.engine.resp import Push, Reply
 
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine
-    from hashslot.node.clients.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 NO_ADDRESS: Final = "none"
 ENDPOINT_TYPES: Final = ("internal-ip", "internal-fqdn", "external-ip", "external-fqdn", NO_ADDRESS)

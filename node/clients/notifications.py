@@ -1,6 +1,6 @@
 """Keyspace notifications: publish key events as pub/sub messages. No I/O.
 
-The notifier is a `KeyspaceObserver` (`node/engine/context.py`) only while `notify-keyspace-events` enables something.
+The notifier is a `KeyspaceObserver` (`node/engine/observers.py`) only while `notify-keyspace-events` enables something.
 Every event belongs to a class. The setting selects the classes, and whether events are published by key
 (`__keyspace@0__:key`, with the event as the message) or by event (`__keyevent@0__:event`, with the key as the message).
 Hash events can also be published with the affected fields, in four further formats (`notify_fields_changed`). Messages
@@ -12,14 +12,15 @@ Defined at https://redis.io/docs/manual/keyspace-notifications/.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.engine.observers import KeyspaceObservers
 from hashslot.node.settings.compound_types import KEYSPACE_CLASSES
+from hashslot.node.settings.config import Config
 from hashslot.node.types import get_type_name
-
-if TYPE_CHECKING:
-    from hashslot.node.clients.interfaces import Node
 
 _EVENTS_BY_CLASS: Final = {
     "g": "del rename_from rename_to move_from move_to copy_to restore expire persist",
@@ -54,38 +55,36 @@ _FIELD_FORMS: Final = frozenset("STIV")
 class KeyspaceNotifier:
     """Publishes key events to this node's subscribers."""
 
-    def __init__(self, node: Node) -> None:
-        """Create the publisher of the keyspace notifications of `node`. It follows the `notify-keyspace-events` setting."""
-        self._node = node
+    def __init__(self, config: Config, context: Context, observers: KeyspaceObservers, pubsub: PubSub) -> None:
+        """Create the publisher of the keyspace notifications. It follows the `notify-keyspace-events` setting."""
+        self._config, self._context, self._observers, self._pubsub = config, context, observers, pubsub
         self.classes: frozenset[str] = frozenset()
         self.publishes_keyspace = self.publishes_keyevent = False
         self._field_forms: frozenset[str] = frozenset()
-        node.config.on_change("notify-keyspace-events", self._configure)
-        self._configure(node.config.notify_keyspace_events)
+        self._config.on_change("notify-keyspace-events", self._configure)
+        self._configure(self._config.notify_keyspace_events)
 
     def _configure(self, value: str) -> None:
         """Enable the keyspace notifications that `value`, a `notify-keyspace-events` string such as "KEA", selects.
 
         If it selects none, the notifier stops observing key changes altogether.
         """
-        node = self._node
         self.publishes_keyspace, self.publishes_keyevent = "K" in value, "E" in value
         self._field_forms = _FIELD_FORMS & set(value)
         letters = set(value.replace("A", KEYSPACE_CLASSES + "a")) - {"K", "E"} - _FIELD_FORMS
         self.classes = frozenset(letters if self.publishes_keyspace or self.publishes_keyevent or self._field_forms else ())
-        node.context.notifies_stores = not self.classes.isdisjoint("noc")
-        node.context.notifies_fields = "h" in self.classes and bool(self._field_forms)
-        node.context.notifies_misses = "m" in self.classes
-        if self in node.observers:
-            node.observers.remove(self)
-        if self.classes:
-            node.observers.append(self)
+        self._context.enable_notifications(
+            stores=not self.classes.isdisjoint("noc"),
+            fields="h" in self.classes and bool(self._field_forms),
+            misses="m" in self.classes,
+        )
+        self._observers.set_observing(self, bool(self.classes))
 
     # KeyspaceObserver -------------------------------------------------------------------------------------------------
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
         """Publish the keyspace and keyevent notifications of `event` on `key`, if `notify-keyspace-events` enables them."""
-        pubsub = self._node.pubsub
+        pubsub = self._pubsub
         if EVENT_CLASSES.get(event, MODULE_CLASS) not in self.classes or not (pubsub.channels or pubsub.patterns):
             return
         name = event.encode()
@@ -118,7 +117,7 @@ class KeyspaceNotifier:
         They go to the channels that `notify-keyspace-events` enables, such as `__subkeyspace@0__:<key>` and
         `__subkeyevent@0__:<event>`.
         """
-        pubsub = self._node.pubsub
+        pubsub = self._pubsub
         if not (pubsub.channels or pubsub.patterns):
             return
         number, name = database.index, event.encode()

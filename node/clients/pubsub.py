@@ -10,16 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
+from hashslot.node.engine.held_replies import HeldReplies
+from hashslot.node.engine.node_flags import NodeFlags
 from hashslot.node.engine.output_labels import Reveals, add_label
 from hashslot.node.engine.resp import EncodedReply, MultiReply, Push, encode2, encode3
 from hashslot.node.text.glob import Matcher, compile_glob
-
-if TYPE_CHECKING:
-    from hashslot.node.clients.interfaces import Node
 
 Subscribers = dict[Client, None]
 """An ordered set of clients, in order of subscription."""
@@ -28,9 +26,12 @@ Subscribers = dict[Client, None]
 class PubSub:
     """All subscriptions on one node."""
 
-    def __init__(self, node: Node) -> None:
-        """Create the empty tables of the channel, pattern and shard-channel subscriptions of `node`."""
-        self._node = node
+    def __init__(
+        self, clustered: bool, flags: NodeFlags, held_replies: HeldReplies, count_traffic: Callable[[int, int], None]
+    ) -> None:
+        """Start with no subscriptions. `count_traffic(slot, size)` gets the bytes that shard channels deliver."""
+        self._clustered, self._flags, self._held_replies = clustered, flags, held_replies
+        self._count_traffic = count_traffic
         self.channels: dict[bytes, Subscribers] = {}
         self.patterns: dict[bytes, Subscribers] = {}
         self.shard_channels: dict[bytes, Subscribers] = {}
@@ -39,7 +40,7 @@ class PubSub:
             SubscriptionKind.PATTERN: self.patterns,
             SubscriptionKind.SHARD: self.shard_channels,
         }
-        self._matchers: dict[bytes, Matcher] = {}
+        self.matchers: dict[bytes, Matcher] = {}
         """The compiled matcher of each pattern in `patterns`."""
         self._shard_channels_by_slot: dict[int, dict[bytes, None]] = {}
         """Shard channels with subscribers, by slot. Used only in a cluster."""
@@ -48,8 +49,6 @@ class PubSub:
         self._buffered: list[EncodedReply] = []
         self._woken_client: Client | None = None
         self._held: list[EncodedReply] = []
-        self.held_broadcasts = 0
-        """The number of messages for other nodes that wait for a commit (`Node.broadcast_message`)."""
 
     # Subscriptions ----------------------------------------------------------------------------------------------------
 
@@ -58,18 +57,18 @@ class PubSub:
 
         Returns one confirmation message per name.
         """
+        return MultiReply(
+            [Push([kind.value + b"subscribe", name, self.add_subscription(client, kind, name)]) for name in names]
+        )
+
+    def add_subscription(self, client: Client, kind: SubscriptionKind, name: bytes) -> int:
+        """Subscribe `client` to `name` unless it already is, and return the count for the confirmation message."""
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
-        subscriptions = client.subscriptions
-        message_type = kind.value + b"subscribe"
-        replies = MultiReply()
-        for name in names:
-            if name not in subscriptions.names[kind]:
-                subscriptions.names[kind][name] = None
-                self._get_or_create_subscribers(kind, name)[client] = None
-            replies.append(Push([message_type, name, subscriptions.count(kind)]))
-        client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, True)
-        return replies
+            client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, True)
+        client.subscriptions.names[kind][name] = None
+        self._get_or_create_subscribers(kind, name)[client] = None
+        return client.subscriptions.count(kind)
 
     def unsubscribe(self, client: Client, kind: SubscriptionKind, names: Iterable[bytes] = ()) -> MultiReply:
         """Unsubscribe `client` from `names`, or from everything of this `kind` if `names` is empty.
@@ -77,19 +76,22 @@ class PubSub:
         Returns one confirmation message per name, even for names that the client was not subscribed to. If there is no
         name to confirm, there is one message with a null name.
         """
-        subscriptions = client.subscriptions or Subscriptions()
-        message_type = kind.value + b"unsubscribe"
-        replies = MultiReply()
-        for name in list(names or subscriptions.names[kind]):
-            if name in subscriptions.names[kind]:
-                del subscriptions.names[kind][name]
-                self._remove_subscriber(kind, name, client)
-            replies.append(Push([message_type, name, subscriptions.count(kind)]))
-        if not replies:
-            replies.append(Push([message_type, None, subscriptions.count(kind)]))
-        if not subscriptions:
-            self._exit_subscribed_mode(client)
-        return replies
+        message_type, subscriptions = kind.value + b"unsubscribe", client.subscriptions or Subscriptions()
+        ended = list(names or subscriptions.names[kind])
+        replies = [Push([message_type, name, self.remove_subscription(client, kind, name)]) for name in ended]
+        return MultiReply(replies or [Push([message_type, None, subscriptions.count(kind)])])
+
+    def remove_subscription(self, client: Client, kind: SubscriptionKind, name: bytes) -> int:
+        """Unsubscribe `client` from `name` if it is subscribed, and return the count for the confirmation message."""
+        subscriptions = client.subscriptions
+        if subscriptions is None:
+            return 0
+        if name in subscriptions.names[kind]:
+            del subscriptions.names[kind][name]
+            self._remove_subscriber(kind, name, client)
+            if not subscriptions:
+                self._exit_subscribed_mode(client)
+        return subscriptions.count(kind)
 
     def remove_client(self, client: Client) -> None:
         """Remove all subscriptions of `client` without confirmation messages (RESET or disconnect)."""
@@ -112,8 +114,8 @@ class PubSub:
         if subscribers is None:
             subscribers = table[name] = {}
             if kind is SubscriptionKind.PATTERN:
-                self._matchers[name] = compile_glob(name)
-            elif kind is SubscriptionKind.SHARD and self._node.clustered:
+                self.matchers[name] = compile_glob(name)
+            elif kind is SubscriptionKind.SHARD and self._clustered:
                 self._shard_channels_by_slot.setdefault(key_slot(name), {})[name] = None
         return subscribers
 
@@ -126,8 +128,8 @@ class PubSub:
             return
         del table[name]
         if kind is SubscriptionKind.PATTERN:
-            del self._matchers[name]
-        elif kind is SubscriptionKind.SHARD and self._node.clustered:
+            del self.matchers[name]
+        elif kind is SubscriptionKind.SHARD and self._clustered:
             slot = key_slot(name)
             del self._shard_channels_by_slot[slot][name]
             if not self._shard_channels_by_slot[slot]:
@@ -156,15 +158,15 @@ class PubSub:
         if sharded:
             subscribers = self.shard_channels.get(channel)
             push = Push([b"smessage", channel, message])
-            if subscribers and self._node.slow_path_flags & SlowPathFlags.MEASURED:
-                self._node.slot_stats.add_traffic(key_slot(channel), len(encode2(push)) * len(subscribers))
+            if subscribers and self._flags.mask & SlowPathFlags.MEASURED:
+                self._count_traffic(key_slot(channel), len(encode2(push)) * len(subscribers))
             return self.send(subscribers, push, reveals) if subscribers else 0
         count = 0
         subscribers = self.channels.get(channel)
         if subscribers:
             count = self.send(subscribers, Push([b"message", channel, message]), reveals)
-        if self._matchers:
-            for pattern in [pattern for pattern, matches in self._matchers.items() if matches(channel)]:
+        if self.matchers:
+            for pattern in [pattern for pattern, matches in self.matchers.items() if matches(channel)]:
                 count += self.send(self.patterns.get(pattern, ()), Push([b"pmessage", pattern, channel, message]), reveals)
         return count
 
@@ -175,7 +177,7 @@ class PubSub:
         """
         resp2 = resp3 = b""
         count = 0
-        if not self._node.replication.held_replies.is_synchronous:
+        if not self._held_replies.is_synchronous:
             reveals = Reveals.WRITE  # This label needs no copy of the message.
         for client in tuple(clients):
             count += 1
@@ -219,8 +221,16 @@ class PubSub:
             yield []
             return
         before = self.buffering_client, self._buffered
-        self.buffering_client, self._buffered = client, []
         try:
-            yield self._buffered
+            yield self.start_buffering(client)
         finally:
             self.buffering_client, self._buffered = before
+
+    def start_buffering(self, client: Client) -> list[EncodedReply]:
+        """Collect the push messages for `client` in the returned list, until `stop_buffering`."""
+        self.buffering_client, self._buffered = client, []
+        return self._buffered
+
+    def stop_buffering(self) -> None:
+        """Send all push messages at once again."""
+        self.buffering_client = None

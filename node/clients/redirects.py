@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from hashslot.node.engine.client import Client, SlowPathFlags
 
 if TYPE_CHECKING:
-    from hashslot.node.clients.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 
 def update_redirect_flag(node: Node, client: Client) -> None:
@@ -17,7 +17,7 @@ def update_redirect_flag(node: Node, client: Client) -> None:
     """
     client.set_slow_path_flag(
         SlowPathFlags.REDIRECTED,
-        client.supports_redirect and not node.clustered and bool(node.slow_path_flags & SlowPathFlags.REPLICA),
+        client.supports_redirect and not node.clustered and bool(node.flags.mask & SlowPathFlags.REPLICA),
     )
     client.recheck_fast_path()
 

@@ -9,18 +9,20 @@ iteration. Defined at https://redis.io/docs/latest/develop/reference/client-side
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final
 
-from hashslot.node.clients.tracking_table import PrefixTable, TrackingTable
+from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.clients.tracking_table import PrefixTable, TrackingFilter, TrackingTable
 from hashslot.node.engine.client import Client, SlowPathFlags, TrackingOptions
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.engine.observers import KeyspaceObservers
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Push
-
-if TYPE_CHECKING:
-    from hashslot.node.clients.interfaces import Node
+from hashslot.node.settings.config import Config
 
 INVALIDATION_CHANNEL: Final = b"__redis__:invalidate"
 """The channel on which a RESP2 client receives invalidations redirected from another client."""
@@ -32,38 +34,39 @@ _SERVER_EVENTS = frozenset(("expired", "evicted"))
 """Changes attributed to no client, whichever request triggered them."""
 
 
-class NativeTracking(Protocol):
-    """The native engine's `NativeService`, which reports its changes before any other Python code runs."""
-
-    def adjust_tracked_count(self, key: bytes, by: int) -> None:
-        """Notify the native engine that clients now cache `key` (`by` is 1) or no longer do (`by` is -1)."""
-
-    def clear_tracked_keys(self) -> None:
-        """Notify the native engine that clients no longer cache any key, so it need not report changes to them."""
-
-    def set_tracked_prefixes(self, prefixes: list[bytes]) -> None:
-        """Give the native engine the key prefixes of CLIENT TRACKING BCAST, so that it reports changes to matching keys."""
-
-
 class ClientTracking:
     """Records which clients cache which keys, and sends them invalidation messages."""
 
     is_notified_natively = True
 
-    def __init__(self, node: Node) -> None:
-        """Create the client-side caching state (CLIENT TRACKING) of `node`, with no tracking clients and no tracked keys."""
-        self._node = node
-        self.native: NativeTracking | None = None
-        self.keys = TrackingTable(node.clustered)
+    def __init__(
+        self,
+        config: Config,
+        context: Context,
+        databases: Sequence[Database],
+        io: NodeIO,
+        observers: KeyspaceObservers,
+        pubsub: PubSub,
+        all_clients: Mapping[int, Client],
+    ) -> None:
+        """Create the client-side caching state (CLIENT TRACKING), with no tracking clients and no tracked keys."""
+        self._config, self._context, self._databases, self._io = config, context, databases, io
+        self._observers, self._pubsub = observers, pubsub
+        self._all_clients = all_clients
+        self.keys = TrackingTable(databases[0].clustered)
         self.prefixes = PrefixTable()
         self.clients: dict[int, Client] = {}
         """The clients that have tracking enabled, by ID."""
-        self._own_invalidations: list[list[bytes] | None] = []
+        self.own_invalidations: list[list[bytes] | None] = []
         """Invalidations for the client whose request is running.
 
         They are sent when it ends, with the options in effect then.
         """
-        node.config.on_change("tracking-table-max-keys", self._enforce_key_limit)
+        self._config.on_change("tracking-table-max-keys", self.enforce_key_limit)
+
+    def attach_native(self, native: TrackingFilter) -> None:
+        """Keep the native engine's filter up to date from now on. No client may be tracking yet."""
+        self.keys, self.prefixes = TrackingTable(self._databases[0].clustered, native), PrefixTable(native)
 
     # Client requests --------------------------------------------------------------------------------------------------
 
@@ -75,14 +78,12 @@ class ClientTracking:
         previous = client.tracking
         if options.prefixes is not None:
             self.prefixes.add(client.id, options.prefixes)
-            self._sync_native_prefixes()
             if previous is not None and previous.prefixes is not None:
                 options.prefixes |= previous.prefixes
         client.tracking = options
         client.set_slow_path_flag(SlowPathFlags.TRACKED, True)
         self.clients[client.id] = client
-        if self not in self._node.observers:
-            self._node.observers.append(self)
+        self._observers.set_observing(self, True)
 
     def disable(self, client: Client) -> None:
         """Disable tracking for `client` (CLIENT TRACKING OFF, RESET or disconnect).
@@ -90,19 +91,22 @@ class ClientTracking:
         As in Redis, the keys that it read stay in the table until they change. The table is cleared when the last
         tracking client leaves.
         """
-        if client is self._node.pubsub.buffering_client:
+        if client is self._pubsub.buffering_client:
             self._flush_own_invalidations(client)
         options, client.tracking = client.tracking, None
         if options is None:
             return
         if options.prefixes is not None:
             self.prefixes.remove(client.id, options.prefixes)
-            self._sync_native_prefixes()
         client.set_slow_path_flag(SlowPathFlags.TRACKED, False)
         del self.clients[client.id]
         if not self.clients:
-            self._clear_tracking_table()
-            self._node.observers.remove(self)
+            self.keys.clear()
+            self._observers.set_observing(self, False)
+
+    def request_caching(self, options: TrackingOptions) -> None:
+        """Apply CLIENT CACHING to the next request or transaction of the client with `options`."""
+        options.caching_requested = True
 
     def record_read(self, client: Client, command: Command, args: Args) -> None:
         """Remember that `client` may cache the keys of the read-only command it has just run, to invalidate them later.
@@ -119,11 +123,10 @@ class ClientTracking:
             return
         if options.opt_mode and options.caching_requested is not (options.opt_mode == "optin"):
             return
-        slot = self._node.context.slot
+        slot = self._context.slot
         for key in command.get_keys(args):
-            if self.keys.add(key, client.id, slot) and self.native is not None:
-                self.native.adjust_tracked_count(key, 1)
-        self._enforce_key_limit(self._node.config.tracking_table_max_keys)
+            self.keys.add(key, client.id, slot)
+        self.enforce_key_limit(self._config.tracking_table_max_keys)
 
     def end_request(self, client: Client, command: Command | None) -> None:
         """Send `client` the invalidations that were deferred while its request, `command`, was running.
@@ -138,26 +141,15 @@ class ClientTracking:
 
     def _flush_own_invalidations(self, client: Client) -> None:
         """Send the invalidations that were deferred while the client's own request ran."""
-        own, self._own_invalidations = self._own_invalidations, []
+        own, self.own_invalidations = self.own_invalidations, []
         for keys in own:
             self._send_invalidation(client, keys)
 
-    def _enforce_key_limit(self, keys_max: int) -> None:
+    def enforce_key_limit(self, keys_max: int) -> None:
         """Invalidate the oldest tracked keys in clients' caches until at most `keys_max` are tracked. 0 means no limit."""
         readers = self.keys.readers
         while keys_max and len(readers) > keys_max:
             self._invalidate_key(next(iter(readers)))
-
-    def _clear_tracking_table(self) -> None:
-        """Forget which clients have read which keys, here and in the native engine. No invalidations are sent."""
-        self.keys.clear()
-        if self.native is not None:
-            self.native.clear_tracked_keys()
-
-    def _sync_native_prefixes(self) -> None:
-        """Give the native engine the current CLIENT TRACKING BCAST prefixes, so that it reports changes to matching keys."""
-        if self.native is not None:
-            self.native.set_tracked_prefixes(list(self.prefixes.listeners))
 
     # Changes to the data ----------------------------------------------------------------------------------------------
 
@@ -167,8 +159,8 @@ class ClientTracking:
         The client whose request made the change gets none if it uses NOLOOP, unless `event` is an expiry or an
         eviction.
         """
-        context = self._node.context
-        writer = context.client if context.is_retry else self._node.pubsub.buffering_client
+        context = self._context
+        writer = context.client if context.is_retry else self._pubsub.buffering_client
         self.on_key_written(key, None if event in _SERVER_EVENTS else writer)
 
     def on_key_written(self, key: bytes, writer: Client | None) -> None:
@@ -177,7 +169,7 @@ class ClientTracking:
         `writer` is the client that changed the key, if any. It is not notified if it uses NOLOOP.
         """
         if self.prefixes.listeners and self.prefixes.record_change(key, 0 if writer is None else writer.id):
-            self._node.io.call_soon(self.flush_broadcasts)
+            self._io.call_soon(self.flush_broadcasts)
         if key in self.keys.readers:
             self._invalidate_key(key, writer)
 
@@ -186,10 +178,10 @@ class ClientTracking:
         return
 
     def invalidate_all(self) -> None:
-        """Tell all tracking clients to drop their whole cache, because a database was flushed or replaced."""
-        self._clear_tracking_table()
+        """Invalidate the whole cache of all tracking clients, because a database was flushed or replaced."""
+        self.keys.clear()
         for client in list(self.clients.values()):
-            self._send_or_defer(client, None)
+            self.send_or_defer(client, None)
 
     def on_slots_lost(self, is_ours: Callable[[int], bool]) -> None:
         """Invalidate the tracked keys of slots for which `is_ours` is false, since this node will not see them change."""
@@ -210,14 +202,12 @@ class ClientTracking:
 
         `writer`, the client that changed the key, is skipped if it uses NOLOOP.
         """
-        if self.native is not None:
-            self.native.adjust_tracked_count(key, -1)
-        for client_id in self.keys.pop_readers(key, self._node.databases[0].get_slot(key)):
+        for client_id in self.keys.pop_readers(key, self._databases[0].get_slot(key)):
             client = self.clients.get(client_id)
             if client is None or client.tracking is None or client.tracking.prefixes is not None:
                 continue
             if not (client.tracking.noloop and client is writer):
-                self._send_or_defer(client, [key])
+                self.send_or_defer(client, [key])
 
     def flush_broadcasts(self) -> None:
         """Send each CLIENT TRACKING BCAST client the queued invalidations for keys that match its prefixes.
@@ -231,23 +221,23 @@ class ClientTracking:
                 noloop = client.tracking is not None and client.tracking.noloop
                 keys = [key for key in all_keys if changed[key] != client_id] if noloop else all_keys
                 if keys:
-                    self._send_or_defer(client, keys)
+                    self.send_or_defer(client, keys)
 
-    def _send_or_defer(self, client: Client, keys: list[bytes] | None) -> None:
+    def send_or_defer(self, client: Client, keys: list[bytes] | None) -> None:
         """Send `client` an invalidation for `keys` (None for all keys).
 
         If the client's own request is running, the invalidation is deferred until that request ends.
         """
-        if client is self._node.pubsub.buffering_client:
-            self._own_invalidations.append(keys)
+        if client is self._pubsub.buffering_client:
+            self.own_invalidations.append(keys)
         else:
             self._send_invalidation(client, keys)
 
     def _send_invalidation(self, client: Client, keys: list[bytes] | None) -> None:
         """Send an invalidation for `keys` (None for all keys) to `client`, or to its REDIRECT target."""
-        options, pubsub, receiver = client.tracking, self._node.pubsub, client
+        options, pubsub, receiver = client.tracking, self._pubsub, client
         if options is not None and options.redirect:
-            target = self._node.clients.get(options.redirect)
+            target = self._all_clients.get(options.redirect)
             if target is None:
                 options.redirect_broken = True
                 if client.protocol == 3:
@@ -260,12 +250,12 @@ class ClientTracking:
             message = Push([b"message", INVALIDATION_CHANNEL, keys])
         else:
             return
-        if client is not receiver is self._node.context.client and receiver is not pubsub.buffering_client:
+        if client is not receiver is self._context.client and receiver is not pubsub.buffering_client:
             # The receiver's own request may be running, and its reply must go first.
-            self._node.io.call_soon(partial(self._send_unless_closing, receiver, message))
+            self._io.call_soon(partial(self._send_unless_closing, receiver, message))
         else:
             pubsub.send([receiver], message)
 
     def _send_unless_closing(self, receiver: Client, message: Push) -> None:
         """Send the push `message` to `receiver`, unless its connection is being closed."""
-        self._node.pubsub.send([receiver], message)
+        self._pubsub.send([receiver], message)

@@ -8,6 +8,20 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Collection, Iterable
+from typing import Protocol
+
+
+class TrackingFilter(Protocol):
+    """The native engine's summary of both tables, by which it decides which changes to report (`native/net/tracking.h`)."""
+
+    def adjust_tracked_count(self, key: bytes, by: int) -> None:
+        """Note that clients now cache `key` (`by` is 1) or no longer do (`by` is -1)."""
+
+    def clear_tracked_keys(self) -> None:
+        """Note that clients no longer cache any key."""
+
+    def set_tracked_prefixes(self, prefixes: list[bytes]) -> None:
+        """Replace the prefixes of CLIENT TRACKING BCAST."""
 
 
 class TrackingTable:
@@ -19,35 +33,36 @@ class TrackingTable:
         slots: The tracked keys of each slot. Empty on a standalone node.
     """
 
-    def __init__(self, clustered: bool) -> None:
+    def __init__(self, clustered: bool, native: TrackingFilter | None = None) -> None:
         """Create an empty table of which clients have read which keys. If `clustered`, the keys are also indexed by slot."""
         self.readers: OrderedDict[bytes, int | set[int]] = OrderedDict()
         self.slots: dict[int, set[bytes]] = {}
         self.pair_count = 0
         """The number of (client, key) pairs."""
-        self._clustered = clustered
+        self._clustered, self._native = clustered, native
 
-    def add(self, key: bytes, client: int, slot: int) -> bool:
-        """Record that the client with ID `client` has read `key`. Return whether the key was untracked before."""
+    def add(self, key: bytes, client: int, slot: int) -> None:
+        """Record that the client with ID `client` has read `key`."""
         readers = self.readers.get(key)
-        self.pair_count += 1
         if readers is None:
+            if self._native is not None:
+                self._native.adjust_tracked_count(key, 1)
             self.readers[key] = client
+            self.pair_count += 1
             if self._clustered:
                 self.slots.setdefault(slot, set()).add(key)
-            return True
-        if isinstance(readers, set):
-            self.pair_count -= client in readers
+        elif isinstance(readers, set):
+            self.pair_count += client not in readers
             readers.add(client)
         elif readers != client:
             self.readers[key] = {readers, client}
-        else:
-            self.pair_count -= 1
-        return False
+            self.pair_count += 1
 
     def pop_readers(self, key: bytes, slot: int) -> Collection[int]:
         """Stop tracking `key`, which must be tracked, and return the IDs of its readers."""
         readers = self.readers.pop(key)
+        if self._native is not None:
+            self._native.adjust_tracked_count(key, -1)
         if self._clustered:
             keys = self.slots[slot]
             keys.discard(key)
@@ -62,23 +77,26 @@ class TrackingTable:
         self.readers.clear()
         self.slots.clear()
         self.pair_count = 0
+        if self._native is not None:
+            self._native.clear_tracked_keys()
 
 
 class PrefixTable:
     """The key prefixes of BCAST clients, their listeners, and the changes not yet sent."""
 
-    def __init__(self) -> None:
+    def __init__(self, native: TrackingFilter | None = None) -> None:
         """Create an empty table of the key prefixes that CLIENT TRACKING BCAST clients listen to."""
         self.listeners: dict[bytes, dict[int, None]] = {}
         self.pending: dict[bytes, dict[bytes, int]] = {}
         """For each prefix, the changed keys and the ID of the client that last changed each (0 for none)."""
         self._lengths: tuple[int, ...] = ()
+        self._native = native
 
     def add(self, client: int, prefixes: Iterable[bytes]) -> None:
         """Subscribe the client with ID `client` to all keys that start with one of `prefixes`."""
         for prefix in prefixes:
             self.listeners.setdefault(prefix, {})[client] = None
-        self._update_prefix_lengths()
+        self._on_prefixes_changed()
 
     def remove(self, client: int, prefixes: Iterable[bytes]) -> None:
         """Unsubscribe the client with ID `client` from `prefixes`."""
@@ -88,11 +106,13 @@ class PrefixTable:
             if not listeners:
                 del self.listeners[prefix]
                 self.pending.pop(prefix, None)
-        self._update_prefix_lengths()
+        self._on_prefixes_changed()
 
-    def _update_prefix_lengths(self) -> None:
-        """Recompute the distinct prefix lengths, which `record_change` uses to look up a key's prefixes."""
+    def _on_prefixes_changed(self) -> None:
+        """Update the native filter, and the distinct prefix lengths, by which `record_change` looks up a key's prefixes."""
         self._lengths = tuple({len(prefix) for prefix in self.listeners})
+        if self._native is not None:
+            self._native.set_tracked_prefixes(list(self.listeners))
 
     def record_change(self, key: bytes, client: int) -> bool:
         """Queue an invalidation of `key` under every subscribed prefix that it starts with.

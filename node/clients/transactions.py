@@ -5,14 +5,12 @@ Defined at https://redis.io/docs/interact/transactions/ and in Redis's `multi.c`
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
 
 from hashslot.node.engine.client import Client, SlowPathFlags, Transaction, WatchedKey
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.keyspace import Database
-
-if TYPE_CHECKING:
-    from hashslot.node.clients.interfaces import Node
+from hashslot.node.engine.observers import KeyspaceObservers
 
 
 class TransactionManager:
@@ -23,30 +21,44 @@ class TransactionManager:
 
     is_notified_natively = True
 
-    def __init__(self, node: Node) -> None:
-        """Create the manager of MULTI and WATCH for the clients of `node`, with no watched keys."""
-        self._node = node
+    def __init__(self, context: Context, databases: Sequence[Database], observers: KeyspaceObservers) -> None:
+        """Create the manager of MULTI and WATCH, with no watched keys."""
+        self._context, self._databases, self._observers = context, databases, observers
         self.observed_keys: dict[WatchedKey, set[Client]] = {}
         """The clients that watch each key."""
+        self._spare: Transaction | None = None
+        """An empty transaction for the next client that needs one."""
+
+    def _get_or_create(self, client: Client) -> Transaction:
+        """Return the transaction of `client`, giving it one if it has none."""
+        transaction = client.transaction
+        if transaction is None:
+            transaction = client.transaction = Transaction() if self._spare is None else self._spare
+            self._spare = None
+        return transaction
+
+    def _has_expired(self, index: int, key: bytes) -> bool:
+        """Return whether `key` is still stored in database `index` although its expiry time has passed."""
+        database = self._databases[index]
+        return key in database.expires and database.is_expired(key, self._context.now_ms)
 
     # Client requests --------------------------------------------------------------------------------------------------
 
     def watch(self, client: Client, keys: Iterable[bytes]) -> None:
         """Watch `keys` (WATCH): if one of them changes, the client's next EXEC fails."""
-        transaction = client.transaction = client.transaction or Transaction()
+        transaction = self._get_or_create(client)
         for key in keys:
             watched = (client.database.index, key)
             if watched in transaction.watched:
                 continue
-            transaction.watched[watched] = client.database.is_expired(key, self._node.now_ms)
+            transaction.watched[watched] = self._has_expired(watched[0], key)
             self.observed_keys.setdefault(watched, set()).add(client)
-        if self not in self._node.observers:
-            self._node.observers.append(self)
+        self._observers.set_observing(self, True)
 
     def unwatch(self, client: Client) -> None:
         """Unwatch all keys of `client` (UNWATCH, EXEC, DISCARD or disconnect)."""
         transaction = client.transaction
-        if transaction is None:
+        if transaction is None or not transaction.watched:
             return
         for watched in transaction.watched:
             clients = self.observed_keys[watched]
@@ -55,30 +67,36 @@ class TransactionManager:
                 del self.observed_keys[watched]
         transaction.watched.clear()
         transaction.touched = False
-        if not self.observed_keys and self in self._node.observers:
-            self._node.observers.remove(self)
+        if not self.observed_keys:
+            self._observers.set_observing(self, False)
 
     def begin(self, client: Client) -> None:
         """Start queueing the client's commands (MULTI)."""
-        transaction = client.transaction = client.transaction or Transaction()
+        transaction = self._get_or_create(client)
         transaction.queued = []
         client.set_slow_path_flag(SlowPathFlags.QUEUEING, True)
 
     def end(self, client: Client) -> None:
         """End the client's transaction, however it finished, and unwatch its keys."""
+        transaction = client.transaction
+        if transaction is None:
+            return
         self.unwatch(client)
         client.transaction = None
-        client.set_slow_path_flag(SlowPathFlags.QUEUEING, False)
+        if transaction.queued is None:
+            self._spare = transaction
+        else:
+            client.set_slow_path_flag(SlowPathFlags.QUEUEING, False)
 
     def has_watched_key_changed(self, client: Client) -> bool:
         """Return whether a key watched by `client` has been modified or has expired since WATCH."""
         transaction = client.transaction
         if transaction is None:
             return False
-        return transaction.touched or any(
-            not was_expired and self._node.databases[index].is_expired(key, self._node.now_ms)
-            for (index, key), was_expired in transaction.watched.items()
-        )
+        for (index, key), was_expired in transaction.watched.items():
+            if not was_expired and self._has_expired(index, key):
+                return True
+        return transaction.touched
 
     def touch_migrated_keys(self, keys: Iterable[bytes]) -> None:
         """Make EXEC fail for the clients that WATCH any of `keys`, which have been migrated out of database 0.
@@ -115,7 +133,7 @@ class TransactionManager:
                 continue
             existed = key in database.get_mapping(key)
             will_exist = by is not None and key in by.get_mapping(key)
-            new_is_expired = will_exist and by is not None and by.is_expired(key, self._node.now_ms)
+            new_is_expired = will_exist and by is not None and by.is_expired(key, self._context.now_ms)
             for client in clients:
                 transaction = client.transaction
                 if transaction is None or not (existed or will_exist):

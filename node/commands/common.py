@@ -12,7 +12,7 @@ from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
-    from hashslot.node.engine.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 
 def get_database(node: Node, index: int) -> Database:
@@ -33,16 +33,6 @@ def build_save_options(node: Node) -> SaveOptions:
     return SaveOptions(limits, compress=config.rdbcompression, version=version)
 
 
-def track_field_expiry(ctx: Context, key: bytes, hash_value: Hash) -> None:
-    """Schedule the fields of `hash_value`, which is stored at `key`, to be deleted in the background when they expire.
-
-    Call this when a field may expire earlier than before, or when the hash has moved to another key.
-    """
-    next_ms = ctx.database.schedule_field_expiry(key, hash_value)
-    if next_ms is not None and next_ms < ctx.node.next_field_expiry_ms:
-        ctx.node.next_field_expiry_ms = next_ms
-
-
 def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -> None:
     """Store `value` at `key` in the context's current database and slot, with an optional absolute expiry time."""
     ctx.set(key, value)
@@ -50,7 +40,7 @@ def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -
         ctx.set_expiry(key, expiry_ms)
     if type(value) is Hash and value.expiries is not None:
         value.expiries.scheduled_ms = None
-        track_field_expiry(ctx, key, value)
+        ctx.node.expiry.schedule_fields(ctx.database, key, value)
 
 
 def get_expiry_delete_command(ctx: Context) -> bytes:

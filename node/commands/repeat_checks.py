@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from functools import wraps
 from typing import Any
 
-from hashslot.node.commands.context import Context
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command, CommandGroup
 from hashslot.node.engine.repeats import FREE_USES, REPEATED_BYTES_MAX, check_repeats

@@ -26,7 +26,7 @@ from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.registry import Args, Command, Flag
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 # Plain ints, because IntFlag arithmetic is slow.
 _UNAUTHENTICATED = int(SlowPathFlags.UNAUTHENTICATED)
@@ -203,7 +203,7 @@ def check_retry(node: Node, client: Client, command: Command, args: Args) -> Non
     """
     if client.slow_path_flags & _RESTRICTED:
         node.users.check_permissions(client, command, args)
-    if rejection := find_rejection(node, client, command, command.flags, node.slow_path_flags & (_UNWRITABLE | _STALE)):
+    if rejection := find_rejection(node, client, command, command.flags, node.flags.mask & (_UNWRITABLE | _STALE)):
         raise CommandError(rejection)
 
 
@@ -214,7 +214,7 @@ def _get_script_states(node: Node, client: Client) -> int:
     """Return the states that can forbid a script of `client`, or a command in it. Nothing is evicted in a script."""
     if client.is_primary:
         return 0
-    return node.slow_path_flags & (_UNWRITABLE | _STALE) | (_OUT_OF_MEMORY if node.memory.is_full else 0)
+    return node.flags.mask & (_UNWRITABLE | _STALE) | (_OUT_OF_MEMORY if node.memory.is_full else 0)
 
 
 def check_script_start(node: Node, client: Client, flags: int | None, *, read_only: bool) -> None:

@@ -2,6 +2,8 @@
 
 Both give the same replies, and every command is defined in Python. `HASHSLOT_NATIVE=0` forces the Python engine.
 `HASHSLOT_NATIVE=1` requires the native engine and fails without it.
+
+Only `Node` and `NodeServer`, which put the parts of a node together, test `NATIVE`. Other modules use `prefer_native`.
 """
 
 from __future__ import annotations
@@ -11,8 +13,12 @@ import sys
 from collections.abc import Mapping
 from importlib import import_module
 from pathlib import Path
+from typing import TypeVar
 
+from hashslot.node.engine.compiled_modules import use_compiled_modules
 from hashslot.node.engine.native.boundary import bind_engine
+
+_T = TypeVar("_T")
 
 _MODULE = "hashslot.node.engine.native.core"
 _NATIVE_DIRECTORY = Path(__file__).with_name("native")
@@ -63,7 +69,21 @@ NATIVE = not FALLBACK_REASON
 """Whether the native engine is in use."""
 
 if NATIVE:
-    bind_engine(getattr(import_module(_MODULE), "BOUNDARY", "OLDER_BUILD=1"))
+    _core = import_module(_MODULE)
+    bind_engine(getattr(_core, "BOUNDARY", "OLDER_BUILD=1"))
+    use_compiled_modules(frozenset(getattr(_core, "COMPILED_MODULES", ())), str(_core.__file__))
 
 ENGINE = "native" if NATIVE else f"python ({FALLBACK_REASON})"
 """The engine's name for display: `native`, or `python` with the reason."""
+
+
+def prefer_native(name: str, fallback: _T) -> _T:
+    """Return the native engine's function or class `name`, or `fallback` on the Python engine."""
+    chosen: _T = getattr(import_module(_MODULE), name) if NATIVE else fallback
+    return chosen
+
+
+def preload_engine() -> None:
+    """Import the modules that the engine would import when it is first used, so that forked nodes share them."""
+    if NATIVE:
+        import_module("hashslot.node.types.native_entries")

@@ -16,7 +16,7 @@ from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.registry import Args, Command
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.gate import Deferred
+    from hashslot.node.engine.deferred import Deferred
     from hashslot.node.engine.keyspace import Database
 
 
@@ -107,6 +107,10 @@ class SubscriptionKind(Enum):
     __hash__ = object.__hash__  # That of Enum is written in Python, and the members are dict keys on a hot path.
 
 
+_SUBSCRIPTION_KINDS = tuple(SubscriptionKind)
+"""Iterating over the class itself takes a microsecond."""
+
+
 class Subscriptions:
     """One client's subscriptions: the names of each kind, in order of subscription."""
 
@@ -114,7 +118,7 @@ class Subscriptions:
 
     def __init__(self) -> None:
         """Start with no channel, pattern or shard channel subscriptions."""
-        self.names: dict[SubscriptionKind, dict[bytes, None]] = {kind: {} for kind in SubscriptionKind}
+        self.names: dict[SubscriptionKind, dict[bytes, None]] = {kind: {} for kind in _SUBSCRIPTION_KINDS}
 
     def count(self, kind: SubscriptionKind) -> int:
         """Return the client's number of subscriptions, as reported by a subscribe or unsubscribe reply of this `kind`.

@@ -11,10 +11,11 @@ handler that changes data follows this order:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import WRONG_TYPE, CommandError
 from hashslot.node.engine.keyspace import Database, Keys, Value
 from hashslot.node.engine.lazy_free import is_slow_to_free
@@ -23,34 +24,13 @@ from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.client import Client
-    from hashslot.node.engine.interfaces import Node
+    from hashslot.node.runtime.node import Node
     from hashslot.node.types.hash import Hash
 
 T = TypeVar("T")
 
 STILL_BLOCKED: Final = object()
 """Returned by `ctx.block` when a blocked command is retried and still finds no data."""
-
-
-class KeyspaceObserver(Protocol):
-    """Receives keyspace changes. Used for WATCH, blocking commands, tracking and keyspace notifications.
-
-    While any observer lacks a true `is_notified_natively` attribute, writes take the slow path. The native engine does
-    the work of the others itself (`native/net/dispatcher.pxi`).
-    """
-
-    def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
-        """Receive notice that `key` has changed, for example to fail a WATCH or to wake a blocked client.
-
-        `event` is the name of the keyspace notification, such as "set" or "del".
-        """
-
-    def on_database_replaced(self, database: Database, by: Database | None) -> None:
-        """Receive notice that all keys of `database` are about to change, for example to fail the WATCHes on them.
-
-        The keys will be removed if `by` is None, and otherwise replaced with those of the database `by`.
-        """
 
 
 @shared_slots("CONTEXT", "now_ms")
@@ -61,6 +41,7 @@ class Context:
     """
 
     __slots__ = (
+        "_server_client",
         "atomic_time_us",
         "client",
         "database",
@@ -80,19 +61,19 @@ class Context:
         "stats",
     )  # fmt: skip
 
-    def __init__(self, node: Node, client: Client, database: Database) -> None:
-        """Create the one context that every command handler gets, initially for `client` and slot 0 of `database`.
+    def __init__(self, node: Node, database: Database, now_ms: int) -> None:
+        """Create the one context that every command handler gets, initially for slot 0 of `database`.
 
         The executor points it at the right client, database and slot before each request.
         """
         self.node = node
-        self.client = client
+        self.client = self._server_client = Client(0, database, now_ms)
         self.database = database
         self.slot = 0
         self.keys: Keys = database.slots[0]
         """All keys of the request's slot. In a cluster, every key that the request may name is in this mapping."""
         self.expires = database.expires
-        self.now_ms = 0
+        self.now_ms = now_ms
         self.atomic_time_us = 0
         """What TIME has returned in the running transaction or script, or 0."""
         self.dirty = 0
@@ -114,6 +95,25 @@ class Context:
         self.expires = database.expires
         self.slot = slot
         self.keys = database.slots[slot]
+
+    def select_for_server(self, database: Database, slot: int) -> None:
+        """Like `select_slot`, for changes that the server makes by itself, such as expiry, and not for a client."""
+        self.client = self._server_client
+        self.select_slot(database, slot)
+
+    @contextmanager
+    def save_selection(self) -> Iterator[None]:
+        """Select the current client, database and slot again at the end of the `with` block."""
+        client, database, slot = self.client, self.database, self.slot
+        try:
+            yield
+        finally:
+            self.client = client
+            self.select_slot(database, slot)
+
+    def enable_notifications(self, *, stores: bool, fields: bool, misses: bool) -> None:
+        """Choose whether new or overwritten keys, changed hash fields and key misses are published as notifications."""
+        self.notifies_stores, self.notifies_fields, self.notifies_misses = stores, fields, misses
 
     # Lookups ----------------------------------------------------------------------------------------------------------
 
@@ -207,7 +207,7 @@ class Context:
 
     def is_already_expired(self, expiry_ms: int) -> bool:
         """Return whether a command that gives a key or hash field the expiry time `expiry_ms` must delete it instead."""
-        return max(expiry_ms, 0) <= self.expiry_cutoff_ms and not self.node.is_expiry_external
+        return max(expiry_ms, 0) <= self.expiry_cutoff_ms and not self.node.expiry.is_external
 
     def may_delete_expired(self, *, writes: bool) -> bool:
         """Return whether the request may delete the expired keys and hash fields that it finds in its slot.
@@ -215,8 +215,8 @@ class Context:
         On a primary, a request that `writes` to one always may. If it only ignored the old value, the replicas and the
         AOF would apply the write to that value, and lose the result when it expires.
         """
-        is_primary = not self.node.slow_path_flags & SlowPathFlags.REPLICA
-        return (writes and is_primary) or self.node.can_expire_keys(self.slot)
+        is_primary = not self.node.flags.mask & SlowPathFlags.REPLICA
+        return (writes and is_primary) or self.node.expiry.can_delete_keys(self.slot)
 
     def _expire_if_needed(self, key: bytes, *, writes: bool = False) -> bool:
         """Return whether `key`, which has an expiry time, has expired for the current client. If so, delete it if allowed.
@@ -236,20 +236,20 @@ class Context:
         self.discard(key)
         node.stats.expired_keys += 1
         removal = b"UNLINK" if node.config.lazyfree_lazy_expire else b"DEL"
-        node.propagate_expiry(self.database, [removal, key])
-        node.notify_observers(self.database, "expired", key)
+        node.propagator.propagate_expiry(self.database, [removal, key])
+        node.observers.notify(self.database, "expired", key)
 
     def finish_field_expiry(self, key: bytes, value: Hash, fields: Sequence[bytes]) -> None:
         """Propagate and report that the expired `fields` were removed from the hash `value`. Delete `key` if it is empty."""
         node = self.node
         if fields:
             node.stats.expired_subkeys += len(fields)
-            node.propagate_expiry(self.database, [b"HDEL", key, *fields])
-            node.notify_observers(self.database, "hexpired", key)
+            node.propagator.propagate_expiry(self.database, [b"HDEL", key, *fields])
+            node.observers.notify(self.database, "hexpired", key)
             self.notify_fields("hexpired", key, fields)
         if value.is_empty:
             self.discard(key)
-            node.notify_observers(self.database, "del", key)
+            node.observers.notify(self.database, "del", key)
 
     # Modifications ----------------------------------------------------------------------------------------------------
 
@@ -351,7 +351,7 @@ class Context:
         """
         self.dirty += 1
         if self.observers:
-            self.node.notify_observers(self.database, event, key)
+            self.node.observers.notify(self.database, event, key)
 
     def notify_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
         """Publish the "overwritten" keyspace notification for `key`, unless its previous value `before` is None.

@@ -10,9 +10,10 @@ from itertools import islice
 from sys import getsizeof
 from typing import Any
 
+from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.scan import DictScanner
-from hashslot.node.engine.size_ledger import SizeLedger
+from hashslot.node.engine.size_ledger import KEY_OVERHEAD_BYTES, SizeLedger
 
 _SLOT_BITS = 14
 _LINEAR_LOOKUP_MAX = 1024
@@ -78,6 +79,11 @@ class DictKeyspace:
     def get_object(self, slot: int, key: bytes) -> Any:
         """Return the value of `key` in `slot`, or None. The native keyspace returns only values that are Python objects."""
         return self.by_slot[slot].get(key)
+
+    def measure_key(self, key: bytes) -> tuple[int, Any]:
+        """Return the bytes that `key` takes apart from its value, and the value. Return (0, None) if it does not exist."""
+        value = self.by_slot[key_slot(key) if len(self.by_slot) > 1 else 0].get(key)
+        return 0 if value is None else KEY_OVERHEAD_BYTES + len(key), value
 
     def keys(self, hidden: Collection[int] = ()) -> Iterator[bytes]:
         """Iterate over all keys, skipping the slots listed in `hidden`. The keyspace must not change meanwhile."""

@@ -21,8 +21,8 @@ from hashslot.node.engine.admission import SCRIPT_COMMANDS, check_client, check_
 from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags, Transaction
 from hashslot.node.engine.context import STILL_BLOCKED
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS, CrossProtocolGuard
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.metering import RequestMetering
 from hashslot.node.engine.output_labels import Reveals, add_label
 from hashslot.node.engine.redirection import check_routing
@@ -32,7 +32,7 @@ from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.engine.resp import Reply, append_messages, keep_only_messages
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -88,7 +88,7 @@ class Executor:
         self._clustered = node.clustered
         self._slot_mask = _SLOT_MASK if node.clustered else 0
         self._replication = node.replication
-        self._ready_keys = node.blocking.ready_keys
+        self._flags, self._count_changes = node.flags, node.rdb_saver.count_changes
         self._served = node.cluster.served_slots if node.cluster is not None else bytearray(b"\x01")
         """One byte per slot: 1 if this node serves the slot with no further routing checks.
 
@@ -108,8 +108,8 @@ class Executor:
         Raises: Postponed if a request has to wait, as during CLIENT PAUSE. The exception carries that request.
         """
         node, context, lookup = self._node, self._context, self._spellings.get
-        served, mask, replication, ready = self._served, self._slot_mask, self._replication, self._ready_keys
-        append, encode, ticks_ns = out.append, client.encode, self._ticks_ns
+        served, mask, replication, ready = self._served, self._slot_mask, self._replication, node.blocking.ready_keys
+        append, encode, ticks_ns, flags = out.append, client.encode, self._ticks_ns, self._flags
         batch: list[Args] = []
         last, began_ns, batch_size = cast(Command, None), 0, self._command_log.timing_batch_size
         for args in requests:
@@ -122,7 +122,7 @@ class Executor:
             if (
                 command is not None
                 and not client.slow_path_flags
-                and not node.slow_path_flags
+                and not flags.mask
                 and command.key_index > 0
                 and command.min_args <= len(args) <= command.max_args
             ):
@@ -149,8 +149,8 @@ class Executor:
                 self._record_batch(client, last, batch, now_ns - began_ns)
             transaction = client.transaction if client.slow_path_flags & _QUEUEING else None
             try:
-                node.dirty += context.dirty
-                context.dirty = 0
+                if context.dirty:
+                    self._flush_changes()
                 reply = self.execute(client, args)
                 if reply.__class__ is Deferred:
                     return reply
@@ -167,9 +167,14 @@ class Executor:
                 return None
         if batch:
             self._record_batch(client, last, batch, ticks_ns() - began_ns)
-        node.dirty += context.dirty  # Changes that are not propagated are added up once for the whole pipeline.
-        context.dirty = 0
+        if context.dirty:  # Changes that are not propagated are added up once for the whole pipeline.
+            self._flush_changes()
         return None
+
+    def _flush_changes(self) -> None:
+        """Add the changes that the context has counted to those since the last save."""
+        self._count_changes(self._context.dirty)
+        self._context.dirty = 0
 
     def _read_clock(self, now_ns: int) -> None:
         """Give the following requests the wall clock's time, until its next millisecond. `now_ns` is `NodeIO.ticks_ns`."""
@@ -204,7 +209,7 @@ class Executor:
         Raises: CommandError for an error reply, or Postponed if the request has to wait.
         """
         command = self._spellings.get(args[0])
-        slow_path_flags = client.slow_path_flags or self._node.slow_path_flags
+        slow_path_flags = client.slow_path_flags or self._flags.mask
         if command is None or slow_path_flags or not command.min_args <= len(args) <= command.max_args:
             return self._execute_slow_path(client, args)
         try:
@@ -220,7 +225,7 @@ class Executor:
 
         Raises: CommandError for an error reply, or Postponed if the request has to wait.
         """
-        slow_path_flags = client.slow_path_flags | self._node.slow_path_flags
+        slow_path_flags = client.slow_path_flags | self._flags.mask
         command = None
         try:
             if self._table.has_renames and not uses_original_names(client, self._node.config):
@@ -263,8 +268,8 @@ class Executor:
             node.watches.end(client)
             if error.code not in errors.ROUTING_CODES and not isinstance(error, errors.InjectedError):
                 error = CommandError(f"EXECABORT Transaction discarded because of: {error.text.removeprefix('ERR ')}")
-                if node.slow_path_flags & _MONITORED:
-                    node.feed_monitors(client, args)
+                if node.flags.mask & _MONITORED:
+                    node.monitors.feed(client, args)
         elif client.slow_path_flags & _QUEUEING and client.transaction is not None:
             client.transaction.aborted = True
         if client.tracking is not None:
@@ -310,14 +315,14 @@ class Executor:
         are checked again for each request.
         """
         node = self._node
-        slow_path_flags = client.slow_path_flags | node.slow_path_flags
+        slow_path_flags = client.slow_path_flags | node.flags.mask
         replies: list[Reply] = []
         budget, call = ReplyBudget(node, client), self._call_returning_error
         context = self._context
         context.may_block, context.atomic_time_us = False, 0
         start_offset = self._replication.offset
         try:
-            with node.propagate_atomically():
+            with node.propagator.group_writes():
                 for command, args in queued:
                     self.bind_context(client, command, args, slow_path_flags)
                     if client.slow_path_flags & _RESTRICTED and (error := node.users.recheck_queued(client, command, args)):
@@ -338,7 +343,7 @@ class Executor:
 
         Return a `Deferred` instead if it is a script that has been suspended.
         """
-        slow_path_flags = client.slow_path_flags | self._node.slow_path_flags
+        slow_path_flags = client.slow_path_flags | self._flags.mask
         try:
             self.bind_context(client, command, args, slow_path_flags)
             if slow_path_flags & _RECORDING_ACCESS and command.key_index:
@@ -357,9 +362,9 @@ class Executor:
         `bind_context` must have been called for this request. A CommandError from the handler is re-raised.
         """
         context, client, ticks_ns = self._context, self._context.client, self._ticks_ns
-        is_monitored = self._node.slow_path_flags & _MONITORED and not context.is_retry
+        is_monitored = self._flags.mask & _MONITORED and not context.is_retry
         if is_monitored and command.name in SCRIPT_COMMANDS:
-            self._node.feed_monitors(client, args)  # A script comes before its commands; any other command after it ran.
+            self._node.monitors.feed(client, args)  # A script comes before its commands; any other command after it ran.
         began_ns = ticks_ns()
         try:
             reply = command.handler(context, args)
@@ -371,7 +376,7 @@ class Executor:
             if client.slow_path_flags & _TRACKED:
                 self._node.tracking.record_read(client, command, args)
             if is_monitored and not command.flags & _NOT_MONITORED:
-                self._node.feed_monitors(client, args, from_script=self._node.script_runner.is_running)
+                self._node.monitors.feed(client, args, from_script=self._node.script_runner.is_running)
         ns = ticks_ns() - began_ns
         if reply is STILL_BLOCKED or (reply.__class__ is Deferred and self._node.blocking.is_blocked(client)):
             client.spent_ns += ns  # A blocked request counts as one call, when it completes.
@@ -430,21 +435,21 @@ class Executor:
     def retry_blocked(self, client: Client, command: Command, args: Args) -> Reply:
         """Run a blocked client's request again. Return its reply, or `STILL_BLOCKED` if it must keep waiting."""
         context = self._context
-        if self._node.slow_path_flags & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
+        if self._flags.mask & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
             return STILL_BLOCKED
-        if self._node.slow_path_flags & _EXPORTING and self._node.migrations.must_postpone(client, command, args):
+        if self._flags.mask & _EXPORTING and self._node.migrations.must_postpone(client, command, args):
             return STILL_BLOCKED
         try:
             check_retry(self._node, client, command, args)
             # A client blocked on an importing slot was admitted with ASKING.
-            self.bind_context(client, command, args, client.slow_path_flags | self._node.slow_path_flags | _ASKING)
+            self.bind_context(client, command, args, client.slow_path_flags | self._flags.mask | _ASKING)
         except CommandError as error:
             command.rejected += 1
             client.spent_ns = 0
             raise errors.make_refusal(error.text) from None
-        context.is_retry, measured = True, self._node.slow_path_flags & _MEASURED
+        context.is_retry, measured = True, self._flags.mask & _MEASURED
         try:
-            with self._node.propagate_atomically():
+            with self._node.propagator.group_writes():
                 return self._metering.call(client, command, args) if measured else self.call(command, args)
         finally:
             context.is_retry = False
@@ -455,7 +460,7 @@ class Executor:
         self.record_call(client, command, args, 0)
         if isinstance(reply, CommandError):
             command.failed += 1
-        elif self._node.slow_path_flags & _MEASURED:
+        elif self._flags.mask & _MEASURED:
             self._metering.record_unblocked(client, command, args, reply, began_ns)
 
     def route_transaction(self, client: Client, queued: Sequence[tuple[Command, Args]]) -> None:
@@ -498,9 +503,8 @@ class Executor:
         context = self._context
         node = self._node
         effects, context.effects = context.effects, None
-        node.dirty += context.dirty
-        context.dirty = 0
-        if node.is_propagating:
+        self._flush_changes()
+        if node.propagator.is_active:
             self._propagate(args, effects)
         if node.blocking.ready_keys and context.may_block and not context.is_retry:
             node.blocking.serve_ready_keys()
@@ -512,13 +516,13 @@ class Executor:
         """
         context, node = self._context, self._node
         if effects is None:
-            node.propagate(context.database, args)
+            node.propagator.propagate(context.database, args)
         elif len(effects) == 1:
-            node.propagate(context.database, effects[0])
+            node.propagator.propagate(context.database, effects[0])
         else:
-            with node.propagate_atomically():
+            with node.propagator.group_writes():
                 for effect in effects:
-                    node.propagate(context.database, effect)
+                    node.propagator.propagate(context.database, effect)
 
     def record_failure(self, command: Command) -> None:
         """Count a failed call of `command` in its statistics, after its handler has raised an error.
@@ -530,10 +534,10 @@ class Executor:
         context = self._context
         effects, context.effects = context.effects, None
         dirty, context.dirty = context.dirty, 0
-        self._node.dirty += dirty
+        self._count_changes(dirty)
         if dirty and effects:
             for effect in effects:
-                self._node.propagate(context.database, effect)
+                self._node.propagator.propagate(context.database, effect)
 
     # The slow path ----------------------------------------------------------------------------------------------------
 

@@ -1,8 +1,7 @@
-"""Deferred replies, and the lease guard that holds back requests and replies.
+"""Replies that wait for replicas, and the lease guard that holds back requests and replies.
 
-A reply may have to wait until enough replicas have acknowledged an offset (WAIT, `ReplyGate`) or until an event occurs
-(a blocking command). The handler then returns a `Deferred`, and the connection keeps all later replies in order after
-it.
+A reply may have to wait until enough replicas have acknowledged an offset (WAIT, `ReplyGate`). The handler then
+returns a `Deferred`, and the connection keeps all later replies in order after it.
 
 `LeaseGuard` is consulted before and after a cluster node runs requests. Once the node's lease (`cluster/lease.py`) has
 expired, no request runs and no reply is sent until the node knows whether it has been replaced. Replies to writes also
@@ -16,48 +15,12 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.native.boundary import shared_slots
-from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine
-
-
-class Deferred:
-    """A reply that becomes available later. With `blocks_client`, the client's further requests wait for it too."""
-
-    __slots__ = ("_listener", "blocks_client", "ready", "reveals", "value")
-
-    def __init__(self, blocks_client: bool = False) -> None:
-        """Create a placeholder for a reply that `resolve` supplies later.
-
-        With `blocks_client`, the client's further requests do not run until then.
-        """
-        self.blocks_client = blocks_client
-        self.ready = False
-        self.value: Reply = None
-        self.reveals = Reveals.WRITE
-        """The most that the reply reveals about the data."""
-        self._listener: Callable[[], None] | None = None
-
-    def resolve(self, value: Reply) -> None:
-        """Set the reply to `value` and call the `when_ready` listener.
-
-        Later calls are ignored, because a timeout may race with the awaited event.
-        """
-        if self.ready:
-            return
-        self.ready = True
-        self.value = value
-        if self._listener is not None:
-            self._listener()
-
-    def when_ready(self, listener: Callable[[], None]) -> None:
-        """Call `listener` once, as soon as the reply is available."""
-        self._listener = listener
-        if self.ready:
-            listener()
 
 
 @dataclass(slots=True, eq=False)

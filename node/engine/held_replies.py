@@ -50,6 +50,10 @@ class HeldReplies:
         """Return whether any output is held."""
         return bool(self._held)
 
+    def attach_guard(self, guard: LeaseGuard) -> None:
+        """Also hold output while `guard` doubts that this cluster node is still the primary."""
+        self.guard = guard
+
     def get_revealed_offset(self, stream_offset: int, write_offset: int) -> int:
         """Return the offset that a client's replies wait for: the stream's end, or that of the client's own last write.
 
@@ -90,6 +94,11 @@ class HeldReplies:
         """Let `policy` allow replies up to `offset`, and release the output that no longer has to wait."""
         if self.tracker.set_limit(policy, offset) and self._held:
             self._release()
+
+    def set_on_disk(self, offset: int, *, spares_readers: bool) -> None:
+        """Let replies reveal data up to `offset`, which is on disk. See `ReplyTracker.spares_readers`."""
+        self.tracker.spares_readers = spares_readers
+        self.set_limit(ReplyPolicy.ON_DISK, offset)
 
     def set_stream_sent(self, *, sent: bool) -> None:
         """Hold replies to writes while part of the replication stream is unsent (`sent` is False), or release them.

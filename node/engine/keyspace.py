@@ -10,12 +10,12 @@ Value types are defined in `node/types/`. A string is `bytes`, `int` (if that is
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.dict_keyspace import DictKeyspace
 from hashslot.node.engine.field_expiry_queue import Check, FieldExpiryQueue
 from hashslot.node.engine.scan import DictScanner
@@ -23,10 +23,7 @@ from hashslot.node.types import EncodingSettings
 from hashslot.node.types.field_tables import AnyFieldTable
 from hashslot.node.types.hash import Hash
 
-if NATIVE and not TYPE_CHECKING:
-    from hashslot.node.engine.native.core import Keyspace
-else:
-    Keyspace = DictKeyspace
+Keyspace = prefer_native("Keyspace", DictKeyspace)
 """The key store of the engine in use. Its mappings behave like dicts."""
 
 Value = Any
@@ -104,7 +101,7 @@ class Database:
         self._due_hidden_hashes: list[bytes] = []
         """Hashes that came due while their slot was hidden. Nothing expires in hidden slots."""
 
-    def _reset_keyspace(self, before: Keyspace | None) -> None:
+    def _reset_keyspace(self, before: DictKeyspace | None) -> None:
         """Give this database a new, empty key store, by replacing `data`, `slots` and `expires`.
 
         The native engine copies the LRU and LFU clock settings from the old store `before`, if given.

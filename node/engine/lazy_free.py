@@ -14,13 +14,13 @@ from collections.abc import Iterable
 from sys import getrefcount
 from typing import Any
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.types import count_elements
 from hashslot.node.types.json import Json
 
-if NATIVE:
-    from hashslot.node.engine.native.core import Keyspace, KeyspaceSnapshot
+_FREED_WHILE_SHARED = (prefer_native("Keyspace", None), prefer_native("KeyspaceSnapshot", None))
+"""The native classes that decide by themselves what they can free while something else refers to them."""
 
 LAZY_FREE_THRESHOLD = shared_constant("LAZY_FREE_THRESHOLD", 1000)
 """Values with more elements than this are freed incrementally."""
@@ -67,7 +67,7 @@ class LazyFreeQueue:
             references = getrefcount(pending[-1])
             value = pending.pop()
             budget -= 1
-            if NATIVE and isinstance(value, (Keyspace, KeyspaceSnapshot)):
+            if type(value) in _FREED_WHILE_SHARED:
                 remaining = value.free(budget)
                 if remaining is not None:
                     pending.append(value)

@@ -7,22 +7,48 @@ nothing.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from hashslot.node.engine.admission import SCRIPT_COMMANDS
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import STILL_BLOCKED
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.node_flags import NodeFlags
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 _NO_REPLIES = int(SlowPathFlags.FROM_PRIMARY | SlowPathFlags.REPLY_OFF)
 _TRANSACTION_OVERHEAD_BYTES = len(b"*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nEXEC\r\n"), len(b"+OK\r\n")
 _QUEUED_BYTES = len(b"+QUEUED\r\n")
+
+
+class RequestMeter(Protocol):
+    """Receives the cost of every request that has keys."""
+
+    def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
+        """Add one finished request on `slot` to the meter's statistics (CLUSTER SLOT-STATS or HOTKEYS).
+
+        The request took `ns` nanoseconds and got a reply of `bytes_out` bytes. `slot` is -1 for a script that has no
+        single slot.
+        """
+
+
+class RequestMeters(list[RequestMeter]):
+    """The meters that are on. While there are any, requests take the slow path, which measures them."""
+
+    def __init__(self, flags: NodeFlags) -> None:
+        """Start with no meter."""
+        self._flags = flags
+
+    def set_metering(self, meter: RequestMeter, enabled: bool) -> None:
+        """Add `meter` if `enabled` is true, and otherwise remove it. Repeating either has no effect."""
+        if enabled != (meter in self):
+            (self.append if enabled else self.remove)(meter)
+        self._flags.set(SlowPathFlags.MEASURED, bool(self))
 
 
 class RequestMetering:

@@ -14,8 +14,8 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Flag
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.interfaces import Node
     from hashslot.node.engine.registry import Command
+    from hashslot.node.runtime.node import Node
 
 _parse_networks_cached = lru_cache(maxsize=8)(parse_networks)
 

@@ -8,14 +8,16 @@ reads do not run.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
-from hashslot.node.engine.interfaces import Node
 from hashslot.node.engine.registry import Command, Flag
 from hashslot.node.engine.resp import Reply
+
+if TYPE_CHECKING:
+    from hashslot.node.runtime.node import Node
 
 FREE_REPLY_BYTES = 256 << 20
 """The replies may take this much plus twice `used_memory`. `net/transactions.c` has the same number."""

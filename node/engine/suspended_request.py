@@ -5,23 +5,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
-from hashslot.node.engine import interfaces
 from hashslot.node.engine.client import Client
-from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.engine.resp import EncodedReply
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.executor import Executor
-
-
-class Node(interfaces.Node, Protocol):
-    """The node as seen by a suspended request."""
-
-    executor: Executor
+    from hashslot.node.runtime.node import Node
 
 
 class SuspendedRequest:

@@ -11,86 +11,85 @@ Lua allocates from the C library, so the memory of scripts is never counted.
 
 from __future__ import annotations
 
-import _tracemalloc
 import builtins
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Protocol
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.engine.choice import prefer_native
+from hashslot.node.engine.client import Client
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.size_ledger import SizeLedger
 from hashslot.node.memory.clients import estimate_client_memory
+from hashslot.node.replication.state import Replication
+from hashslot.node.types.json import OPEN_DOCUMENTS
 
-if NATIVE:
-    from hashslot.node.engine.native import core
-
-if TYPE_CHECKING:
-    from hashslot.node.memory.interfaces import Node
-
-_NATIVE_INPUT_MAX = 1 << 19
-"""The native engine keeps longer input in a Python object, which its allocator has already counted."""
 _UNSETTLED_MAX = 256
+_BYTES_PER_OPEN_DOCUMENT = 256 * 1024
+"""One document may be open for this much of `maxmemory`.
+
+Python's allocator rarely returns the space of their many small values, and the text of closed documents cannot reuse it.
+"""
 
 
-def exclude_imports() -> None:
-    """Keep the modules that this process imports on first use, such as Lua's and JSON's, out of `used_memory`.
+class Accounting(Protocol):
+    """How an engine counts and releases memory. `native_memory.py` has the native engine's implementation."""
 
-    They are part of the program, and would take a large share of a small `maxmemory`.
-    """
-    original = builtins.__import__
-
-    def import_uncounted(*args: Any, **options: Any) -> Any:
-        """Import a module as the `import` statement does, without counting what that allocates."""
-        core.pause_counting(True)
-        try:
-            return original(*args, **options)
-        finally:
-            core.pause_counting(False)
-
-    if NATIVE:
-        builtins.__import__ = import_uncounted
-
-
-class AllocatorAccounting:
-    """The native engine's accounting.
-
-    Attributes:
-        baseline: The counted bytes that are not this node's: 0, unless a test has created other nodes in this process.
-    """
-
-    def __init__(self, node: Node) -> None:
-        """Start counting Python's allocations."""
-        self._node = node
-        core.count_python_allocations(_tracemalloc.is_tracing())
-        self.baseline = core.allocated_bytes()
+    allocator_name: str
+    counts_garbage: bool
+    """Whether deleted values count until they have been freed."""
+    baseline: int
+    """The counted bytes that are not this node's: 0, unless a test has created other nodes in this process."""
 
     def count_data(self) -> int:
-        """Return the bytes of the keys and values, and of everything else that Python holds for the node."""
-        allocated = core.allocated_bytes()
-        if allocated < self.baseline:
-            self.baseline = allocated
-        return allocated - self.baseline
+        """Return the bytes of the keys and values. Must not be called in the middle of a write command."""
 
     def count_buffers(self) -> int:
-        """Return the bytes of the buffers that `count_data` leaves out: those of the native engine's sockets."""
-        return sum(
-            [client.output_bytes + min(client.query_bytes, _NATIVE_INPUT_MAX) for client in self._node.clients.values()]
-        )
+        """Return the bytes of the buffers for clients, replicas and the AOF that `count_data` leaves out."""
+
+    def count_idle(self) -> int:
+        """Return the bytes that are free between the engine's allocations."""
+
+    def recheck_documents(self) -> None:
+        """Take into account that JSON documents have been closed."""
+
+    def has_too_many_documents(self, limit: int) -> bool:
+        """Return whether more JSON documents are open than the engine can afford under a `maxmemory` of `limit`."""
+
+    def is_exhausted(self) -> bool:
+        """Return whether the operating system has refused an allocation, and still has no memory to spare."""
+
+    def release_step(self) -> bool:
+        """Return a little free memory to the operating system, and return whether there is more to do."""
 
 
 class LedgerAccounting:
     """The Python engine's accounting. It learns of changes as an incremental snapshot does: as a `Walker`."""
 
-    def __init__(self, node: Node, on_change: Callable[[], None]) -> None:
-        """Observe all databases of `node`. `on_change` is called when a key changes while no change is unmeasured."""
-        self._node, self._on_change = node, on_change
-        self._unsettled = 0
-        for database in node.databases:
+    allocator_name, counts_garbage, baseline = "python", False, 0
+
+    def __init__(
+        self,
+        databases: Sequence[Database],
+        clients: Mapping[int, Client],
+        io: NodeIO,
+        replication: Replication,
+        aof: AppendOnlyFile,
+        on_change: Callable[[], None],
+    ) -> None:
+        """Count the keys of `databases`, and the buffers of `clients`, `replication` and `aof`.
+
+        `on_change` is called when a key changes while no change is unmeasured.
+        """
+        self._databases, self._clients, self._io, self._replication, self._aof = databases, clients, io, replication, aof
+        self._on_change, self._unsettled = on_change, 0
+        for database in databases:
             database.walkers.append(self)
 
     def _list_ledgers(self) -> list[SizeLedger]:
         """Return the ledger of each database."""
-        return [database.data.ledger for database in self._node.databases]
+        return [database.data.ledger for database in self._databases]
 
     def count_data(self) -> int:
         """Return the bytes of the keys and values. Must not be called in the middle of a write command."""
@@ -99,14 +98,30 @@ class LedgerAccounting:
 
     def count_buffers(self) -> int:
         """Return the bytes of the buffers for clients, replicas and the AOF."""
-        node, backlog = self._node, self._node.replication.backlog
-        clients = sum(map(estimate_client_memory, node.clients.values()))
-        return clients + (0 if backlog is None else backlog.length) + node.aof.writer.queued
+        backlog = self._replication.backlog
+        clients = sum(map(estimate_client_memory, self._clients.values()))
+        return clients + (0 if backlog is None else backlog.length) + self._aof.writer.queued
 
     def recheck_documents(self) -> None:
         """Take into account that JSON documents have been closed."""
         for ledger in self._list_ledgers():
             ledger.recheck_documents()
+
+    def has_too_many_documents(self, limit: int) -> bool:
+        """Return whether more than one JSON document is open for each `_BYTES_PER_OPEN_DOCUMENT` of `limit`."""
+        return len(OPEN_DOCUMENTS) > limit // _BYTES_PER_OPEN_DOCUMENT
+
+    def count_idle(self) -> int:
+        """Return 0, because Python's allocator does not report its free space."""
+        return 0
+
+    def is_exhausted(self) -> bool:
+        """Return False, because a refused allocation fails only its own command."""
+        return False
+
+    def release_step(self) -> bool:
+        """Return False, because Python's allocator releases memory by itself."""
+        return False
 
     def before_change(self, database: Database, slot: int, key: bytes) -> None:
         """Have `key` measured again after the running command."""
@@ -115,7 +130,7 @@ class LedgerAccounting:
         if self._unsettled == 1:
             self._on_change()
         elif self._unsettled == _UNSETTLED_MAX:
-            self._node.io.call_soon(self._settle)  # Measuring a tenth of a second's writes at once would stall the node.
+            self._io.call_soon(self._settle)  # Measuring a tenth of a second's writes at once would stall the node.
 
     def _settle(self) -> None:
         """Measure the changed keys."""
@@ -128,3 +143,24 @@ class LedgerAccounting:
     def before_swap(self, one: Database, other: Database) -> None:
         """Note the change. Each ledger moves together with its keys."""
         self._on_change()
+
+
+def exclude_imports() -> None:
+    """Keep the modules that this process imports on first use, such as Lua's and JSON's, out of `used_memory`.
+
+    They are part of the program, and would take a large share of a small `maxmemory`.
+    """
+    pause_counting: Callable[[bool], None] | None = prefer_native("pause_counting", None)
+    if pause_counting is None:
+        return
+    original = builtins.__import__
+
+    def import_uncounted(*args: Any, **options: Any) -> Any:
+        """Import a module as the `import` statement does, without counting what that allocates."""
+        pause_counting(True)
+        try:
+            return original(*args, **options)
+        finally:
+            pause_counting(False)
+
+    builtins.__import__ = import_uncounted

@@ -8,15 +8,13 @@ C (`eviction.h`); this module implements them for the Python engine.
 from __future__ import annotations
 
 from functools import cache
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.gossip.ids import RandomSource
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.native.boundary import shared_constant
-from hashslot.node.memory.sizes import get_native_keyspace
-
-if TYPE_CHECKING:
-    from hashslot.node.memory.interfaces import Node
+from hashslot.node.memory.key_access import KeyAccessTracker
+from hashslot.node.settings.config import Config
 
 _POOL_SIZE = 16
 _LRU = shared_constant("EVICT_LRU", 1)
@@ -29,9 +27,6 @@ _ORDERS = {
 }
 """LRU and LRM differ in what counts as a use, but choose keys the same way."""
 _VOLATILE_FLAG = shared_constant("EVICT_VOLATILE", 8)
-_BUCKETS_PER_SEARCH = 1 << 15
-"""`SCAN_BUCKETS_MAX` of `eviction.c`."""
-_BUCKETS_PER_KEY_MAX, _BUCKETS_PER_SLOT_MAX = 4, 16
 
 
 class EvictionPolicy(NamedTuple):
@@ -61,29 +56,42 @@ class EvictionPolicy(NamedTuple):
         return self.order == "random"
 
 
-class EvictionSampler:
-    """Samples keys for eviction, keeping a pool of good candidates for each database."""
+class EvictionSampler(Protocol):
+    """An engine's way to choose the key to evict."""
 
-    def __init__(self, node: Node) -> None:
+    def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:
+        """Sample `database` and return (score, key) for the best key to evict under `policy`, or None if none was found.
+
+        The score lets the caller compare databases: the key with the higher score should be evicted first.
+        """
+
+    @property
+    def is_still_searching(self) -> bool:
+        """Whether a search since `begin_round` has found no key, but has not covered its whole database yet."""
+
+    def begin_round(self) -> None:
+        """Begin a search of all databases for one key."""
+
+
+class PoolSampler:
+    """The Python engine's sampler, which keeps a pool of good candidates for each database."""
+
+    is_still_searching = False
+
+    def __init__(self, config: Config, key_access: KeyAccessTracker, random: RandomSource) -> None:
         """Create the sampler that picks which key to evict, by Redis's approximated LRU, LFU or TTL rule."""
-        self._node = node
+        self._config, self._key_access, self._random = config, key_access, random
         self._pools: dict[int, dict[bytes, int]] = {}
         self._unsampled: dict[int, list[bytes]] = {}
         """For each database, the keys not yet sampled in this round."""
         self._policy = 0
-        self._misses: dict[int, int] = {}
-        """For each database, how many native searches in a row have found no key."""
-        self.is_still_searching = False
-        """Set when a search has found no key, but has not covered its whole database yet. The caller resets it."""
+
+    def begin_round(self) -> None:
+        """Do nothing, because every search is complete."""
 
     def choose_victim(self, database: Database, policy: EvictionPolicy) -> tuple[int, bytes] | None:
-        """Sample `database` and return (score, key) for the best key to evict under `policy`, or None if there is none.
-
-        The score lets the caller compare databases: the key with the higher score should be evicted first.
-        """
-        samples = self._node.config.maxmemory_samples
-        if NATIVE:
-            return self._choose_natively(database, policy, samples)
+        """Return the score and name of the best key among the pool and a new sample, or None if there is none."""
+        samples = self._config.maxmemory_samples
         if policy.native_code != self._policy:
             self._pools.clear()
             self._unsampled.clear()
@@ -102,24 +110,13 @@ class EvictionSampler:
                 return score, key
         return None
 
-    def _choose_natively(self, database: Database, policy: EvictionPolicy, samples: int) -> tuple[int, bytes] | None:
-        """Return the native engine's choice for `choose_victim`. It searches only part of a large database per call."""
-        served = _build_visible_slot_map(database) if database.hidden else None
-        victim: tuple[int, bytes] | None
-        victim = get_native_keyspace(database).choose_eviction_candidate(policy.native_code, samples, served)
-        misses = self._misses[database.index] = 0 if victim else self._misses.get(database.index, 0) + 1
-        if misses:
-            buckets_max = _BUCKETS_PER_KEY_MAX * len(database.data) + _BUCKETS_PER_SLOT_MAX * len(database.slots)
-            self.is_still_searching |= misses * _BUCKETS_PER_SEARCH <= buckets_max
-        return victim
-
     def _sample_keys(self, database: Database, policy: EvictionPolicy, count: int) -> list[bytes]:
         """Return up to `count` random keys of `database` that `policy` allows to be evicted.
 
         Keys are drawn without replacement from a cached list, which is refilled when it runs out.
         """
         sample: list[bytes] = []
-        unsampled, random = self._unsampled.setdefault(database.index, []), self._node.random
+        unsampled, random = self._unsampled.setdefault(database.index, []), self._random
         rounds = 0
         while len(sample) < count:
             if not unsampled:
@@ -150,13 +147,5 @@ class EvictionSampler:
         """
         if policy.order == "ttl":
             return -database.expires[key]
-        access = self._node.key_access
+        access = self._key_access
         return -access.get_frequency(database, key) if policy.order == "lfu" else access.get_idle_ms(database, key)
-
-
-def _build_visible_slot_map(database: Database) -> bytes:
-    """Return one byte per slot: 0 if a slot migration hides the slot's keys from clients, otherwise 1."""
-    slots = bytearray(b"\x01" * len(database.slots))
-    for slot in database.hidden:
-        slots[slot] = 0
-    return bytes(slots)

@@ -19,22 +19,22 @@ probability, and drops by one every `lfu-decay-time` minutes.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.gossip.ids import RandomSource
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.node_flags import NodeFlags
+from hashslot.node.engine.observers import KeyspaceObservers
 from hashslot.node.engine.registry import Args, Command
-from hashslot.node.memory.sizes import get_native_keyspace
 from hashslot.node.persistence.rdb import encode_eviction_info
 from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.settings.config import Config
 
-if TYPE_CHECKING:
-    from hashslot.node.engine.interfaces import Node
-
-_INITIAL_FREQUENCY = 5
+INITIAL_FREQUENCY = 5
 _FREQUENCY_MAX = 255
-_MS_PER_MINUTE = 60_000
+MS_PER_MINUTE = 60_000
 _NO_TOUCH_COMMANDS = frozenset(("ttl", "pttl", "expiretime", "pexpiretime", "dump", "exists", "type", "memory|usage"))
 _PRUNE_THRESHOLD = 1024
 
@@ -46,7 +46,26 @@ def _counts_as_access(command: Command) -> bool:
     return any(spec.flags != "not_key" for spec in command.keys)
 
 
-class _DictAccessStore:
+class AccessStore(Protocol):
+    """Where an engine keeps the last use and the LFU counter of each key. See also `native_memory.py`."""
+
+    def get(self, number: int, data: Any, key: bytes) -> tuple[int, int] | None:
+        """Return (last use in Unix ms, LFU counter) for `key` in the keyspace `data` of database `number`, or None."""
+
+    def put(self, database: Database, key: bytes, last_ms: int, frequency: int) -> None:
+        """Record the last use and the LFU counter of `key`, which need not exist yet."""
+
+    def tick(self, databases: Sequence[Database], *, is_recording: bool) -> None:
+        """Take note that the time, the settings or whether `KeyAccessTracker` is recording may have changed."""
+
+    def forget(self, database: Database, key: bytes) -> None:
+        """Drop the record of the evicted `key`."""
+
+    def swap(self, one: Database, other: Database) -> None:
+        """Exchange the records of two databases (SWAPDB)."""
+
+
+class DictAccessStore:
     """The Python engine's access data, in one dict per database: the last use as Unix ms, times 256, plus the frequency."""
 
     def __init__(self) -> None:
@@ -72,6 +91,9 @@ class _DictAccessStore:
             self._by_database[database.index] = records
         records[key] = last_ms * 256 + frequency
 
+    def tick(self, databases: Sequence[Database], *, is_recording: bool) -> None:
+        """Do nothing, because each record is given its time."""
+
     def forget(self, database: Database, key: bytes) -> None:
         """Drop the record of `key`."""
         self._by_database.get(database.index, {}).pop(key, None)
@@ -80,60 +102,6 @@ class _DictAccessStore:
         """Exchange the last-use times and LFU counters recorded for the keys of two databases (SWAPDB)."""
         records, first, second = self._by_database, one.index, other.index
         records[first], records[second] = records.get(second, {}), records.get(first, {})
-
-
-class _NativeAccessStore:
-    """The native engine's access data: a 24-bit clock in each table entry, whose format is defined in `table.h`."""
-
-    def __init__(self, node: Node) -> None:
-        """Create an accessor for the last-use times and LFU counters that the native engine stores with each key."""
-        self._node = node
-        self.touch_on_lookup = True
-
-    @property
-    def _is_lfu(self) -> bool:
-        """Whether `maxmemory-policy` is allkeys-lfu or volatile-lfu."""
-        return self._node.config.maxmemory_policy.endswith("lfu")
-
-    def get(self, number: int, data: Any, key: bytes) -> tuple[int, int] | None:
-        """Return (last use as Unix time in ms, LFU counter) for `key` in the native keyspace `data`.
-
-        Return None if nothing is recorded. The database `number` is ignored.
-        """
-        clock = data.get_access_clock(key)
-        if not clock:
-            return None
-        unit_ms, mask = (_MS_PER_MINUTE, 0xFFFF) if self._is_lfu else (1000, 0xFFFFFF)
-        now = self._node.now_ms // unit_ms
-        ago = (now - (clock >> 8 if self._is_lfu else clock)) & mask
-        return (now - ago) * unit_ms, clock & 255 if self._is_lfu else _INITIAL_FREQUENCY
-
-    def put(self, database: Database, key: bytes, last_ms: int, frequency: int) -> None:
-        """Record `last_ms` (Unix time) as the last use of `key`, and `frequency` as its LFU counter.
-
-        The key need not exist yet.
-        """
-        get_native_keyspace(database).set_access_clock(key, self._encode_clock(last_ms, frequency))
-        self.tick([database])
-
-    def _encode_clock(self, last_ms: int, frequency: int) -> int:
-        """Return the 24-bit value that the native engine stores with a key for eviction, like Redis's `lru` field.
-
-        Under LFU it is `last_ms` in minutes (16 bits) followed by `frequency` (8 bits). Otherwise it is `last_ms` in
-        seconds.
-        """
-        if self._is_lfu:
-            return (last_ms // _MS_PER_MINUTE & 0xFFFF) << 8 | frequency
-        return last_ms // 1000 & 0xFFFFFF or 1
-
-    def tick(self, databases: Sequence[Database]) -> None:
-        """Give each native keyspace the current time and LFU settings, with which it records key accesses."""
-        config = self._node.config
-        growth = config.lfu_log_factor + 1 if self._is_lfu else 0
-        clock, is_lrm = self._encode_clock(self._node.now_ms, _INITIAL_FREQUENCY), is_lrm_policy(config.maxmemory_policy)
-        for keyspace in map(get_native_keyspace, databases):
-            keyspace.configure_access_clock(clock, growth, config.lfu_decay_time, is_lrm)
-            keyspace.touch_on_lookup = self.touch_on_lookup
 
 
 def is_lrm_policy(policy: str) -> bool:
@@ -146,31 +114,35 @@ class KeyAccessTracker:
 
     is_notified_natively = True
 
-    def __init__(self, node: Node) -> None:
-        """Create the tracker of when and how often the node's keys are used, for eviction and OBJECT IDLETIME and FREQ.
-
-        Recording starts at once only if `maxmemory-policy` needs it.
-        """
-        self._node = node
+    def __init__(
+        self,
+        store: AccessStore,
+        config: Config,
+        context: Context,
+        databases: Sequence[Database],
+        flags: NodeFlags,
+        observers: KeyspaceObservers,
+        random: RandomSource,
+    ) -> None:
+        """Keep the records in `store`. Recording starts at once only if `maxmemory-policy` needs it."""
+        self._store, self._config, self._context, self._databases = store, config, context, databases
+        self._flags, self._observers, self._random = flags, observers, random
         self.started_ms = 0
         """When recording started; 0 while it is off."""
-        self._store = _NativeAccessStore(node) if NATIVE else _DictAccessStore()
-        node.config.on_change("maxmemory-policy", self._on_policy_changed)
-        self._on_policy_changed(node.config.maxmemory_policy)
+        self._config.on_change("maxmemory-policy", self._on_policy_changed)
+        self._on_policy_changed(self._config.maxmemory_policy)
         self.tick()
 
     @property
     def is_lfu(self) -> bool:
         """Whether an LFU policy is active, under which frequencies are counted and idle times are not reported."""
-        return self._node.config.maxmemory_policy.endswith("lfu")
+        return self._config.maxmemory_policy.endswith("lfu")
 
     def start_recording(self) -> None:
         """Start recording when and how often each key is used, for LRU and LFU. Does nothing if already recording."""
         if not self.started_ms:
-            self.started_ms = self._node.now_ms
-            self._node.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, True)
-            if isinstance(self._store, _NativeAccessStore):
-                self._store.touch_on_lookup = False
+            self.started_ms = self._context.now_ms
+            self._flags.set(SlowPathFlags.RECORDING_ACCESS, True)
             self.tick()
 
     def record_access(self, client: Client, command: Command, args: Args) -> None:
@@ -179,19 +151,19 @@ class KeyAccessTracker:
         As in Redis, commands such as TTL and TYPE do not count, nor do clients with CLIENT NO-TOUCH except for TOUCH.
         Does nothing while recording is off, or under a least-recently-modified policy.
         """
-        if not self.started_ms or is_lrm_policy(self._node.config.maxmemory_policy):
+        if not self.started_ms or is_lrm_policy(self._config.maxmemory_policy):
             return
         if command.name != "touch" and (client.no_touch or not _counts_as_access(command)):
             return
-        database, now_ms = client.database, self._node.now_ms
+        database, now_ms = client.database, self._context.now_ms
         for key in command.get_keys(args):
             exists = key in database.get_mapping(key)
-            frequency = self._increment_frequency(self.get_frequency(database, key)) if exists else _INITIAL_FREQUENCY
+            frequency = self._increment_frequency(self.get_frequency(database, key)) if exists else INITIAL_FREQUENCY
             self._store.put(database, key, now_ms, frequency)
 
     def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
         """Set the last-use time of a modified key to now. Called only under a least-recently-modified eviction policy."""
-        self._store.put(database, key, self._node.now_ms, _INITIAL_FREQUENCY)
+        self._store.put(database, key, self._context.now_ms, INITIAL_FREQUENCY)
 
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """Give the native engine the current time and LFU settings again, when a database is flushed or replaced.
@@ -205,8 +177,7 @@ class KeyAccessTracker:
 
         Does nothing with the Python engine.
         """
-        if isinstance(self._store, _NativeAccessStore):
-            self._store.tick(self._node.databases)
+        self._store.tick(self._databases, is_recording=bool(self.started_ms))
 
     def get_idle_ms(self, database: Database, key: bytes) -> int:
         """Return the time in ms since `key` was last used. Starts recording key accesses if that is off.
@@ -222,7 +193,7 @@ class KeyAccessTracker:
         If `record` is None, return the ms since this tracker began to record key accesses.
         """
         last_ms, _ = record or (self.started_ms, 0)
-        return max(0, self._node.now_ms - last_ms)
+        return max(0, self._context.now_ms - last_ms)
 
     def get_frequency(self, database: Database, key: bytes) -> int:
         """Return the LFU counter of `key` after decay, from 0 to 255."""
@@ -234,11 +205,10 @@ class KeyAccessTracker:
         `record` is (last use in Unix ms, LFU counter). None stands for the initial counter, last used when recording
         started.
         """
-        node = self._node
-        last_ms, frequency = record or (self.started_ms, _INITIAL_FREQUENCY)
-        decay_minutes = node.config.lfu_decay_time
+        last_ms, frequency = record or (self.started_ms, INITIAL_FREQUENCY)
+        decay_minutes = self._config.lfu_decay_time
         if decay_minutes:
-            frequency -= (node.now_ms - last_ms) // _MS_PER_MINUTE // decay_minutes
+            frequency -= (self._context.now_ms - last_ms) // MS_PER_MINUTE // decay_minutes
         return max(0, frequency)
 
     # Access data in RDB files, if the eviction policy uses it ---------------------------------------------------------
@@ -249,7 +219,7 @@ class KeyAccessTracker:
 
         It takes the database number, the keyspace and the key.
         """
-        return self._encode_rdb_access if self._node.config.maxmemory_policy.endswith(("lru", "lfu")) else None
+        return self._encode_rdb_access if self._config.maxmemory_policy.endswith(("lru", "lfu")) else None
 
     def _encode_rdb_access(self, number: int, data: Any, key: bytes) -> bytes:
         """Return the RDB bytes that record the LFU counter (under an LFU policy) or else the idle time of `key`.
@@ -264,11 +234,11 @@ class KeyAccessTracker:
     def store_loaded_key(self, database: Database, record: KeyRecord) -> None:
         """Store a key loaded from an RDB file, with its idle time or frequency if that is being recorded."""
         database.store(record.key, record.value, record.expire_ms)
-        now_ms = self._node.now_ms
+        now_ms = self._context.now_ms
         if self.is_lfu and record.freq is not None:
             self._store.put(database, record.key, now_ms, record.freq)
         elif self.started_ms and not self.is_lfu and record.idle_s is not None:
-            self._store.put(database, record.key, now_ms - record.idle_s * 1000, _INITIAL_FREQUENCY)
+            self._store.put(database, record.key, now_ms - record.idle_s * 1000, INITIAL_FREQUENCY)
 
     def restore_access(self, database: Database, key: bytes, idle_ms: int | None, frequency: int | None) -> None:
         """Set the idle time or the LFU counter of `key`, for RESTORE's IDLETIME and FREQ options.
@@ -278,19 +248,17 @@ class KeyAccessTracker:
         """
         self.start_recording()
         if self.is_lfu and frequency is not None:
-            self._store.put(database, key, self._node.now_ms, frequency)
+            self._store.put(database, key, self._context.now_ms, frequency)
         elif not self.is_lfu and idle_ms is not None:
-            self._store.put(database, key, self._node.now_ms - idle_ms, _INITIAL_FREQUENCY)
+            self._store.put(database, key, self._context.now_ms - idle_ms, INITIAL_FREQUENCY)
 
     def forget(self, database: Database, key: bytes) -> None:
-        """Drop what is recorded for `key`, which was evicted. The native engine's record is part of the key."""
-        if isinstance(self._store, _DictAccessStore):
-            self._store.forget(database, key)
+        """Drop what is recorded for `key`, which was evicted."""
+        self._store.forget(database, key)
 
     def swap(self, one: Database, other: Database) -> None:
         """Exchange the recorded last-use times and LFU counters of two databases (SWAPDB)."""
-        if isinstance(self._store, _DictAccessStore):
-            self._store.swap(one, other)
+        self._store.swap(one, other)
 
     def _increment_frequency(self, frequency: int) -> int:
         """Return the LFU counter `frequency` after one more access: either unchanged or increased by 1, at random.
@@ -299,20 +267,16 @@ class KeyAccessTracker:
         """
         if frequency >= _FREQUENCY_MAX:
             return frequency
-        base = max(0, frequency - _INITIAL_FREQUENCY)
-        odds = base * self._node.config.lfu_log_factor + 1
-        return frequency + (self._node.random.randrange(odds) == 0)
+        base = max(0, frequency - INITIAL_FREQUENCY)
+        odds = base * self._config.lfu_log_factor + 1
+        return frequency + (self._random.randrange(odds) == 0)
 
     def _on_policy_changed(self, policy: str) -> None:
         """Start recording key accesses if the new `maxmemory-policy` is LRU, LFU or LRM (least recently modified).
 
         Under LRM, also subscribe to key changes; under any other policy, unsubscribe.
         """
-        observers = self._node.observers
-        if self in observers:
-            observers.remove(self)
-        if is_lrm_policy(policy):
-            observers.append(self)
+        self._observers.set_observing(self, is_lrm_policy(policy))
         if policy.endswith(("lru", "lrm", "lfu")):
             self.start_recording()
             self.tick()

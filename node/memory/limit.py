@@ -10,22 +10,18 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Protocol
 
-from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.keyspace import Database, Walker
 from hashslot.node.engine.lazy_free import LazyFreeQueue, is_slow_to_free
-from hashslot.node.memory.accounting import AllocatorAccounting, LedgerAccounting
+from hashslot.node.memory.accounting import Accounting
 from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.eviction import EvictionPolicy, EvictionSampler
 from hashslot.node.memory.release import MemoryReleaser
 from hashslot.node.memory.sizes import estimate_key_size
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
-if NATIVE:
-    from hashslot.node.engine.native.core import is_heap_exhausted
-
 if TYPE_CHECKING:
-    from hashslot.node.memory.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -42,11 +38,6 @@ _KEYS_PER_CLOCK_CHECK = 16
 _FREE_STEP_ELEMENTS = 500
 _OPEN_DOCUMENTS_KEPT = 16
 """This many JSON documents may stay open while keys are evicted, so that busy ones are not parsed for every request."""
-_BYTES_PER_OPEN_DOCUMENT = 256 * 1024
-"""On the Python engine, one document may be open for this much of `maxmemory`.
-
-Python's allocator rarely returns the space of their many small values, and the text of closed documents cannot reuse it.
-"""
 _BACKGROUND_NS = 500_000
 
 
@@ -87,11 +78,10 @@ def compute_eviction_budget_ns(tenacity: int) -> int:
 class MemoryLimiter:
     """Tracks the node's memory use, and evicts keys to keep it below `maxmemory`."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, accounting: Accounting, sampler: EvictionSampler) -> None:
         """Start measuring the node's memory use, and subscribe to `maxmemory` and the other eviction settings."""
-        self._node = node
-        self._accounting = AllocatorAccounting(node) if NATIVE else LedgerAccounting(node, self._on_data_changed)
-        self._releaser = MemoryReleaser(node, self._on_documents_closed)
+        self._node, self.accounting, self._sampler = node, accounting, sampler
+        self._releaser = MemoryReleaser(accounting, node.io)
         self.lazy_free = LazyFreeQueue()
         """The deleted values that have yet to be freed. The server works through them between requests."""
         self.native: NativeEviction | None = None
@@ -109,7 +99,6 @@ class MemoryLimiter:
         self._overhead_bytes = 0
         """What `_count_all_but_backlog` returned when the node last had no keys. A flush does not free that."""
         self._readers_of_flushed: list[tuple[Database, Walker]] = []
-        self._sampler = EvictionSampler(node)
         self._first_database = 0
         self._eviction_scheduled = self._is_exhausted = False
         self._sole_database: Database | None = None
@@ -127,12 +116,17 @@ class MemoryLimiter:
         self.measure()
         self.schedule_next_check()
 
+    def attach_native(self, native: NativeEviction) -> None:
+        """Let the native engine evict keys and count client traffic from now on."""
+        self.native = native
+        self.schedule_next_check()
+
     # Accounting -------------------------------------------------------------------------------------------------------
 
     @property
     def used(self) -> int:
         """The bytes of data and buffers (`used_memory`), excluding deleted values that are about to be freed."""
-        return max(_USED_MIN, self._accounting.count_data() - self._pending_free_bytes) + self._buffer_bytes
+        return max(_USED_MIN, self.accounting.count_data() - self._pending_free_bytes) + self._buffer_bytes
 
     @property
     def peak(self) -> int:
@@ -144,7 +138,7 @@ class MemoryLimiter:
         node = self._node
         self._buffer_bytes = self.uncounted_bytes = 0
         if with_buffers:
-            self._buffer_bytes = self._accounting.count_buffers()
+            self._buffer_bytes = self.accounting.count_buffers()
             waiting = sum([client.output_bytes for client in node.clients.values() if client.is_replica])
             self.uncounted_bytes = max(0, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
         if self._pending_free_bytes and not node.io.is_freeing() and not self._is_flushed_data_in_use():
@@ -161,18 +155,17 @@ class MemoryLimiter:
     def _measure_overhead(self) -> None:
         """Record the memory that the node uses without any data, if it has none now."""
         is_freeing = self.lazy_free or self._pending_free_bytes
-        if NATIVE and not is_freeing and not any(len(database.data) for database in self._node.databases):
+        if (
+            self.accounting.counts_garbage
+            and not is_freeing
+            and not any(len(database.data) for database in self._node.databases)
+        ):
             self._overhead_bytes = self._count_all_but_backlog()
 
-    def _on_data_changed(self) -> None:
+    def on_data_changed(self) -> None:
         """On the Python engine, make the next request check the limit, if there is one."""
         if self.limit != NO_LIMIT:
-            self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, True)
-
-    def _on_documents_closed(self) -> None:
-        """Account for JSON documents that have been closed. The native engine's allocator already has."""
-        if isinstance(self._accounting, LedgerAccounting):
-            self._accounting.recheck_documents()
+            self._node.flags.set(SlowPathFlags.OUT_OF_MEMORY, True)
 
     def drop_database(self, database: Database) -> None:
         """Remove all keys of `database`. They are freed incrementally, but count as freed immediately."""
@@ -180,10 +173,10 @@ class MemoryLimiter:
         others = sum([len(other) for other in self._node.databases if other is not database])
         dropped = database.clear()
         if count:
-            self._readers_of_flushed += [(database, walker) for walker in database.walkers if NATIVE]
             self._node.io.free_later(dropped)
             self._node.stats.lazyfreed_objects += count
-            if NATIVE and self._node.io.is_freeing():
+            if self.accounting.counts_garbage and self._node.io.is_freeing():
+                self._readers_of_flushed += [(database, walker) for walker in database.walkers]
                 data = self._count_all_but_backlog() - self._overhead_bytes
                 self._pending_free_bytes += max(0, data) * count // (count + others)
                 self._sync_native_limit()
@@ -201,9 +194,9 @@ class MemoryLimiter:
         if not self._pending_free_bytes:
             queue.free(budget)
             return
-        before = self._accounting.count_data()
+        before = self.accounting.count_data()
         queue.free(budget)
-        freed = before - self._accounting.count_data()
+        freed = before - self.accounting.count_data()
         self._pending_free_bytes = max(0, self._pending_free_bytes - freed) if queue or self._is_flushed_data_in_use() else 0
         self._measure_overhead()
         self._sync_native_limit()
@@ -214,7 +207,7 @@ class MemoryLimiter:
     def limit(self) -> int:
         """`maxmemory` in bytes, or `NO_LIMIT` if it is unset or this is a replica that ignores it."""
         config = self._node.config
-        is_ignored = self._node.slow_path_flags & _REPLICA and config.replica_ignore_maxmemory
+        is_ignored = self._node.flags.mask & _REPLICA and config.replica_ignore_maxmemory
         return config.maxmemory if config.maxmemory and not is_ignored else NO_LIMIT
 
     @property
@@ -233,12 +226,12 @@ class MemoryLimiter:
         if self._compute_excess() > 0 or self._check_exhausted():
             self.on_limit_exceeded()
             self._schedule_eviction()
-        elif self._node.slow_path_flags & _OUT_OF_MEMORY or self.is_full:
+        elif self._node.flags.mask & _OUT_OF_MEMORY or self.is_full:
             self._clear_out_of_memory()
 
     def _check_exhausted(self) -> bool:
         """Return whether the operating system has refused memory and still has none to spare. Logs each change."""
-        is_exhausted = NATIVE and is_heap_exhausted()
+        is_exhausted = self.accounting.is_exhausted()
         if is_exhausted != self._is_exhausted:
             self._is_exhausted = is_exhausted
             log.warning(
@@ -252,7 +245,7 @@ class MemoryLimiter:
     def schedule_next_check(self) -> None:
         """Arrange for `check_limits` to run after another megabyte of client input, or never if no memory limit is set.
 
-        Also passes the current limit to the native engine, which calls this when it starts.
+        Also passes the current limit to the native engine.
         """
         self._sync_native_limit()
         client_limit, limited = get_client_memory_limit(self._node), self.limit != NO_LIMIT
@@ -285,7 +278,7 @@ class MemoryLimiter:
         """
         natively = self._sole_database is not None and not self.is_full and self._node.context.may_block
         if self._check_exhausted() or (self.limit != NO_LIMIT and not (natively and self.evict_if_needed())):
-            self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, True)
+            self._node.flags.set(SlowPathFlags.OUT_OF_MEMORY, True)
 
     @property
     def is_eviction_due(self) -> bool:
@@ -302,14 +295,14 @@ class MemoryLimiter:
 
         That limit is `maxmemory`, adjusted for the differences between its allocator's count and what `maxmemory` limits.
         """
-        if self.native is None or not isinstance(self._accounting, AllocatorAccounting):
+        if self.native is None:
             return
         node, limit = self._node, self.limit
         config = node.config
         non_empty = [database for database in node.databases if len(database.data)] if limit != NO_LIMIT else []
         self._sole_database = non_empty[0] if len(non_empty) == 1 and self._can_evict() else None
         data_max = limit + self.uncounted_bytes - self._buffer_bytes
-        heap_max = data_max + self._accounting.baseline + self._pending_free_bytes if data_max >= _USED_MIN else 0
+        heap_max = data_max + self.accounting.baseline + self._pending_free_bytes if data_max >= _USED_MIN else 0
         self.native.set_memory_limit(
             min(heap_max, _NO_HEAP_LIMIT),
             self._policy.native_code,
@@ -352,7 +345,7 @@ class MemoryLimiter:
         """
         node = self._node
         began_ns = node.io.ticks_ns()
-        if not NATIVE and len(OPEN_DOCUMENTS) > max(_OPEN_DOCUMENTS_KEPT, self.limit // _BYTES_PER_OPEN_DOCUMENT):
+        if len(OPEN_DOCUMENTS) > _OPEN_DOCUMENTS_KEPT and self.accounting.has_too_many_documents(self.limit):
             self._release_without_evicting(_OPEN_DOCUMENTS_KEPT)
         succeeded = self._evict(compute_eviction_budget_ns(node.config.maxmemory_eviction_tenacity), self._tolerated_excess)
         node.latency.record("eviction-cycle", (node.io.ticks_ns() - began_ns) // 1_000_000)
@@ -411,11 +404,11 @@ class MemoryLimiter:
 
         Return False if there is neither.
         """
-        if NATIVE and self.lazy_free:  # The Python engine's ledger does not count deleted values.
+        if self.accounting.counts_garbage and self.lazy_free:
             self.free_pending(self.lazy_free, _FREE_STEP_ELEMENTS)
         elif len(OPEN_DOCUMENTS) > documents_kept:
             OPEN_DOCUMENTS.close_oldest()
-            self._on_documents_closed()
+            self.accounting.recheck_documents()
         else:
             return False
         return True
@@ -434,14 +427,14 @@ class MemoryLimiter:
         They may not while writes are paused, a long script runs, data is loading, or a migration is handing over slots.
         """
         node = self._node
-        return not node.slow_path_flags & _EVICTION_BARRED and not node.migrations.paused_slots
+        return not node.flags.mask & _EVICTION_BARRED and not node.migrations.paused_slots
 
     def _evict_one(self, policy: EvictionPolicy) -> bool:
         """Evict the one key that `policy` ranks first among all databases. Return False if none was found."""
         best: tuple[int, bytes, Database] | None = None
         databases = self._node.databases
         self._first_database = (self._first_database + 1) % len(databases)
-        self._sampler.is_still_searching = False
+        self._sampler.begin_round()
         for database in databases[self._first_database :] + databases[: self._first_database]:
             has_candidates = database.expires if policy.volatile_only else database.data
             candidate = self._sampler.choose_victim(database, policy) if has_candidates else None
@@ -457,22 +450,19 @@ class MemoryLimiter:
     def _evict_key(self, database: Database, key: bytes) -> None:
         """Delete `key` as evicted: propagate the deletion and notify observers."""
         node = self._node
-        context = node.context
-        previous = context.client, context.database, context.slot
-        context.client = node.internal_client
-        context.select_slot(database, database.get_slot(key))
-        is_lazy = NATIVE and is_slow_to_free(database.data.get_object(context.slot, key))
+        context, slot = node.context, database.get_slot(key)
+        is_lazy = self.accounting.counts_garbage and is_slow_to_free(database.data.get_object(slot, key))
         size = estimate_key_size(database, key) if is_lazy else 0
-        context.discard(key)
-        if size and node.io.is_freeing():
-            self._pending_free_bytes += size
-        node.key_access.forget(database, key)
-        node.stats.evicted_keys += 1
-        if not node.slow_path_flags & _REPLICA:
-            node.propagate(database, [b"UNLINK" if node.config.lazyfree_lazy_eviction else b"DEL", key])
-        node.notify_observers(database, "evicted", key)
-        context.client = previous[0]
-        context.select_slot(*previous[1:])
+        with context.save_selection():
+            context.select_for_server(database, slot)
+            context.discard(key)
+            if size and node.io.is_freeing():
+                self._pending_free_bytes += size
+            node.key_access.forget(database, key)
+            node.stats.evicted_keys += 1
+            if not node.flags.mask & _REPLICA:
+                node.propagator.propagate(database, [b"UNLINK" if node.config.lazyfree_lazy_eviction else b"DEL", key])
+            node.observers.notify(database, "evicted", key)
         if size:
             self._sync_native_limit()
 
@@ -499,8 +489,8 @@ class MemoryLimiter:
         Also stops counting the time spent above `maxmemory`, which INFO reports.
         """
         self.is_full, self._tolerated_excess = False, 0
-        if self._node.slow_path_flags & _OUT_OF_MEMORY:
-            self._node.set_slow_path_flag(SlowPathFlags.OUT_OF_MEMORY, False)
+        if self._node.flags.mask & _OUT_OF_MEMORY:
+            self._node.flags.set(SlowPathFlags.OUT_OF_MEMORY, False)
             self._sync_native_limit()
         if self._exceeded_since_ns:
             self._exceeded_ns += self._node.io.ticks_ns() - self._exceeded_since_ns

@@ -4,20 +4,11 @@ and returning free memory to the operating system. None of it decides what is ev
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING
-
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.memory.accounting import Accounting
 from hashslot.node.memory.process import read_resident_bytes, trim_heap
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
-if NATIVE:
-    from hashslot.node.engine.native.core import defrag_step, release_step
-
-if TYPE_CHECKING:
-    from hashslot.node.memory.interfaces import Node
-
-_DEFRAG_STEP_BUCKETS = 1000
 _SLICE_NS = 1_000_000
 _TRIM_EVERY_TICKS = 10
 _TRIM_MIN_BYTES = 4 << 20
@@ -26,9 +17,9 @@ _TRIM_MIN_BYTES = 4 << 20
 class MemoryReleaser:
     """Releases memory in slices of about a millisecond."""
 
-    def __init__(self, node: Node, on_documents_closed: Callable[[], None]) -> None:
-        """Create the releaser. `on_documents_closed` is called after each slice that may have closed JSON documents."""
-        self._node, self._on_documents_closed = node, on_documents_closed
+    def __init__(self, accounting: Accounting, io: NodeIO) -> None:
+        """Release the memory that `accounting` counts, on the timers of `io`."""
+        self._accounting, self._io = accounting, io
         self._is_scheduled = False
         self._ticks = 0
         self._least_slack: int | None = None
@@ -44,13 +35,13 @@ class MemoryReleaser:
 
     def _run_slice(self) -> None:
         """Do a slice of each kind of work, and schedule another a millisecond later if any is left."""
-        io = self._node.io
+        io = self._io
         if OPEN_DOCUMENTS.has_candidates:
             until_ns = io.ticks_ns() + _SLICE_NS
             while OPEN_DOCUMENTS.close_if_idle() and io.ticks_ns() < until_ns:
                 pass
-            self._on_documents_closed()
-        has_more = (NATIVE and release_step() | defrag_step(_DEFRAG_STEP_BUCKETS)) or OPEN_DOCUMENTS.has_candidates
+            self._accounting.recheck_documents()
+        has_more = self._accounting.release_step() or OPEN_DOCUMENTS.has_candidates
         if has_more and not self._is_scheduled:
             self._is_scheduled = True
             io.call_later(1, self._continue)

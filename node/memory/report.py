@@ -7,15 +7,11 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from hashslot.node.engine.choice import NATIVE
 from hashslot.node.memory.clients import estimate_client_memory
 from hashslot.node.memory.process import read_peak_resident_bytes, read_resident_bytes
 
-if NATIVE:
-    from hashslot.node.engine.native.core import heap_usage
-
 if TYPE_CHECKING:
-    from hashslot.node.memory.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 
 class MemoryReport(Struct, frozen=True):
@@ -67,7 +63,6 @@ def build_memory_report(node: Node) -> MemoryReport:
     """Measure the node's memory now, and return its totals and their breakdown (clients, backlog, scripts ...)."""
     memory, clients = node.memory, list(node.clients.values())
     memory.measure()
-    live, held = heap_usage() if NATIVE else (0, 0)
     used, resident = memory.used, read_resident_bytes()
     return MemoryReport(
         used=used,
@@ -75,7 +70,7 @@ def build_memory_report(node: Node) -> MemoryReport:
         resident=resident,
         resident_peak=max(resident, read_peak_resident_bytes()),
         startup=0,
-        idle=held - live,
+        idle=memory.accounting.count_idle(),
         backlog=0 if node.replication.backlog is None else node.replication.backlog.length,
         replicas=sum(estimate_client_memory(client) for client in clients if client.is_replica),
         clients=sum(estimate_client_memory(client) for client in clients if not client.is_replica),

@@ -12,13 +12,14 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from hashslot.cluster import migration
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage
 from hashslot.cluster.slots import SlotRange, format_range
-from hashslot.gossip.ids import NodeId, random_id
+from hashslot.gossip.ids import NodeId, RandomSource, random_id
 from hashslot.node.engine.resp import Reply
+from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:
-    from hashslot.node.migration.interfaces import Node
     from hashslot.node.migration.jobs import SlotMigrations
 
 _STATES = {
@@ -59,12 +60,14 @@ class ImportTask(Struct, eq=False):
 class ImportTasks:
     """The import tasks requested on this node, newest first."""
 
-    def __init__(self, node: Node, migrations: SlotMigrations) -> None:
-        """Create the tracker of the CLUSTER MIGRATION IMPORT requests that `node` receives.
+    def __init__(
+        self, config: Config, cluster: ClusterMachine | None, random: RandomSource, migrations: SlotMigrations
+    ) -> None:
+        """Create the tracker of the CLUSTER MIGRATION IMPORT requests that the node receives.
 
         `migrations` runs the jobs that move the slots.
         """
-        self._node = node
+        self._config, self._cluster, self._random = config, cluster, random
         self._migrations = migrations
         self._tasks: list[ImportTask] = []
 
@@ -74,9 +77,9 @@ class ImportTasks:
         Does not wait. Returns the task ID, for use with `status` and `cancel`.
         """
         migrations = self._migrations
-        task = ImportTask(random_id(self._node.random), source, tuple(ranges), migrations.clock_ms())
+        task = ImportTask(random_id(self._random), source, tuple(ranges), migrations.clock_ms())
         self._tasks.insert(0, task)
-        del self._tasks[self._node.config.cluster_slot_migration_log_max_len + 1 :]
+        del self._tasks[self._config.cluster_slot_migration_log_max_len + 1 :]
 
         def on_reply(error: str) -> None:
             """Mark the CLUSTER MIGRATION IMPORT request as failed if the source node refused to start the migration.
@@ -153,7 +156,7 @@ class ImportTasks:
         `task` is its IMPORT request, or None if it was started otherwise. `job` is None if the source has not started
         one.
         """
-        migrations, cluster = self._migrations, self._node.cluster
+        migrations, cluster = self._migrations, self._cluster
         assert cluster is not None and (task is not None or job is not None)
         if job is None:
             assert task is not None

@@ -39,7 +39,7 @@ from hashslot.node.migration.slot_cleaner import SlotCleaner
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.migration.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -106,7 +106,7 @@ class SlotMigrations:
         self.slow_path_slots = bytearray(SLOT_COUNT)
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = SlotCleaner(node)
-        self.tasks = ImportTasks(node, self)
+        self.tasks = ImportTasks(node.config, node.cluster, node.random, self)
         self.network: MigrationNetwork | None = None
         self.clock_ms: Callable[[], int] = lambda: node.now_ms
         """The monotonic clock on which all job times are based."""
@@ -122,11 +122,6 @@ class SlotMigrations:
         """When each job first polled the cluster since the last event that made earlier answers stale."""
 
     # Queries ----------------------------------------------------------------------------------------------------------
-
-    @property
-    def is_exporting(self) -> bool:
-        """Whether this node is connected to the target of at least one outgoing atomic slot migration."""
-        return bool(self._senders)
 
     def active_jobs(self, kind: type[MigrationJob]) -> list[MigrationJob]:
         """Return the unfinished jobs of type `kind` (exports or imports)."""
@@ -310,17 +305,19 @@ class SlotMigrations:
         key-by-key migration after a failover. Does nothing on a replica.
         """
         node = self._node
-        if node.cluster is None or node.slow_path_flags & SlowPathFlags.REPLICA:
+        if node.cluster is None or node.flags.mask & SlowPathFlags.REPLICA:
             return
         if all(replica.capabilities.setslot for replica in node.replication.primary_side.replicas.values()):
             slotmap = node.cluster.slotmap
             for state, peers in ((b"MIGRATING", slotmap.migrating), (b"IMPORTING", slotmap.importing)):
                 for slot, peer in peers.items():
-                    node.propagate(node.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, state, peer.encode()])
+                    node.propagator.propagate(
+                        node.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, state, peer.encode()]
+                    )
         for job in reversed(self.active_jobs(ImportJob)):
             slots = [b"%d" % slot for slot_range in job.ranges for slot in slot_range]
             args = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
-            node.propagate(node.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
+            node.propagator.propagate(node.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
 
     def on_full_sync(self) -> None:
         """After a full sync, mark as failed the jobs with which this replica mirrored its primary's slot imports.
@@ -370,7 +367,7 @@ class SlotMigrations:
         keys now. Call this whenever slots, roles or node states may have changed.
         """
         cluster = self._node.cluster
-        if cluster is None or self._node.slow_path_flags & SlowPathFlags.LOADING:
+        if cluster is None or self._node.flags.mask & SlowPathFlags.LOADING:
             return
         if self.cleaner:
             local_slots = cluster.slotmap.bits(cluster.myself.id) | slots_to_bits(cluster.slotmap.importing)
@@ -453,7 +450,10 @@ class SlotMigrations:
 
         `write` sends bytes on that connection, `unsent` returns how many are still buffered, and `close` closes it.
         """
-        self._senders[job] = ExportSender(self._node, self, job, write, unsent, close)
+        node = self._node
+        self._senders[job] = ExportSender(
+            node.config, node.commands, node.databases[0], node.io, self, job, write, unsent, close
+        )
 
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:
         """Carry out an action that the export `job` requested, such as sending the snapshot or pausing writes."""
@@ -553,7 +553,7 @@ class SlotMigrations:
         """
         node, cluster = self._node, self._node.cluster
         assert cluster is not None
-        if node.slow_path_flags & SlowPathFlags.TOO_FEW_REPLICAS:
+        if node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
             return False
         if node.replication.held_replies.is_synchronous:
             return cluster.sync.stage is SyncStage.ACTIVE
@@ -593,7 +593,7 @@ class SlotMigrations:
         self._node.databases[0].unhide_slots(
             slot for slot in job.slots if slot not in still_importing and slot not in self.cleaner
         )
-        self._node.update_next_field_expiry()
+        self._node.expiry.update_next_field_expiry()
 
     def _propagate_finish(self, job: ImportJob) -> None:
         """Notify the replicas that the import `job` has ended (CLUSTER SYNCSLOTS FINISH).
@@ -601,12 +601,12 @@ class SlotMigrations:
         Success is not reported at the takeover: until a majority knows the claim, a promoted replica needs its job.
         """
         node = self._node
-        if node.slow_path_flags & SlowPathFlags.REPLICA:
+        if node.flags.mask & SlowPathFlags.REPLICA:
             return
         state = b"success" if job.stage is Stage.SUCCESS else b"failed"
         message = [b"MESSAGE", job.message.encode()] if job.message else []
         head = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name.encode()]
-        node.propagate(node.databases[0], head + message)
+        node.propagator.propagate(node.databases[0], head + message)
         node.replication.flush()
 
     # Pausing writes ---------------------------------------------------------------------------------------------------
@@ -635,7 +635,8 @@ class SlotMigrations:
         exporting = set[int]().union(*[job.slots for job in self._senders])
         for slot in slots:
             self.slow_path_slots[slot] = slot in exporting or slot in self.paused_slots
-        self._node.set_slow_path_flag(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots))
+        self._node.flags.set(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots))
+        self._node.propagator.set_forwarder(self._forward_write if self._senders else None)
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
         """Return whether the request of `client` must wait because it may write to a slot that a migration has paused.
@@ -662,7 +663,7 @@ class SlotMigrations:
 
     # Forwarding writes ------------------------------------------------------------------------------------------------
 
-    def forward_write(self, slot: int, args: Args) -> None:
+    def _forward_write(self, slot: int, args: Args) -> None:
         """Forward the write command `args` to the target of any migration that is exporting `slot`.
 
         Nothing is forwarded if the export's snapshot has not reached the slot yet, since the snapshot will include the

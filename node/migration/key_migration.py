@@ -19,8 +19,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import OK, Reply, encode_request
@@ -32,7 +32,7 @@ from hashslot.node.types import VALUE_TYPES
 from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from hashslot.node.migration.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 NOT_A_PRIMARY = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 
@@ -308,7 +308,7 @@ class KeyMigrator:
         batch = MigrateBatch(self, request, client, slot, keys)
         self._batch_count += 1
         self._keys_in_transit.update(set(keys))
-        self.node.set_slow_path_flag(SlowPathFlags.MIGRATING_KEYS, True)
+        self.node.flags.set(SlowPathFlags.MIGRATING_KEYS, True)
         self.node.io.send_migrate_batch(batch)
         return batch.deferred
 
@@ -330,7 +330,7 @@ class KeyMigrator:
         to write to the batch's keys.
         """
         node = self.node
-        if node.slow_path_flags & SlowPathFlags.REPLICA:
+        if node.flags.mask & SlowPathFlags.REPLICA:
             reply = CommandError(NOT_A_PRIMARY)  # Only its primary may change a replica's data.
         elif not batch.request.copy:
             self._delete_migrated_keys(batch)
@@ -340,7 +340,7 @@ class KeyMigrator:
             if self._keys_in_transit[key] <= 0:
                 del self._keys_in_transit[key]
         if not self._batch_count:
-            node.set_slow_path_flag(SlowPathFlags.MIGRATING_KEYS, False)
+            node.flags.set(SlowPathFlags.MIGRATING_KEYS, False)
         if isinstance(reply, CommandError):
             node.stats.record_error(reply.code)
         if batch.client.id in node.clients:
@@ -362,8 +362,8 @@ class KeyMigrator:
         if not deleted:
             return
         for key in deleted:
-            node.notify_observers(batch.database, "del", key)
-        node.dirty += len(deleted)
-        node.propagate(batch.database, [b"DEL", *deleted])
+            node.observers.notify(batch.database, "del", key)
+        node.rdb_saver.count_changes(len(deleted))
+        node.propagator.propagate(batch.database, [b"DEL", *deleted])
         if node.blocking.ready_keys:
             node.blocking.serve_ready_keys()

@@ -8,13 +8,15 @@ from typing import TYPE_CHECKING
 from hashslot.cluster import migration
 from hashslot.cluster.migration import ExportJob
 from hashslot.node.engine import resp
-from hashslot.node.engine.registry import Args
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.engine.registry import Args, CommandTable
 from hashslot.node.migration.slot_snapshot import SlotSnapshot
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
+from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:
-    from hashslot.node.migration.interfaces import Node
     from hashslot.node.migration.jobs import SlotMigrations
 
 COST_PER_SLICE = 2048
@@ -30,7 +32,10 @@ class ExportSender:
 
     def __init__(
         self,
-        node: Node,
+        config: Config,
+        commands: CommandTable,
+        database: Database,
+        io: NodeIO,
         migrations: SlotMigrations,
         job: ExportJob,
         write: Callable[[bytes], None],
@@ -42,7 +47,7 @@ class ExportSender:
         No keys are sent until `start_snapshot`. The callbacks operate on the connection to the target: `write` sends
         bytes, `unsent` returns how many bytes are still buffered, and `close` closes the connection.
         """
-        self._node = node
+        self._config, self._commands, self._database, self._io = config, commands, database, io
         self._migrations = migrations
         self._job = job
         self._write = write
@@ -85,7 +90,7 @@ class ExportSender:
         snapshot = self._snapshot
         if snapshot is None or not snapshot.must_forward_writes(slot):
             return
-        command = self._node.commands.find_by_full_name(args[0])
+        command = self._commands.find_by_full_name(args[0])
         if command is not None and command.key_index:
             snapshot.send_keys_early(slot, command.get_keys(args))
         self._output += snapshot.take_output()
@@ -94,7 +99,7 @@ class ExportSender:
             snapshot.module_key = args[1]
         if not self._flush_scheduled:
             self._flush_scheduled = True
-            self._node.io.call_later(0, self.flush)
+            self._io.call_later(0, self.flush)
 
     def flush(self) -> None:
         """Send the buffered commands to the migration's target.
@@ -108,7 +113,7 @@ class ExportSender:
         self._output.clear()
         self._migrations.export_bytes += len(data)
         self._write(data)
-        limit = self._node.config.client_output_buffer_limit.replica
+        limit = self._config.client_output_buffer_limit.replica
         if limit.hard and self._unsent() > limit.hard:
             self._migrations.step(
                 self._job, migration.JobFailure("The target cannot keep up (client-output-buffer-limit exceeded)")
@@ -118,10 +123,9 @@ class ExportSender:
 
     def start_snapshot(self) -> None:
         """Start sending the existing keys of the job's slots to the target, about a millisecond's work at a time."""
-        node = self._node
-        self._snapshot = SlotSnapshot(node.databases[0], self._job.slots, SaveOptions(version=11), node.io.free_later)
+        self._snapshot = SlotSnapshot(self._database, self._job.slots, SaveOptions(version=11), self._io.free_later)
         self._output.append(resp.encode_request([b"SELECT", b"0"]))
-        node.io.call_later(0, self._send_slice)
+        self._io.call_later(0, self._send_slice)
 
     def _send_slice(self) -> None:
         """Send the target the next keys of the migrating slots (about a millisecond's work), and schedule the next call.
@@ -133,7 +137,7 @@ class ExportSender:
         if snapshot is None or self._closed:
             return
         if self._unsent() > CONGESTED_BYTES:
-            self._node.io.call_later(_CONGESTED_RETRY_MS, self._send_slice)
+            self._io.call_later(_CONGESTED_RETRY_MS, self._send_slice)
             return
         try:
             snapshot.step(COST_PER_SLICE)
@@ -148,7 +152,7 @@ class ExportSender:
         if snapshot.finished:
             self._migrations.step(self._job, migration.SnapshotSent())
         else:
-            self._node.io.call_later(0, self._send_slice)
+            self._io.call_later(0, self._send_slice)
 
     def _set_paused_slot(self, slot: int) -> None:
         """Make `slot` the one slot whose client writes are paused while a large value in it is sent; -1 means none.
@@ -173,12 +177,12 @@ class ExportSender:
         """
         if self._closed:
             return
-        limit = self._node.config.slot_migration_max_failover_repl_bytes
+        limit = self._config.slot_migration_max_failover_repl_bytes
         self.flush()
         if limit < 0 or self.unsent_bytes <= limit:
             self._migrations.step(self._job, migration.BacklogDrained())
         else:
-            self._node.io.call_later(_DRAIN_POLL_MS, self.wait_for_drain)
+            self._io.call_later(_DRAIN_POLL_MS, self.wait_for_drain)
 
     def close(self) -> None:
         """Stop the snapshot, resume paused writes and close the connection."""

@@ -6,14 +6,11 @@ at once on this node, also for its clients; other nodes learn of it when it is o
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.resp import OK, Reply
-
-if TYPE_CHECKING:
-    from hashslot.node.migration.interfaces import Node
 
 _BATCH_MAX = 512
 """A batch of this size is committed without waiting for more commands."""
@@ -22,9 +19,9 @@ _BATCH_MAX = 512
 class SetslotBatch:
     """The SETSLOT commands that have been applied but not yet saved and answered."""
 
-    def __init__(self, node: Node) -> None:
-        """Create an empty batch, which lets pipelined CLUSTER SETSLOT commands on `node` share one write of nodes.conf."""
-        self._node = node
+    def __init__(self, cluster: ClusterMachine | None, io: NodeIO) -> None:
+        """Create an empty batch, which lets pipelined CLUSTER SETSLOT commands share one write of nodes.conf."""
+        self._cluster, self._io = cluster, io
         self._pending_replies: list[Deferred] = []
         self._size_at_last_check = 0
 
@@ -35,7 +32,7 @@ class SetslotBatch:
         """
         reply = Deferred()
         if not self._pending_replies:
-            self._node.io.call_soon(self._commit_if_idle)
+            self._io.call_soon(self._commit_if_idle)
         self._pending_replies.append(reply)
         return reply
 
@@ -46,14 +43,14 @@ class SetslotBatch:
         """
         if self._size_at_last_check < len(self._pending_replies) < _BATCH_MAX:
             self._size_at_last_check = len(self._pending_replies)
-            self._node.io.call_soon(self._commit_if_idle)
+            self._io.call_soon(self._commit_if_idle)
         else:
             self.commit()
 
     def commit(self) -> None:
         """Save nodes.conf, and answer every command in the batch with OK or the save error."""
         pending, self._pending_replies, self._size_at_last_check = self._pending_replies, [], 0
-        cluster, io = self._node.cluster, self._node.io
+        cluster, io = self._cluster, self._io
         assert cluster is not None
         result: Reply = OK
         try:

@@ -15,7 +15,7 @@ from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.node.engine.client import SlowPathFlags
 
 if TYPE_CHECKING:
-    from hashslot.node.migration.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 _REPLICA = int(SlowPathFlags.REPLICA)
 _KEYS_PER_SLICE = 512
@@ -75,7 +75,7 @@ class SlotCleaner:
         If this node has become a replica, abandon the deletion instead, because its primary will delete the keys.
         """
         self._slice_scheduled = False
-        if self._node.slow_path_flags & _REPLICA:
+        if self._node.flags.mask & _REPLICA:
             # Only its primary may change a replica's data, and the primary cleans the same slots.
             self._node.databases[0].hidden.difference_update(self._slots)
             self._slots.clear()
@@ -95,22 +95,19 @@ class SlotCleaner:
         """
         node = self._node
         database, context = node.databases[0], node.context
-        saved_context = context.client, context.database, context.slot
-        context.client = node.internal_client
-        context.select_slot(database, slot)
-        keys = list(islice(context.keys, count))
-        for start in range(0, len(keys), _KEYS_PER_COMMAND):
-            batch = keys[start : start + _KEYS_PER_COMMAND]
-            for key in batch:
-                context.discard(key)
-            node.propagate(database, [b"UNLINK", *batch])
-        node.watches.touch_migrated_keys(keys)
-        node.tracking.invalidate_migrated_keys(keys)
-        if not context.keys:
+        with context.save_selection():
+            context.select_for_server(database, slot)
+            keys = list(islice(context.keys, count))
+            for start in range(0, len(keys), _KEYS_PER_COMMAND):
+                batch = keys[start : start + _KEYS_PER_COMMAND]
+                for key in batch:
+                    context.discard(key)
+                node.propagator.propagate(database, [b"UNLINK", *batch])
+            node.watches.touch_migrated_keys(keys)
+            node.tracking.invalidate_migrated_keys(keys)
+        if not database.slots[slot]:
             del self._slots[slot]
             database.hidden.discard(slot)
-        context.client = saved_context[0]
-        context.select_slot(saved_context[1], saved_context[2])
         return len(keys) + 4
 
     def _run_due_callbacks(self) -> None:

@@ -203,13 +203,15 @@ class ClusterBus:
             events.StateChanged: lambda effect: node.blocking.recheck_routing(),  # Other clients are routed by `served`.
             events.DeliverPublish: self._deliver,
             events.PauseWrites: self._pause_writes,
-            events.ResumeWrites: lambda effect: node.pause_for_failover(0),
+            events.ResumeWrites: lambda effect: node.pause.pause_for_failover(0),
             events.RequestReplicaAcks: self._request_replica_acks,
             events.DropSilentLink: self._drop_silent_link,
         }
-        node.replication.accepts_history = self._can_accept_full_sync
-        node.replication.on_replica_ack = self._on_replica_ack
-        node.replication.on_link_up = self._on_replication_link_up
+        node.replication.attach_cluster(
+            accepts_history=self._can_accept_full_sync,
+            on_link_up=self._on_replication_link_up,
+            on_replica_ack=self._on_replica_ack,
+        )
         for name in _WATCHED_SETTINGS:
             node.config.on_change(name, self._on_setting_changed)
 
@@ -284,7 +286,7 @@ class ClusterBus:
         """Give the state machine the replication offset, the loading state and the state of the link to the primary."""
         node, cluster = self._node, self._cluster
         offset = node.replication.offset
-        cluster.loading = bool(node.slow_path_flags & SlowPathFlags.LOADING)
+        cluster.loading = bool(node.flags.mask & SlowPathFlags.LOADING)
         cluster.offset_is_comparable = node.replication.offset_is_meaningful
         replica_side = node.replication.replica_side
         data_link = (
@@ -348,7 +350,7 @@ class ClusterBus:
             if not self._cluster.idle_until_ms:
                 self.on_tick_needed()
             if self._cluster.are_writes_stalled is not self._node.pause.writes_unconfirmed:
-                self._node.pause_while_unconfirmed(self._cluster.are_writes_stalled)
+                self._node.pause.pause_while_unconfirmed(self._cluster.are_writes_stalled)
         except OSError as error:
             log.critical("Fatal: can't update cluster config file %s: %s", self._nodes_conf, error.strerror)
             self._node.io.shut_down(exit_status=1)
@@ -514,7 +516,7 @@ class ClusterBus:
 
         The replication offset at the pause is reported to the cluster state machine in the next event-loop iteration.
         """
-        self._node.pause_for_failover(effect.until_ms)
+        self._node.pause.pause_for_failover(effect.until_ms)
         # Report only after the remaining effects are applied, because they were decided first.
         self._loop.call_soon(self._wait_for_held_replies)
 

@@ -16,9 +16,10 @@ from time import time_ns
 from typing import TYPE_CHECKING, Any, cast
 
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.gate import Deferred, GuardVerdict
+from hashslot.node.engine.gate import GuardVerdict
 from hashslot.node.engine.output_labels import Reveals, add_label, get_label, replace_uncommitted
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.engine.registry import Args
@@ -45,7 +46,6 @@ class Connection(asyncio.Protocol):
     """The asyncio protocol for one client. `client` is the state that the node and its commands see."""
 
     __slots__ = (
-        "_blocked_on",
         "_congested",
         "_delay_natively",
         "_delayed_output",
@@ -79,7 +79,6 @@ class Connection(asyncio.Protocol):
         """Requests queued after one that is postponed or blocked."""
         self._pending_bytes = 0
         """The approximate size of the queued requests."""
-        self._blocked_on: Deferred | None = None
         self._guard = server.guard
         self._held_replies = node.replication.held_replies
         self._held_output: list[bytes] | None = None
@@ -132,8 +131,8 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Remove the client from the node, and drop its queued requests and replies."""
         self._server.connections.pop(self.client.id, None)
-        if self._blocked_on is not None:
-            self._node.reply_gate.cancel(self._blocked_on)
+        if self.client.blocked_on is not None:
+            self._node.reply_gate.cancel(self.client.blocked_on)
         if self._guard is not None:
             self._guard.remove_waiter(self)
         self._held_replies.remove(self)
@@ -159,8 +158,8 @@ class Connection(asyncio.Protocol):
         began_ns = ticks_ns()
         node = self._node
         node.context.now_ms = self.client.last_seen_ms = node.fault_injection.clock.state.read(time_ns() // 1_000_000)
-        if node.context.now_ms >= node.next_field_expiry_ms:
-            node.expire_fields()
+        if node.context.now_ms >= node.expiry.next_field_expiry_ms:
+            node.expiry.expire_fields()
             if node.replication.has_unflushed_data:
                 self._delay_until_stream_sent()  # The chunk may hold no complete request, so `_serve` may not do this.
         stats = node.stats
@@ -178,7 +177,7 @@ class Connection(asyncio.Protocol):
                 return
         if size >= node.command_log.request_bytes:
             node.command_log.record_large_requests(self.client, requests)
-        if parser.error is not None or parser.limited or self._pending_requests or self._blocked_on is not None:
+        if parser.error is not None or parser.limited or self._pending_requests or self.client.blocked_on is not None:
             self._serve_slow_path(requests)
         elif requests:
             self._serve(requests, began_ns)
@@ -195,7 +194,9 @@ class Connection(asyncio.Protocol):
         needs Python.
         """
         client, parser = self.client, self._parser
-        has_backlog = self._ordered_replies or self._pending_requests or self._blocked_on or self._delayed_output is not None
+        has_backlog = (
+            self._ordered_replies or self._pending_requests or self.client.blocked_on or self._delayed_output is not None
+        )
         parser_is_busy = parser.limited or parser.pending_bytes or parser.error is not None
         return not (
             client.slow_path_flags & ~client.native_safe_flags
@@ -212,6 +213,13 @@ class Connection(asyncio.Protocol):
         """
         self._serve(requests, ticks_ns())
         return self.can_use_fast_path
+
+    def wait_for(self, deferred: Deferred) -> None:
+        """Queue `deferred` as the next reply, and send it as soon as it is ready."""
+        self._ordered_replies.append(deferred)
+        if deferred.blocks_client:
+            self.client.blocked_on = deferred
+        deferred.when_ready(self._flush_ready_replies)
 
     def replace_dropped_output(self, output: list[bytes]) -> bytes:
         """Return what to send instead of the held `output`, a list of labelled parts, which reveals writes that may be lost.
@@ -261,7 +269,7 @@ class Connection(asyncio.Protocol):
                 is_large = (
                     sum(map(len, out[-_BATCH_SIZE:])) > _BATCH_REPLY_BYTES_MAX
                 )  # Unread output counts against the client's output limit.
-                if is_large or self._blocked_on is not None:
+                if is_large or self.client.blocked_on is not None:
                     should_yield |= is_large
                     requests = self._requeue(requests, list(remaining))
                     break
@@ -392,7 +400,7 @@ class Connection(asyncio.Protocol):
 
     def _has_unfinished_request(self) -> bool:
         """Return whether an earlier request is queued or blocked, so that new requests must wait."""
-        return bool(self._pending_requests) or self._blocked_on is not None
+        return bool(self._pending_requests) or self.client.blocked_on is not None
 
     def _enforce_query_limit(self) -> None:
         """Close the connection if its unprocessed input exceeds `client-query-buffer-limit`."""
@@ -406,7 +414,7 @@ class Connection(asyncio.Protocol):
 
         Does nothing if the client is still blocked, is closing, or has replies held back.
         """
-        if self._blocked_on is not None or self.client.closing or self._held_output is not None:
+        if self.client.blocked_on is not None or self.client.closing or self._held_output is not None:
             return
         self.client.postponed = False
         requests = list(self._pending_requests)
@@ -507,10 +515,7 @@ class Connection(asyncio.Protocol):
         for data in out:
             self._delay_output_if_needed()
             self._write_in_order(data)
-        self._ordered_replies.append(deferred)
-        if deferred.blocks_client:
-            self._blocked_on = self.client.blocked_on = deferred
-        deferred.when_ready(self._flush_ready_replies)
+        self.wait_for(deferred)
 
     def _flush_ready_replies(self) -> None:
         """Send this client's queued replies in order, stopping at the first that is not ready yet, such as a BLPOP's.
@@ -524,8 +529,8 @@ class Connection(asyncio.Protocol):
             if isinstance(first, Deferred):
                 if not first.ready:
                     return
-                if self._blocked_on is first:
-                    self._blocked_on = self.client.blocked_on = None
+                if self.client.blocked_on is first:
+                    self.client.blocked_on = None
                 data = self.client.encode_deferred(first.value)
                 first = add_label(data, first.reveals) if self._held_replies.is_synchronous else data
             held.popleft()
@@ -571,7 +576,7 @@ class Connection(asyncio.Protocol):
             set_nagle(self.transport.get_extra_info("socket"), self._node.config.repl_disable_tcp_nodelay)
         timeout_s = self._node.config.timeout
         idle_ms = now_ms - client.last_seen_ms
-        may_be_idle = client.is_replica or client.slow_path_flags & _SUBSCRIBED or self._blocked_on is not None
+        may_be_idle = client.is_replica or client.slow_path_flags & _SUBSCRIBED or self.client.blocked_on is not None
         if timeout_s and idle_ms > timeout_s * 1000 and not may_be_idle:
             log.info("Closing idle client")
             self.abort()

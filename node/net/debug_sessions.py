@@ -18,8 +18,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.encryption import TlsSession
@@ -120,7 +120,7 @@ class DebugSessions:
         self._connections = connections
         self._child_pids: set[int] = set()
         """The process IDs of forked sessions."""
-        node.script_debugging.sessions = self
+        node.script_debugging.attach_host(self)
 
     def start_session(self, client: Client, session: DebugSession, reply: Deferred, *, forked: bool) -> None:
         """Schedule the Lua debugger `session` to run on `client`'s socket: in a child process if `forked`, else blocking.
@@ -173,7 +173,7 @@ class DebugSessions:
         if not pid:
             try:
                 _isolate_child(client.fd)
-                self._node.rdb_saver.can_save = False  # A FLUSHALL in the script must not empty the real snapshot.
+                self._node.rdb_saver.allow_saving(False)  # A FLUSHALL in the script must not empty the real snapshot.
                 client_socket = BlockingClientSocket(client.fd, tls, parent_pid)
                 client_socket.send(client.encode(session(client_socket)))
             except Exception:

@@ -47,7 +47,7 @@ class Housekeeping:
         node, stats = self._node, self._node.stats
         traffic = stats.net_input_bytes + stats.net_output_bytes + stats.net_repl_input_bytes
         new_bytes, self._traffic = traffic - self._traffic, traffic
-        self._has_changes, self._dirty = node.dirty != self._dirty, node.dirty
+        self._has_changes, self._dirty = node.rdb_saver.unsaved_changes != self._dirty, node.rdb_saver.unsaved_changes
         is_busy = self.has_served_in_python or new_bytes > LIGHT_BYTES_PER_MS * (now_ms - self._ticked_ms)
         self.has_served_in_python, self._ticked_ms = False, now_ms
         if is_busy or ((new_bytes or self._has_changes) and self._must_follow_requests()):
@@ -72,14 +72,14 @@ class Housekeeping:
     def _must_follow_requests(self) -> bool:
         """Return whether the few requests that have taken the fast path since the last tick need every tick."""
         node, config = self._node, self._node.config
-        if config.maxmemory or config.maxmemory_clients or node.slow_path_flags & _RECORDING_ACCESS:
+        if config.maxmemory or config.maxmemory_clients or node.flags.mask & _RECORDING_ACCESS:
             return True
         return self._has_changes and (config.appendonly or self._has_ttls())
 
     def _has_ttls(self) -> bool:
         """Return whether any key or hash field can expire."""
         node = self._node
-        return node.next_field_expiry_ms != LLONG_MAX or any(database.expires for database in node.databases)
+        return node.expiry.next_field_expiry_ms != LLONG_MAX or any(database.expires for database in node.databases)
 
     def _has_timed_work(self) -> bool:
         """Return whether anything is in progress or can expire, so that the node needs every tick without any request."""
@@ -88,7 +88,7 @@ class Housekeeping:
         has_waiters = node.reply_gate.has_waiters or replication.held_replies or node.shutdown.is_pending
         is_syncing = not all(replica.streaming for replica in replication.primary_side.replicas.values())
         is_migrating = any(job.in_progress for job in node.migrations.jobs)
-        is_special = node.slow_path_flags & ~_STEADY_FLAGS
+        is_special = node.flags.mask & ~_STEADY_FLAGS
         return bool(is_special or is_saving or has_waiters or is_syncing or is_migrating or self._has_ttls())
 
     def check_connections(self, now_ms: int) -> None:

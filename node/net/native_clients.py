@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.native import core
 from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection
 
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from hashslot.node.net.encryption import TlsSession
     from hashslot.node.net.server import NodeServer
 
-if NATIVE:
-    from hashslot.node.engine.native import core
 
 log = logging.getLogger("hashslot")
 
@@ -33,20 +31,6 @@ _RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _ACCEPT_RETRY_S = 1.0
 _COUNTERS_LAG_MS = 20
 """Flushing statistics after every request would be a noticeable part of its cost when requests come one at a time."""
-
-PROTECTED_MODE_ERROR = (
-    "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the "
-    "default user. In this mode connections are only accepted from the loopback interface. If you want to connect from "
-    "external computers to Redis you may adopt one of the following solutions: 1) Just disable protected mode sending "
-    "the command 'CONFIG SET protected-mode no' from the loopback interface by connecting to Redis from the same host "
-    "the server is running, however MAKE SURE Redis is not publicly accessible from internet if you do so. Use CONFIG "
-    "REWRITE to make this change permanent. 2) Alternatively you can just disable the protected mode by editing the "
-    "Redis configuration file, and setting the protected mode option to 'no', and then restarting the server. 3) If "
-    "you started the server manually just for testing, restart it with the '--protected-mode no' option. 4) Set up an "
-    "authentication password for the default user. NOTE: You only need to do one of the above things in order for the "
-    "server to start accepting connections from the outside."
-)
-"""The error sent to a client that protected mode rejects."""
 
 
 class NativeClients:
@@ -64,7 +48,7 @@ class NativeClients:
         )
         clock = time.CLOCK_MONOTONIC if CLOCK is None else CLOCK
         self._service = core.NativeService(node, server.loop, server.guard, server.send_stream, served, readable, clock)
-        node.replication.native_apply = core.ReplicationApplier(self._service)
+        node.replication.attach_native(core.ReplicationApplier(self._service))
         self.owns_sockets = sys.platform == "linux"
         if self.owns_sockets:
             self._poller = core.SocketPoller(self._service, True)

@@ -118,6 +118,8 @@ class ReplicaLink:
             return
         self.node.set_time(time.time_ns() // 1_000_000)
         self.replica_side.on_disconnected(reason)
+        if self._timer is not None:  # A connection that opens just as the attempt times out is reported twice.
+            self._timer.cancel()
         self._timer = self.loop.call_later(self.replica_side.retry_ms / 1000, self._connect)
 
 
@@ -247,7 +249,7 @@ class _PrimaryConnection(asyncio.Protocol):
         replica_side = self._link.replica_side
         if replica_side.is_paused:
             self._link.loop.call_later(_PAUSED_RETRY_S, self._apply_next_slice)
-        elif replica_side.state == "sync" and not replica_side.is_loading:
+        elif replica_side.is_syncing and not replica_side.is_loading:
             self._link.node.io.continue_loading(self._apply_next_slice)
         else:
             self._link.loop.call_soon(self._apply_next_slice)

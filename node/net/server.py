@@ -36,11 +36,10 @@ from hashslot.node.net.connection import Connection
 from hashslot.node.net.cron_timer import CronTimer
 from hashslot.node.net.debug_sessions import DebugSessions
 from hashslot.node.net.housekeeping import Housekeeping
-from hashslot.node.net.listeners import ClientListeners
+from hashslot.node.net.listeners import PROTECTED_MODE_ERROR, ClientListeners
 from hashslot.node.net.load_pacer import LoadPacer
 from hashslot.node.net.migrate_pool import MigrateConnectionPool
 from hashslot.node.net.migration_link import MigrationLinks
-from hashslot.node.net.native_clients import PROTECTED_MODE_ERROR, NativeClients
 from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.sockets import Listener, is_loopback, is_output_sent, raise_open_files_limit
 from hashslot.node.net.supervision import notify_ready, notify_stopping
@@ -91,7 +90,7 @@ class NodeServer:
         self.guard: LeaseGuard | None = None
         if cluster is not None:
             self.guard = LeaseGuard(cluster, ticks_ns, self._check_lease, loop.call_later, EPOCH_NS)
-            self.node.replication.held_replies.guard = self.guard
+            self.node.replication.held_replies.attach_guard(self.guard)
             self.bus = ClusterBus(self.node, transports, nodes_conf or Path("nodes.conf"), self.guard)
         self._migrate_pool = MigrateConnectionPool(self.node, transports)
         self._migration_links = MigrationLinks(self.node, transports, self.connections)
@@ -101,7 +100,11 @@ class NodeServer:
         self.load_error = ""
         """Why the dataset could not be loaded; "" if loading has not failed."""
         self._listeners = ClientListeners(config, self._create_listener, self._create_unix_listener)
-        self._native = NativeClients(self) if NATIVE else None
+        self._native = None
+        if NATIVE:
+            from hashslot.node.net.native_clients import NativeClients
+
+            self._native = NativeClients(self)
         self._delayed_connections: list[Connection] = []
         self._link: ReplicaLink | None = None
         self._lazy_free = self.node.memory.lazy_free
@@ -126,14 +129,14 @@ class NodeServer:
         Raises: ListenError if a port is unavailable.
         """
         config = self.config
-        self.node.set_slow_path_flag(SlowPathFlags.LOADING, True)
+        self.node.flags.set(SlowPathFlags.LOADING, True)
         self.node.migrations.resume_after_restart()
         self.transports.start()
         await self._listeners.open()
         if config.replicaof is not None:
             self.node.replication.follow(*config.replicaof)
         remove_stale_temp_files(Path(config.dir))
-        self.node.rdb_saver.can_save = False
+        self.node.rdb_saver.allow_saving(False)
         loader = self._loader = self._create_loader()
         if self.bus is not None:
             await self.bus.start()
@@ -166,7 +169,7 @@ class NodeServer:
             self.load_error = str(error)
             self.shut_down(exit_status=1)
             return
-        self.node.rdb_saver.can_save = True
+        self.node.rdb_saver.allow_saving(True)
         if self.node.replication.synchronous is not None:
             self.node.replication.synchronous.on_loading_done(self._list_data_sources(), self.node.aof.storage)
         self._loader = None
@@ -405,7 +408,7 @@ class NodeServer:
 
     def _run_unless_busy(self, action: Callable[[], None]) -> None:
         """Run `action` now or, if a Lua script has exceeded `busy-reply-threshold`, when that script has ended."""
-        if self.node.slow_path_flags & SlowPathFlags.BUSY:
+        if self.node.flags.mask & SlowPathFlags.BUSY:
             self.node.script_runner.busy.call_after_script(action)
         else:
             action()
@@ -506,11 +509,11 @@ class NodeServer:
         """
         node = self.node
         now_ms = self.clock_ms()
-        if node.slow_path_flags & SlowPathFlags.PAUSED:
-            node.expire_pauses()
+        if node.flags.mask & SlowPathFlags.PAUSED:
+            node.pause.end_expired_pauses(node.io.monotonic_ms())
         node.reply_gate.tick(monotonic_ms())
         node.replication.tick(monotonic_ms())
-        if not node.slow_path_flags & SlowPathFlags.BUSY:
+        if not node.flags.mask & SlowPathFlags.BUSY:
             if not self._expire_cycle_scheduled:
                 self._run_expire_cycle()
             node.key_access.tick()
@@ -572,7 +575,7 @@ class NodeServer:
         """Run one time slice of active expiry, and schedule another soon if many keys are expiring."""
         self._expire_cycle_scheduled = False
         stats, began_ns = self.node.stats, time.perf_counter_ns()
-        while self.node.run_active_expiry(_EXPIRE_BATCH_SIZE) > _EXPIRE_BATCH_SIZE // 4:
+        while self.node.expiry.expire_keys(_EXPIRE_BATCH_SIZE) > _EXPIRE_BATCH_SIZE // 4:
             if time.perf_counter_ns() - began_ns > _EXPIRE_BUDGET_NS:
                 stats.expired_time_cap_reached += 1
                 self._expire_cycle_scheduled = True
@@ -588,7 +591,7 @@ class NodeServer:
         Skipped while a Lua script has exceeded `busy-reply-threshold`.
         """
         self._expire_cycle_scheduled = False
-        if not self.node.slow_path_flags & SlowPathFlags.BUSY:
+        if not self.node.flags.mask & SlowPathFlags.BUSY:
             self.node.set_time(_now_ms())
             self._run_expire_cycle()
             self.node.replication.flush()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import prefer_native
 
 
 class Crc64(Protocol):
@@ -27,9 +27,4 @@ def _make_crcmod_function() -> Crc64:
 
 _POLYNOMIAL = 0x1AD93D23594C935A9
 
-if NATIVE:
-    from hashslot.node.engine.native import core
-
-    crc64: Crc64 = core.crc64
-else:
-    crc64 = _make_crcmod_function()
+crc64: Crc64 = prefer_native("crc64", None) or _make_crcmod_function()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.persistence.errors import RdbError
 
 _MAX_EXPANSION = 88
@@ -66,7 +67,6 @@ def _no_compression(data: bytes, limit: int) -> bytes | None:
 try:
     import lzf as _lzf
 except ImportError:
-    AVAILABLE = False
     compress: Compress = _no_compression
     _decompress_native: Callable[[bytes, int], bytes | None] | None = None
 else:
@@ -79,15 +79,12 @@ else:
         packed: bytes | None = _lzf.compress(data, limit - 1) if limit > 1 else None
         return packed
 
-    AVAILABLE = True
     compress = _compress_with_library
     _decompress_native = _lzf.decompress
 
-
-def set_implementation(compress_function: Compress, decompress_function: Callable[[bytes, int], bytes | None]) -> None:
-    """Replace this module's LZF routines with the given ones, which must produce the same bytes as python-neo-lzf."""
-    global AVAILABLE, compress, _decompress_native
-    AVAILABLE, compress, _decompress_native = True, compress_function, decompress_function
+compress = prefer_native("lzf_compress", compress)
+_decompress_native = prefer_native("lzf_decompress", _decompress_native)
+AVAILABLE = compress is not _no_compression
 
 
 def encode_as_literals(text: bytes) -> bytes:

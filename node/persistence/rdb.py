@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from struct import Struct
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.encodings import CHUNKED_SAVERS, LOADERS, SAVERS, VALKEY_LOADERS, describe_unsupported_type
@@ -37,8 +37,9 @@ from hashslot.node.persistence.records import (
     SlotInfo,
 )
 
-if NATIVE:
-    from hashslot.node.engine.native.core import load_rdb_keys
+_load_rdb_keys: Callable[[object, bytes, int, int, int | None], tuple[int, int]] | None = prefer_native(
+    "load_rdb_keys", None
+)
 
 SLOT_IMPORT, SLOT_INFO, FUNCTION, FUNCTION_PRE_RELEASE, MODULE_AUX = 0xF3, 0xF4, 0xF5, 0xF6, 0xF7
 KEY_NO_EVICT, HASH_TEMPLATE, KEY_METADATA = 0xF1, 0xF2, 0xF3
@@ -81,7 +82,7 @@ def make_native_key_loader(
     The function stops at a key that already exists or has expired at `now_ms`, and leaves that key to the Python
     parser. Each time, it calls `on_loaded` with the number of keys that it stored.
     """
-    if not NATIVE:
+    if _load_rdb_keys is None:
         return None
 
     def load_keys(data: bytes, position: int, end: int, db_index: int) -> int:
@@ -90,7 +91,7 @@ def make_native_key_loader(
         Return the index in `data` of the first record that was not loaded.
         """
         if db_index < len(databases):
-            position, keys = load_rdb_keys(databases[db_index].data, data, position, end, now_ms)
+            position, keys = _load_rdb_keys(databases[db_index].data, data, position, end, now_ms)
             on_loaded(keys)
         return position
 

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
@@ -31,7 +30,7 @@ from hashslot.node.persistence.records import (
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.persistence.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -106,7 +105,7 @@ def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False, verify: bo
     except (OSError, RdbError) as error:
         raise LoadError(f"{path} cannot be loaded: {error}") from error
     finally:
-        node.update_next_field_expiry()
+        node.expiry.update_next_field_expiry()
 
 
 class RdbLoader:
@@ -152,8 +151,7 @@ class RdbLoader:
             self._error = LoadError(f"Fatal error: can't open the RDB file {self._path} for reading: {error.strerror}")
             return
         node = self._node
-        node.load_progress = self
-        node.set_slow_path_flag(SlowPathFlags.LOADING, True)
+        node.loading.begin(self)
         self._is_replica = node.replication.is_replica or (node.cluster is not None and node.cluster.myself.is_replica)
         log.log(NOTICE, "Loading RDB from %s, %d bytes", self._path, self.size)
         try:
@@ -268,7 +266,7 @@ class RdbLoader:
             if node.cluster is not None and SHARD_AUX_FIELD in self._aux_fields:
                 node.cluster.on_data_loaded(self._aux_fields[SHARD_AUX_FIELD].decode("latin-1"), int(offset))
         elif offset.isdigit():
-            replication.offset = int(offset)
+            replication.restore_offset(int(offset))
         self.saved_offset = replication.offset
 
     def _load_functions(self) -> None:
@@ -284,9 +282,9 @@ class RdbLoader:
         if self._reader.empty_keys:
             log.log(NOTICE, "%d empty keys in the RDB file were skipped", self._reader.empty_keys)
         node = self._node
-        node.update_next_field_expiry()
-        node.rdb_saver.loaded_keys, node.rdb_saver.loaded_expired = self.keys, self.expired
-        node.replication.offset_is_meaningful = not self.keys or self._aux_fields.get(b"repl-offset", b"").isdigit()
+        node.expiry.update_next_field_expiry()
+        node.rdb_saver.record_load(self.keys, self.expired)
+        node.replication.set_offset_meaningful(not self.keys or self._aux_fields.get(b"repl-offset", b"").isdigit())
         node.replication.flush()
         elapsed_s = (node.io.clock_ms() - self.started_ms) / 1000
         log.log(NOTICE, "Done loading RDB, keys loaded: %d, keys expired: %d.", self.keys, self.expired)
@@ -313,6 +311,5 @@ class RdbLoader:
             self._file.close()
             self._file = None
         if error is None:
-            self._node.set_slow_path_flag(SlowPathFlags.LOADING, False)
-            self._node.load_progress = None
+            self._node.loading.end()
         self._on_done(error)

@@ -28,7 +28,7 @@ from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.persistence.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -56,10 +56,12 @@ class _BackgroundSave(Struct, eq=False):
 class RdbSaver:
     """Saves one node's data, and keeps the statistics for INFO persistence. Times are in Unix milliseconds."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, now_ms: int) -> None:
         """Create the object that runs `node`'s SAVE, BGSAVE and automatic saves, and keeps their statistics."""
         self._node = node
-        self.last_ok = True
+        self.unsaved_changes = 0
+        """The number of changes since the last save (INFO rdb_changes_since_last_save)."""
+        self.last_save_ms, self.last_ok = now_ms, True
         self.last_duration_s = -1
         self.saves = 0
         """The number of saves started."""
@@ -106,6 +108,22 @@ class RdbSaver:
             snapshot.keys_total if snapshot else 0,
         )
 
+    def count_changes(self, count: int) -> None:
+        """Add `count` changes to those since the last save, which decide when a save point is reached."""
+        self.unsaved_changes += count
+
+    def reset_changes(self) -> None:
+        """Note that the data is the same as on disk, because it has just been saved or loaded."""
+        self.unsaved_changes = 0
+
+    def allow_saving(self, is_allowed: bool) -> None:
+        """Allow or forbid replacing the files on disk. Forbid it while the data in memory is incomplete."""
+        self.can_save = is_allowed
+
+    def record_load(self, key_count: int, expired_count: int) -> None:
+        """Record for INFO how many keys were loaded from the file, and how many were skipped as expired."""
+        self.loaded_keys, self.loaded_expired = key_count, expired_count
+
     # Saving -------------------------------------------------------------------------------------------------------
 
     def save_blocking(self, *, resumable: bool = True) -> None:
@@ -122,7 +140,7 @@ class RdbSaver:
         except BaseException:
             self._record_result(False, started_ms)
             raise
-        node.dirty = 0
+        self.reset_changes()
         log.log(NOTICE, "DB saved on disk")
         self._record_result(True, started_ms)
 
@@ -170,7 +188,7 @@ class RdbSaver:
             self._node.io.call_later(delay_ms, lambda: self._run_slice(save))
             return
         self._save = None
-        self._node.dirty = max(0, self._node.dirty - save.dirty)
+        self.unsaved_changes = max(0, self.unsaved_changes - save.dirty)
         log.log(NOTICE, "Background saving terminated with success")
         self._record_result(True, save.started_ms)
 
@@ -183,7 +201,7 @@ class RdbSaver:
             save.file = SnapshotFile(self.path)
         if save.snapshot is None:
             save.snapshot = self._create_snapshot()
-            save.dirty = self._node.dirty
+            save.dirty = self.unsaved_changes
         if not save.snapshot.finished:
             if save.file.unwritten_bytes > _UNWRITTEN_MAX:
                 return _DISK_POLL_MS
@@ -220,7 +238,7 @@ class RdbSaver:
         self._last_attempt_ms = node.now_ms
         if ok:
             self.consecutive_failures = 0
-            node.last_save_ms = node.now_ms
+            self.last_save_ms = node.now_ms
         self.update_write_refusal()
 
     def reset_stats(self) -> None:
@@ -236,9 +254,9 @@ class RdbSaver:
             return
         if not self.last_ok and now_ms - self._last_attempt_ms <= _RETRY_MS:
             return
-        since_ms = now_ms - node.last_save_ms
+        since_ms = now_ms - self.last_save_ms
         for seconds, changes in node.config.save:
-            if node.dirty >= changes and since_ms > seconds * 1000:
+            if self.unsaved_changes >= changes and since_ms > seconds * 1000:
                 log.log(NOTICE, "%d changes in %d seconds. Saving...", changes, seconds)
                 self.start_background_save()
                 return
@@ -273,7 +291,7 @@ class RdbSaver:
         """Recompute whether writes are refused because the last save failed (stop-writes-on-bgsave-error)."""
         config = self._node.config
         failed = config.stop_writes_on_bgsave_error and bool(config.save) and not self.last_ok
-        self._node.set_slow_path_flag(SlowPathFlags.SAVE_FAILED, failed)
+        self._node.flags.set(SlowPathFlags.SAVE_FAILED, failed)
 
 
 def create_file_snapshot(node: Node, aux: Iterable[tuple[bytes, bytes | int]], version: int) -> IncrementalSnapshot:

@@ -9,14 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.dict_keyspace import DictKeyspace
 from hashslot.node.engine.keyspace import Database, Keys
 
-if NATIVE:
+if TYPE_CHECKING:
     from hashslot.node.engine.native.core import KeyspaceSnapshot
+
+_KeyspaceSnapshot: type[KeyspaceSnapshot] | None = prefer_native("KeyspaceSnapshot", None)
 
 _BATCH_MAX = 1024
 """The most keys in a batch. Larger slots are split into buckets of about this size."""
@@ -215,7 +217,7 @@ class BucketCursor:
         if len(keys) <= _BATCH_MAX:
             self._set_batch(keys)
             return 1
-        self.lister = _TableKeyLister() if NATIVE else _DictKeyLister()
+        self.lister = _DictKeyLister() if isinstance(keys, dict) else _TableKeyLister()
         self.listing_done = False
         self.mask = (1 << (len(keys) // _BATCH_MAX).bit_length()) - 1
         self.buckets = [[] for _ in range(self.mask + 1)]
@@ -376,9 +378,9 @@ def create_cursor(database: Database) -> BucketCursor | TableCursor:
     It is a `TableCursor`, which uses the native engine's per-key marks, or a `BucketCursor` on the Python engine or
     when three snapshots already use the marks.
     """
-    if not NATIVE:
+    if _KeyspaceSnapshot is None:
         return BucketCursor(database)
-    table_snapshot = KeyspaceSnapshot.begin(database.data) if len(database.data) else None
+    table_snapshot = _KeyspaceSnapshot.begin(database.data) if len(database.data) else None
     return (
         TableCursor(database, table_snapshot)
         if table_snapshot is not None or not len(database.data)
@@ -388,7 +390,7 @@ def create_cursor(database: Database) -> BucketCursor | TableCursor:
 
 def create_slot_cursor(database: Database, slots: Iterable[int]) -> BucketCursor | SlotCursor:
     """Return a cursor that tracks which keys in `slots` of `database` a slot migration has yet to send."""
-    table_snapshot = KeyspaceSnapshot.begin(database.data) if NATIVE and len(database.data) else None
+    table_snapshot = _KeyspaceSnapshot.begin(database.data) if _KeyspaceSnapshot and len(database.data) else None
     if table_snapshot is not None:
         return SlotCursor(database, table_snapshot, slots)
     cursor, wanted, no_keys = BucketCursor(database), set(slots), Keys()

@@ -18,8 +18,8 @@ from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecor
 from hashslot.node.replication.spool import Spool
 
 if TYPE_CHECKING:
-    from hashslot.node.replication.interfaces import Node
     from hashslot.node.replication.state import Replication
+    from hashslot.node.runtime.node import Node
 
 BYTES_PER_SLICE = 32 * 1024
 
@@ -66,7 +66,7 @@ class DiskLoad:
         node = self._node
         self._replication.discard_data()
         self._reader.bulk_loader = make_native_key_loader(node.databases)
-        node.set_slow_path_flag(SlowPathFlags.LOADING, True)
+        node.flags.set(SlowPathFlags.LOADING, True)
         node.io.continue_loading(self._load_slice)
 
     def abort(self) -> None:
@@ -78,7 +78,7 @@ class DiskLoad:
         if self._on_done is not None:
             self._on_done = None
             self._replication.discard_data()
-            self._node.set_slow_path_flag(SlowPathFlags.LOADING, False)
+            self._node.flags.set(SlowPathFlags.LOADING, False)
 
     def _load_slice(self) -> None:
         """Load the next 32 KiB of the RDB's temporary file into the node, and schedule the next call.
@@ -107,9 +107,9 @@ class DiskLoad:
         else:
             spool.close()
             self._spool = None
-            node.set_slow_path_flag(SlowPathFlags.LOADING, False)
-            node.update_next_field_expiry()
-            node.dirty += sum(map(len, node.databases))
+            node.flags.set(SlowPathFlags.LOADING, False)
+            node.expiry.update_next_field_expiry()
+            node.rdb_saver.count_changes(sum(map(len, node.databases)))
         on_done(error, self._database)
 
     def _load_chunk(self, data: bytes) -> None:

@@ -9,12 +9,13 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.engine.pause import Pauses
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaPhase
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:
-    from hashslot.node.replication.interfaces import Node
     from hashslot.node.replication.state import Replication
 
 log = logging.getLogger("hashslot")
@@ -25,9 +26,9 @@ NONE, WAITING, IN_PROGRESS = "no-failover", "waiting-for-sync", "failover-in-pro
 class StandaloneFailover:
     """The progress of a FAILOVER command. `state` is INFO's master_failover_state; addresses are (host, port)."""
 
-    def __init__(self, node: Node, replication: Replication) -> None:
+    def __init__(self, io: NodeIO, pause: Pauses, replication: Replication) -> None:
         """Create the idle state of the FAILOVER command, by which a standalone primary hands its role to a replica."""
-        self._node = node
+        self._io, self._pause = io, pause
         self._replication = replication
         self.state = NONE
         self._target: tuple[str, int] | None = None
@@ -57,10 +58,10 @@ class StandaloneFailover:
         forever) the failover is aborted, or with `force` goes ahead anyway.
         """
         self._target = target
-        self._deadline_ms = self._node.io.monotonic_ms() + timeout_ms if timeout_ms else 0
+        self._deadline_ms = self._io.monotonic_ms() + timeout_ms if timeout_ms else 0
         self._force = force
         self.state = WAITING
-        self._node.pause_for_failover(LLONG_MAX)
+        self._pause.pause_for_failover(LLONG_MAX)
         log.log(NOTICE, "FAILOVER requested to %s.", f"{target[0]}:{target[1]}" if target else "any replica")
 
     def abort(self, reason: str) -> None:
@@ -72,7 +73,7 @@ class StandaloneFailover:
         self.state = NONE
         if in_progress:
             self._replication.stop_following()
-        self._node.pause_for_failover(0)
+        self._pause.pause_for_failover(0)
 
     def tick(self, now_ms: int) -> None:
         """Advance a FAILOVER that is waiting: swap roles with the target replica once it has acknowledged the whole stream.
@@ -109,7 +110,7 @@ class StandaloneFailover:
         """Complete the failover, if any, because the target has become the primary. Paused clients resume."""
         if self.state == IN_PROGRESS:
             self.state = NONE
-            self._node.pause_for_failover(0)
+            self._pause.pause_for_failover(0)
 
     def on_psync_rejected(self) -> None:
         """Abort the failover, if any, because the target refused to become the primary."""

@@ -29,8 +29,8 @@ from hashslot.node.runtime.logs import NOTICE
 if TYPE_CHECKING:
     from hashslot.node.engine.client import Client
     from hashslot.node.engine.registry import Args
-    from hashslot.node.replication.interfaces import Node
     from hashslot.node.replication.state import Replication
+    from hashslot.node.runtime.node import Node
     from hashslot.node.settings.compound_types import BufferLimit
 
 log = logging.getLogger("hashslot")
@@ -111,7 +111,7 @@ class PrimarySide:
             self._replication.on_replica_ack(replica)
             if sync_link and self._replication.synchronous is not None:
                 self._replication.synchronous.on_ack(replica, sync_link)
-            if self._node.slow_path_flags & SlowPathFlags.TOO_FEW_REPLICAS:
+            if self._node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
                 self.refresh()
 
     def on_client_closed(self, client: Client) -> None:
@@ -523,4 +523,4 @@ class PrimarySide:
         )
         synchronous = self._replication.synchronous
         too_few = too_few or (synchronous is not None and synchronous.has_too_few_replicas)
-        self._node.set_slow_path_flag(SlowPathFlags.TOO_FEW_REPLICAS, too_few)
+        self._node.flags.set(SlowPathFlags.TOO_FEW_REPLICAS, too_few)

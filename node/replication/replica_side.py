@@ -22,6 +22,7 @@ from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecor
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad
+from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, advance_link
 from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession, SyncStep
@@ -29,8 +30,8 @@ from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.runtime.version import REPLICA_VERSION
 
 if TYPE_CHECKING:
-    from hashslot.node.replication.interfaces import Node
     from hashslot.node.replication.state import Replication
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -62,8 +63,7 @@ class ReplicaSide:
         """
         self.host = host
         self.port = port
-        self.state = "connect"
-        """The link state as ROLE reports it: connect, connecting, handshake, sync or connected."""
+        self.state = ReplicaLinkState.WAITING
         self.retry_ms = _RETRY_FIRST_MS
         self.client: Client | None = None
         """The client that represents the primary while the link is up."""
@@ -88,7 +88,7 @@ class ReplicaSide:
         self._sync: sync_session.FullResync | None = None
         self._sync_read = 0
         self._sync_size = 0
-        self._stopped = self._draining = False
+        self._draining = False
         self._extra_acks_left = 0
         self._acked_offset = 0
         self._set_aside_id = ""
@@ -115,7 +115,12 @@ class ReplicaSide:
     @property
     def is_connected(self) -> bool:
         """Whether the link is up and the stream is being applied."""
-        return self.state == "connected"
+        return self.state is ReplicaLinkState.STREAMING
+
+    @property
+    def is_syncing(self) -> bool:
+        """Whether the payload of a full sync is being received or loaded."""
+        return self.state is ReplicaLinkState.SYNCING
 
     @property
     def last_contact_ms(self) -> int | None:
@@ -133,8 +138,8 @@ class ReplicaSide:
         self._stalled_ms = None
 
     def on_connecting(self) -> None:
-        """Set the link state to "connecting" and restart the idle timer, as an attempt to connect to the primary begins."""
-        self.state = "connecting"
+        """Restart the idle timer, as an attempt to connect to the primary begins."""
+        self.state = advance_link(self.state, LinkEvent.ATTEMPT)
         self._last_io_ms = self._node.io.monotonic_ms()
 
     def on_connected(
@@ -145,7 +150,10 @@ class ReplicaSide:
         `close` closes the connection and calls `on_disconnected` before it returns. `read_rest` returns bytes that have
         reached the socket but were not read.
         """
-        self.state = "handshake"
+        self.state = advance_link(self.state, LinkEvent.OPEN)
+        if self.state is ReplicaLinkState.STOPPED:
+            close()
+            return
         self._send, self._close, self._read_rest = send, close, read_rest
         self._last_io_ms = self._node.io.monotonic_ms()
         has_data = any(map(len, self._node.databases))
@@ -213,7 +221,7 @@ class ReplicaSide:
         if not self._unprocessed or self._session is None:
             return False
         data = self._unprocessed[0]
-        slice_bytes = BYTES_PER_SLICE if self.state == "sync" else _FIRST_BYTES
+        slice_bytes = BYTES_PER_SLICE if self.is_syncing else _FIRST_BYTES
         size = len(data) if self._session.step is SyncStep.STREAM else slice_bytes
         data, self._unprocessed[:1] = data[:size], [data[size:]] if len(data) > size else []
         for event in self._session.feed(data):
@@ -232,14 +240,14 @@ class ReplicaSide:
 
         `reason` is logged. The delay before the next attempt doubles, up to a limit, if the link never came up.
         """
-        if self._stopped:
+        if self.state is ReplicaLinkState.STOPPED:
             return
         if self._session is not None and reason:
             log.log(NOTICE, "Connection with master lost: %s", reason)
         if self.client is not None:
             self.client.send = _discard_output
             self._send = None
-            if not self._node.slow_path_flags & SlowPathFlags.BUSY:
+            if not self._node.flags.mask & SlowPathFlags.BUSY:
                 self._drain()  # Data that was received must not be lost with the connection.
         if self.is_connected:
             self._down_since_ms = self._node.io.monotonic_ms()
@@ -247,7 +255,7 @@ class ReplicaSide:
         else:
             self.retry_ms = min(self.retry_ms * 2, _RETRY_MAX_MS)
         self._reset_connection_state()
-        self.state = "connect"
+        self.state = advance_link(self.state, LinkEvent.LOSS)
         self._replication.refresh()
 
     @property
@@ -257,7 +265,7 @@ class ReplicaSide:
         It must while a script is busy, CLIENT PAUSE is active, or too much AOF data is waiting for the disk.
         """
         paused, recorder = self.client is not None and self._node.pause.pauses_replication, self._replication.recorder
-        return paused or bool(self._node.slow_path_flags & SlowPathFlags.BUSY) or (recorder is not None and recorder.is_full)
+        return paused or bool(self._node.flags.mask & SlowPathFlags.BUSY) or (recorder is not None and recorder.is_full)
 
     def drain_before_promotion(self) -> None:
         """Apply everything that has arrived from the primary, including bytes that are still unread in the socket."""
@@ -278,7 +286,7 @@ class ReplicaSide:
 
     def stop(self) -> None:
         """Stop replicating and close the connection. Safe to call twice."""
-        self._stopped = True
+        self.state = advance_link(self.state, LinkEvent.STOP)
         close = self._close
         self._abort_disk_load()
         self._reset_connection_state()
@@ -354,13 +362,13 @@ class ReplicaSide:
                 log.log(NOTICE, "Successful partial resynchronization with master.")
                 self._replication.failover.on_psync_accepted()
                 self._replication.switch_replid(replid or self._replication.id)
-                self._replication.offset_is_meaningful = True
+                self._replication.set_offset_meaningful(True)
                 self._replication.open_backlog()
                 self._start_streaming()
             case sync_session.SyncFailed(reason, refused):
                 if refused:
                     self._replication.failover.on_psync_rejected()
-                if not self._stopped:
+                if self.state is not ReplicaLinkState.STOPPED:
                     self._disconnect(reason)
 
     def _accepts_primary(self, offer: sync_session.FullResync | sync_session.PartialResync) -> bool:
@@ -376,7 +384,7 @@ class ReplicaSide:
         if self._may_have_unique_writes(offer) and self._set_aside_id != replication.id:
             self._set_aside_id = replication.id
             set_files_aside(node.config, replication.offset)
-        self.state = "sync"
+        self.state = advance_link(self.state, LinkEvent.FULL_SYNC)
         self._sync = offer
         self._sync_read = self._sync_size = 0
         self._imports, self._library_sources = [], []
@@ -441,8 +449,8 @@ class ReplicaSide:
             database.swap(temp_database)
             node.memory.drop_database(temp_database)
         node.tracking.invalidate_all()
-        node.update_next_field_expiry()
-        node.dirty += sum(map(len, node.databases))
+        node.expiry.update_next_field_expiry()
+        node.rdb_saver.count_changes(sum(map(len, node.databases)))
         self._temp_databases, self._sync = [], None
         self._has_history = True
         self._extra_acks_left = _EXTRA_ACKS
@@ -468,7 +476,7 @@ class ReplicaSide:
         self._has_history = True
         self.database = node.databases[database if database < len(node.databases) else 0]
         log.log(NOTICE, "MASTER <-> REPLICA sync: Finished with success")
-        if self._session is not None:
+        if self.is_syncing:
             self._extra_acks_left = _EXTRA_ACKS
             self._last_io_ms = node.io.monotonic_ms()
             self._start_streaming()
@@ -495,7 +503,7 @@ class ReplicaSide:
         client.send = self._send
         client.close = self._close
         self.client = client
-        self.state = "connected"
+        self.state = advance_link(self.state, LinkEvent.STREAM)
         self._down_since_ms = self._stalled_ms = None
         self.retry_ms = _RETRY_FIRST_MS
         self._replication.refresh()
@@ -621,18 +629,17 @@ class ReplicaSide:
     def info(self, now_ms: int) -> dict[str, str | int]:
         """Return the fields of INFO replication that only a replica has, in Redis 7.2's order."""
         config = self._node.config
-        syncing = self.state == "sync"
         offset = self._replication.offset
         fields: dict[str, str | int] = {
             "master_host": self.host,
             "master_port": self.port,
             "master_link_status": "up" if self.is_connected else "down",
             "master_last_io_seconds_ago": max(0, now_ms - self._last_io_ms) // 1000 if self.is_connected else -1,
-            "master_sync_in_progress": int(syncing),
+            "master_sync_in_progress": int(self.is_syncing),
             "slave_read_repl_offset": offset + self._unapplied_bytes,
             "slave_repl_offset": offset,
         }
-        if syncing:
+        if self.is_syncing:
             left = self._sync_size - self._sync_read if self._sync_size else -1
             percent = 100 * self._sync_read / self._sync_size if self._sync_size else 0
             fields |= {
@@ -655,7 +662,7 @@ class ReplicaSide:
     def role(self) -> list[resp.Reply]:
         """Return the reply to ROLE."""
         offset = self._replication.offset if self.client is not None else -1
-        return [b"slave", self.host.encode(), self.port, self.state.encode(), offset]
+        return [b"slave", self.host.encode(), self.port, self.state.value.encode(), offset]
 
 
 def _apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> None:

@@ -7,10 +7,12 @@ and go to the backlog and the replicas in one batch per event-loop iteration (`f
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
+from hashslot.node.clients.disconnect import disconnect_blocked_clients
 from hashslot.node.clients.redirects import update_all_redirect_flags
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import SlowPathFlags
@@ -35,7 +37,8 @@ from hashslot.node.runtime.version import REDIS_VERSION
 if TYPE_CHECKING:
     from hashslot.node.engine.client import Client
     from hashslot.node.engine.registry import Args
-    from hashslot.node.replication.interfaces import Node, StreamRecorder
+    from hashslot.node.replication.recorder import StreamRecorder
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -70,10 +73,10 @@ class Replication:
         self.is_feeding = False
         """Whether writes are appended to the stream: on a primary, once it has a backlog."""
         self.backlog: Backlog | None = None
-        self._pending: list[bytes] = []
+        self.pending: list[bytes] = []
         self._pending_bytes = 0
-        self._selected = -1
-        self._acks_requested = False
+        self.selected_database = -1
+        self.acks_requested = False
         self.offset_is_meaningful = True
         """Whether the offset reflects how much data the node has. False after loading a file that has no offset."""
         self._loaded_database = 0
@@ -94,20 +97,36 @@ class Replication:
         self.synchronous = None if node.cluster is None else SynchronousReplication(node, self, node.cluster)
         self.primary_side = PrimarySide(node, self)
         """Manages this node's replicas."""
-        self.failover = StandaloneFailover(node, self)
-        self.writable_replica_expiry = WritableReplicaExpiry(node)
+        self.failover = StandaloneFailover(node.io, node.pause, self)
+        self.writable_replica_expiry = WritableReplicaExpiry(
+            node.config, node.context, node.databases, node.flags, node.observers
+        )
         self.replica_side: ReplicaSide | None = None
         """The link to this node's primary, or None if this node is a primary."""
         self.on_link_up: Callable[[], None] = lambda: None
         """Called when the link to the primary comes up, so that the cluster can react at once."""
         self.on_replica_ack: Callable[[ConnectedReplica], None] = lambda replica: None
-        """Called when an online replica acknowledges an offset. Set by the cluster."""
+        """Called when an online replica acknowledges an offset."""
         self.accepts_history: Callable[[int], bool] = lambda offset: True
-        """Returns whether a full sync of another history, at the given offset, may replace the data. Set by the cluster."""
+        """Returns whether a full sync of another history, at the given offset, may replace the data."""
         node.config.on_change("repl-backlog-size", self._resize_backlog)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
             node.config.on_change(name, self._on_limits_changed)
         node.config.on_change("replica-serve-stale-data", self._on_limits_changed)
+
+    def attach_native(self, apply: Callable[[Client, bytes, int], int]) -> None:
+        """Let the native engine's function `apply` run the commands of the primary and of the AOF that have a fast path."""
+        self.native_apply = apply
+
+    def attach_cluster(
+        self,
+        *,
+        accepts_history: Callable[[int], bool],
+        on_link_up: Callable[[], None],
+        on_replica_ack: Callable[[ConnectedReplica], None],
+    ) -> None:
+        """Give the cluster its say in full syncs, and notify it of replication events. See the attributes of these names."""
+        self.accepts_history, self.on_link_up, self.on_replica_ack = accepts_history, on_link_up, on_replica_ack
 
     # The stream ---------------------------------------------------------------------------------------------------
 
@@ -136,8 +155,8 @@ class Replication:
 
     def _select(self, database: int) -> None:
         """Append SELECT `database` to the replication stream, unless the stream already has that database selected."""
-        if database != self._selected:
-            self._selected = database
+        if database != self.selected_database:
+            self.selected_database = database
             self._append(resp.encode_request([b"SELECT", b"%d" % database]))
 
     def feed_atomic(self, group: CommandGroup) -> None:
@@ -167,7 +186,7 @@ class Replication:
         if self.recorder is None or for_replicas == for_aof:
             self.feed_atomic(for_replicas)
             return
-        if self._pending:
+        if self.pending:
             self._dispatch_pending()
         self._skips_recorder = True
         try:
@@ -176,7 +195,7 @@ class Replication:
         finally:
             self._skips_recorder = False
         self.recorder.record_instead(for_aof)
-        self._pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
+        self.pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
 
     def _require_level(self, level: FeatureLevel, args: Args, database: int, size: int) -> None:
         """Disconnect the replicas that cannot apply the write command `args`, which needs the features of `level`.
@@ -184,7 +203,7 @@ class Replication:
         The replication stream buffered so far is sent first. `size` is the number of bytes about to be appended for the
         command, which ran on `database`.
         """
-        if self._pending:
+        if self.pending:
             self._dispatch_pending()
         self.primary_side.require_level(level, args, database, self.offset + size)
 
@@ -202,19 +221,19 @@ class Replication:
 
         The buffer is sent at the next `flush`, or at once if it exceeds 256 KiB.
         """
-        self._pending.append(data)
+        self.pending.append(data)
         self._pending_bytes += len(data)
         self.offset += len(data)
         if self._pending_bytes > _BATCH_BYTES:
             self._dispatch_pending()
-            self._pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
+            self.pending.append(b"")  # Keep the batch non-empty, so that replies still wait for the iteration's end.
 
     def _dispatch_pending(self) -> None:
         """Pass the buffered bytes of the replication stream to the backlog, the replicas and the AOF,
         and clear the buffer.
         """
-        data = self._pending[0] if len(self._pending) == 1 else b"".join(self._pending)
-        self._pending.clear()
+        data = self.pending[0] if len(self.pending) == 1 else b"".join(self.pending)
+        self.pending.clear()
         self._pending_bytes = 0
         if not data:
             return
@@ -230,18 +249,18 @@ class Replication:
         AOF to be written.
         """
         recorder = self.recorder
-        return bool(self._pending) or self._acks_requested or (recorder is not None and recorder.has_unflushed_data)
+        return bool(self.pending) or self.acks_requested or (recorder is not None and recorder.has_unflushed_data)
 
     def flush(self) -> None:
         """Pass the buffered bytes of the replication stream to the backlog, the replicas and the AOF.
 
         If `request_acks` was called, REPLCONF GETACK is appended first.
         """
-        if self._acks_requested and not self._is_stream_frozen:
-            self._acks_requested = False
+        if self.acks_requested and not self._is_stream_frozen:
+            self.acks_requested = False
             if self.is_feeding:
                 self._append(_GETACK)
-        if self._pending:
+        if self.pending:
             self._dispatch_pending()
         self.primary_side.update_direct_links()
 
@@ -273,14 +292,14 @@ class Replication:
 
     def request_acks(self) -> None:
         """Ask all replicas for their offset (for WAIT). Requests in the same event-loop iteration share one GETACK."""
-        self._acks_requested = self.is_feeding and bool(self.primary_side.replicas)
+        self.acks_requested = self.is_feeding and bool(self.primary_side.replicas)
 
     def force_select(self) -> None:
         """Make the replication stream send SELECT before its next command, even if the database has not changed.
 
         A replica that starts a full sync has not seen the previous SELECT.
         """
-        self._selected = -1
+        self.selected_database = -1
 
     @property
     def stream_database(self) -> int:
@@ -288,7 +307,7 @@ class Replication:
         replica_side = self.replica_side
         if replica_side is not None:
             return (replica_side.client or replica_side).database.index
-        return max(self._selected, 0)
+        return max(self.selected_database, 0)
 
     # Persistence ------------------------------------------------------------------------------------------------------
 
@@ -310,7 +329,7 @@ class Replication:
         """
         self.offset = offset
         self.backlog = Backlog(self._node.config.repl_backlog_size, offset)
-        self._selected = -1
+        self.selected_database = -1
         if as_replica:
             self.id = replid
             self.second_id, self.second_offset = NO_ID, -1
@@ -320,6 +339,23 @@ class Replication:
             self.second_id, self.second_offset = replid, offset + 1
             self.is_feeding = True
         self.primary_side.last_seen_ms = self._node.io.monotonic_ms()
+
+    def restore_offset(self, offset: int) -> None:
+        """Take the `offset` of loaded data that has no replication ID, and so cannot be resynced partially."""
+        self.offset = offset
+
+    def set_offset_meaningful(self, is_meaningful: bool) -> None:
+        """Record whether the offset reflects how much data the node has."""
+        self.offset_is_meaningful = is_meaningful
+
+    @contextmanager
+    def mute(self) -> Iterator[None]:
+        """Keep the writes of the `with` block from the replicas and the AOF."""
+        was_feeding, self.is_feeding = self.is_feeding, False
+        try:
+            yield
+        finally:
+            self.is_feeding = was_feeding
 
     def on_loading_done(self) -> None:
         """Resume replication after the data was loaded at startup.
@@ -368,7 +404,7 @@ class Replication:
             self.id = random_id(self._node.random)
             self.second_id, self.second_offset = NO_ID, -1
         self.backlog = Backlog(self._node.config.repl_backlog_size, self.offset)
-        self._selected = -1
+        self.selected_database = -1
         self.is_feeding = self.replica_side is None
 
     def close_backlog(self) -> None:
@@ -378,7 +414,7 @@ class Replication:
         """
         self.backlog = None
         self.is_feeding = False
-        self._pending.clear()
+        self.pending.clear()
         self._pending_bytes = 0
         self.id = random_id(self._node.random)
         self.second_id, self.second_offset = NO_ID, -1
@@ -402,7 +438,7 @@ class Replication:
         The node keeps its data until a full sync replaces it.
         """
         node = self._node
-        self._acks_requested = False  # A GETACK would put this node ahead of its successor and force a full sync.
+        self.acks_requested = False  # A GETACK would put this node ahead of its successor and force a full sync.
         self.flush()
         previous = self.replica_side
         if previous is not None and (previous.host, previous.port) == (host, port):
@@ -411,20 +447,20 @@ class Replication:
             previous.stop()
             database = previous.database
         else:
-            database = node.databases[max(self._selected, 0)]
+            database = node.databases[max(self.selected_database, 0)]
             if node.clustered and self.second_offset == self.offset + 1:
                 # Nothing was written under this node's own ID, so its successor may be able to continue the earlier one.
                 self.id, self.second_id, self.second_offset = self.second_id, NO_ID, -1
         self.is_feeding = False
         self.replica_side = ReplicaSide(node, self, host, port, database)
-        node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+        node.flags.set(SlowPathFlags.REPLICA, True)
         update_all_redirect_flags(node)
         self.refresh()
         if not node.clustered:  # A cluster stores this in nodes.conf; it must stay out of the configuration file.
             node.config.load("replicaof", [host, str(port)])
-        if not node.slow_path_flags & SlowPathFlags.LOADING:
+        if not node.flags.mask & SlowPathFlags.LOADING:
             node.io.connect_to_primary(host, port)
-        node.blocking.disconnect_all()
+        disconnect_blocked_clients(node)
         log.log(NOTICE, "REPLICAOF %s:%d enabled", host, port)
 
     def stop_following(self) -> None:
@@ -436,18 +472,18 @@ class Replication:
         replica_side.drain_before_promotion()
         replica_side.stop()
         self.replica_side = None
-        node.rdb_saver.can_save = not node.slow_path_flags & SlowPathFlags.LOADING
+        node.rdb_saver.allow_saving(not node.flags.mask & SlowPathFlags.LOADING)
         node.io.disconnect_from_primary()
         self.second_id, self.second_offset = self.id, self.offset + 1
         self.id = random_id(node.random)
-        self._selected = -1
+        self.selected_database = -1
         self.is_feeding = self.backlog is not None
         self.set_recorder(self.recorder)
         if self.recorder is not None:
             self.recorder.on_promoted()
         self.primary_side.disconnect_all()
         self.primary_side.last_seen_ms = node.io.monotonic_ms()
-        node.set_slow_path_flag(SlowPathFlags.REPLICA, False)
+        node.flags.set(SlowPathFlags.REPLICA, False)
         update_all_redirect_flags(node)
         self.refresh()
         node.config.load("replicaof", ["no", "one"])
@@ -461,7 +497,7 @@ class Replication:
         self.primary_side.disconnect_all()
         self.held_replies.drop_all()
         self.id, self.offset, self.offset_is_meaningful = replid, offset, True
-        self._node.rdb_saver.can_save = True
+        self._node.rdb_saver.allow_saving(True)
         self.primary_side.reset_required_levels()
         self.second_id, self.second_offset = NO_ID, -1
         self.backlog = Backlog(self._node.config.repl_backlog_size, offset)
@@ -479,13 +515,13 @@ class Replication:
         self.primary_side.abort_syncs()
         self.primary_side.disconnect_all()
         self.backlog = None
-        self.offset_is_meaningful = node.rdb_saver.can_save = False
+        self.offset_is_meaningful = False
+        node.rdb_saver.allow_saving(False)
         self.held_replies.drop_all()
         if self.recorder is not None:
             self.recorder.on_data_discarded()
         for database in node.databases:
-            for observer in node.observers:
-                observer.on_database_replaced(database, None)
+            node.observers.notify_replaced(database, None)
             node.memory.drop_database(database)
         node.tracking.invalidate_all()
 
@@ -509,7 +545,7 @@ class Replication:
         on or off.
         """
         stale = self.replica_side is not None and not self.replica_side.is_connected
-        self._node.set_slow_path_flag(SlowPathFlags.STALE, stale and not self._node.config.replica_serve_stale_data)
+        self._node.flags.set(SlowPathFlags.STALE, stale and not self._node.config.replica_serve_stale_data)
         self.writable_replica_expiry.refresh()
         self.primary_side.refresh()
 

@@ -19,8 +19,8 @@ from hashslot.gossip.sync_status import SyncStage
 
 if TYPE_CHECKING:
     from hashslot.node.replication.connected_replica import ConnectedReplica
-    from hashslot.node.replication.interfaces import Node
     from hashslot.node.replication.state import Replication
+    from hashslot.node.runtime.node import Node
 
 HOLD_TIMEOUTS = 2
 """Held replies become UNCOMMITTED errors after this many node timeouts without a commit."""

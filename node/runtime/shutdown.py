@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster import sync_queries
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.resp import NO_REPLY, Reply
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage
 from hashslot.node.text.numbers import LLONG_MAX
@@ -24,7 +24,7 @@ from hashslot.node.text.numbers import LLONG_MAX
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from hashslot.node.commands.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -69,7 +69,7 @@ class ShutdownController:
         node = self._node
         if self.is_exiting:
             return NO_REPLY
-        if node.slow_path_flags & SlowPathFlags.BUSY:
+        if node.flags.mask & SlowPathFlags.BUSY:
             if "nosave" not in flags:
                 raise CommandError(node.script_runner.busy_error)
             flags = {*flags, "now"}  # Do not wait for replicas to receive a partly executed script.
@@ -88,7 +88,7 @@ class ShutdownController:
             log.warning("Waiting for %d lagging replicas before shutting down.", lagging)
             wait_ms = node.config.shutdown_timeout * 1000
             self._deadline_ms = node.io.monotonic_ms() + wait_ms
-            node.pause_clients(node.now_ms + wait_ms, only_writes=True)
+            node.pause.pause_clients(node.now_ms + wait_ms, only_writes=True)
             node.replication.request_acks()
         deferred = Deferred(blocks_client=True)
         self._pending_replies.append(deferred)
@@ -171,7 +171,7 @@ class ShutdownController:
                 self._cancel()
                 raise CommandError(SHUTDOWN_FAILED)
         saver = node.rdb_saver
-        is_loading = bool(node.slow_path_flags & SlowPathFlags.LOADING)
+        is_loading = bool(node.flags.mask & SlowPathFlags.LOADING)
         storage = [FSYNCED_AOF] if node.aof.is_enabled and saver.can_save else []
         if saver.can_save and not is_loading and ("save" in flags or (saver.has_save_points and "nosave" not in flags)):
             log.warning("Saving the final RDB snapshot before exiting.")
@@ -189,7 +189,7 @@ class ShutdownController:
         self.is_exiting = True
         if storage and is_flushed and not is_loading and node.replication.synchronous is not None:
             node.replication.synchronous.set_storage(" ".join(storage))
-        node.pause_clients(LLONG_MAX, only_writes=True)
+        node.pause.pause_clients(LLONG_MAX, only_writes=True)
         node.io.shut_down(restart=restart)
         for deferred in self._pending_replies:
             deferred.resolve(NO_REPLY)
@@ -201,7 +201,7 @@ class ShutdownController:
         Raises: CommandError, after cancelling the shutdown, if that fails and "force" is not set.
         """
         try:
-            if not self._node.slow_path_flags & SlowPathFlags.LOADING:
+            if not self._node.flags.mask & SlowPathFlags.LOADING:
                 self._node.aof.flush_on_shutdown()
         except OSError as error:
             log.warning("Error trying to write the append-only file, can't exit: %s", error)
@@ -217,6 +217,6 @@ class ShutdownController:
         self._is_failing_over = self._has_failed_over = False
         if self._deadline_ms:
             self._deadline_ms = 0
-            self._node.unpause_clients()
+            self._node.pause.unpause_clients()
         for deferred in waiting:
             deferred.resolve(CommandError(SHUTDOWN_FAILED))

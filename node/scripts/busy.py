@@ -15,15 +15,15 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
 
 if TYPE_CHECKING:
     from greenlet import greenlet
 
-    from hashslot.node.scripts.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -112,6 +112,10 @@ class BusyScript:
         self._in_worker = threshold_ms > 0
         return self._in_worker
 
+    def attach_native(self, native: NativeScripts) -> None:
+        """Let the `native` engine serve the commands of a suspended script that it has started."""
+        self.native = native
+
     def begin_native(self, elapsed_ns: int) -> None:
         """Supervise a script that has been running in the native engine's greenlet for `elapsed_ns`, until `end`."""
         self._start_clock(elapsed_ns)
@@ -183,7 +187,7 @@ class BusyScript:
         context.discard_effects()
         context.may_block, context.is_retry = True, False
         self.is_suspended = True
-        node.set_slow_path_flag(SlowPathFlags.BUSY, True)
+        node.flags.set(SlowPathFlags.BUSY, True)
         node.io.call_soon(self._resume)
 
     def _resume(self) -> None:
@@ -196,7 +200,7 @@ class BusyScript:
         now_ms = context.now_ms  # The script keeps seeing the time at which it started.
         for name, value in zip(_CONTEXT_FIELDS, self._saved_context, strict=True):
             setattr(context, name, value)
-        node.set_slow_path_flag(SlowPathFlags.BUSY, False)
+        node.flags.set(SlowPathFlags.BUSY, False)
         self._slice_ends_ns = node.io.ticks_ns() + SLICE_NS
         if self.native is not None:
             self.native.begin_slice(context.client)
@@ -217,7 +221,7 @@ class BusyScript:
         except Exception:
             log.exception("Internal error in a script")
             reply = CommandError("ERR internal error, see the log of this node")
-        node.dirty += context.dirty
+        node.rdb_saver.count_changes(context.dirty)
         context.discard_effects()
         context.may_block = True
         self._reply.resolve(reply)

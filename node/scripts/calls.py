@@ -20,8 +20,8 @@ from hashslot.cluster.slots import key_slot
 from hashslot.node.engine import errors, resp
 from hashslot.node.engine.admission import check_script_call
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.propagation import REPL_ALL
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Reply
@@ -32,8 +32,8 @@ from hashslot.node.scripts.source import FLAGS, ScriptFlag
 from hashslot.node.text.numbers import format_double
 
 if TYPE_CHECKING:
+    from hashslot.node.runtime.node import Node
     from hashslot.node.scripts.debugger import Debugger
-    from hashslot.node.scripts.interfaces import Node
 
 log = logging.getLogger("hashslot")
 
@@ -112,7 +112,7 @@ class ScriptCalls:
             "call_with_table": self._call_with_table,
             "log": _log,
             "sha1hex": _sha1hex,
-            "set_replication": self._node.set_propagation_targets,
+            "set_replication": self._node.propagator.set_targets,
             "may_run": self._check_acl,
             "flags": " ".join(FLAGS).encode(),
             "both_bits": operator.and_,
@@ -141,7 +141,7 @@ class ScriptCalls:
     def end(self) -> None:
         """Undo the SELECT and `redis.set_repl` of a script that has ended."""
         self.client.database = self._database
-        self._node.set_propagation_targets(REPL_ALL)
+        self._node.propagator.set_targets(REPL_ALL)
 
     # redis.call -------------------------------------------------------------------------------------------------------
 
@@ -257,14 +257,14 @@ class ScriptCalls:
             may not use.
         """
         node, client = self._node, self.client
-        if node.slow_path_flags & _MIGRATING and command.flags & Flag.WRITE:
+        if node.flags.mask & _MIGRATING and command.flags & Flag.WRITE:
             migrating = node.key_transit.must_postpone(client, command, args) or node.migrations.must_postpone(
                 client, command, args
             )
             if migrating:
                 raise CommandError(KEY_MIGRATING)
         keys = command.get_keys(args) if node.clustered and command.key_index else []
-        flags = client.slow_path_flags | node.slow_path_flags
+        flags = client.slow_path_flags | node.flags.mask
         if keys and key_slot(keys[0]) == self.slot:
             flags |= SlowPathFlags.ASKING  # The client passed the ASKING check when EVAL was admitted.
         try:

@@ -5,18 +5,19 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Protocol
 
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.resp import Reply
 from hashslot.node.scripts.script_cache import NO_SCRIPT
 
 if TYPE_CHECKING:
+    from hashslot.node.runtime.node import Node
     from hashslot.node.scripts.debugger import DebuggerConnection
-    from hashslot.node.scripts.interfaces import Node
 
 log = logging.getLogger("hashslot")
 
@@ -39,10 +40,13 @@ class ScriptDebugMode:
     """Implements SCRIPT DEBUG for a node, and runs the scripts of clients that have enabled it."""
 
     def __init__(self, node: Node) -> None:
-        """Create `node`'s handler for SCRIPT DEBUG. The server must set `sessions` before a script can be debugged."""
+        """Create `node`'s handler for SCRIPT DEBUG. The server must call `attach_host` before a script can be debugged."""
         self._node = node
-        self.sessions: DebugSessionHost
-        """Set by the server process that hosts the node."""
+        self._sessions: DebugSessionHost
+
+    def attach_host(self, sessions: DebugSessionHost) -> None:
+        """Run debugging sessions with the I/O of `sessions`."""
+        self._sessions = sessions
 
     def set_mode(self, client: Client, arg: bytes) -> None:
         """Set the client's debug mode to `arg`: YES, SYNC or NO.
@@ -68,7 +72,7 @@ class ScriptDebugMode:
         if client.slow_path_flags & SlowPathFlags.QUEUEING:
             raise CommandError("ERR Cannot debug a script inside MULTI. Send EVAL on its own, or run SCRIPT DEBUG NO first.")
         apart, reply = not client.debugs_synchronously, Deferred(blocks_client=True)
-        self.sessions.start_session(
+        self._sessions.start_session(
             client, lambda connection: self._run_session(client, command, args, connection, apart), reply, forked=apart
         )
         return reply
@@ -82,10 +86,8 @@ class ScriptDebugMode:
         """
         node = self._node
         node.io.clock_ms()
-        if forked:
-            node.replication.is_feeding = False  # A fork's writes are discarded, so they must not reach replicas or the AOF.
         reply: Reply
-        with node.script_runner.attach_debugger(args[1], connection):
+        with node.replication.mute() if forked else nullcontext(), node.script_runner.attach_debugger(args[1], connection):
             try:
                 node.executor.bind_context(
                     client, command, args, int(SlowPathFlags.ASKING)
@@ -97,6 +99,6 @@ class ScriptDebugMode:
             except Exception:
                 log.exception("Internal error while debugging a script")
                 reply = CommandError("ERR internal error, see the log of this node")
-        node.dirty += node.context.dirty
+        node.rdb_saver.count_changes(node.context.dirty)
         node.context.discard_effects()
         return reply

@@ -16,13 +16,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lupa import lua51
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.registry import Args
 from hashslot.node.scripts import limits
 from hashslot.node.scripts.rewriting import prepare_source
 
-if NATIVE or TYPE_CHECKING:
-    from hashslot.node.engine.native import core
+if TYPE_CHECKING:
+    from hashslot.node.engine.native.core import NativeLua
+
+_NativeLua: type[NativeLua] | None = prefer_native("NativeLua", None)
 
 log = logging.getLogger("hashslot")
 
@@ -95,13 +97,13 @@ class Interpreter:
             attribute_handlers=(_deny_attribute_access, _deny_attribute_access),
             max_memory=limits.ALLOCATION_MAX,
         )
-        open_native = self._find_native_libraries() if NATIVE else None
+        open_native = self._find_native_libraries() if _NativeLua else None
         names = ("checks",) if open_native else ("checks", *_LIBRARY_MODULES)
         modules = self._make_table({name: self._compile_module(name) for name in names})
         values = self._make_table({**host, **_CONSTANTS, "prepare_source": prepare_source})
         self._exports = exports = self._compile_module("sandbox")(values, modules, open_native)
         self._run, self._run_with_tables = exports[b"run"], exports[b"run_with_tables"]
-        self.native = core.NativeLua(lua, exports[b"native_address"], runner) if open_native else None
+        self.native = _NativeLua(lua, exports[b"native_address"], runner) if _NativeLua and open_native else None
         """The native side of the state, or None if the libraries are those written in Lua."""
         self.get_memory_used = self.native.get_memory_used if self.native else lua.get_memory_used
         # Replace the thread's global environment, so that code that inherits it finds only an empty table.
@@ -112,6 +114,8 @@ class Interpreter:
 
     def _find_native_libraries(self) -> Any:
         """Return the Lua function that opens the native libraries, or None if they cannot be used."""
+        from hashslot.node.engine.native import core
+
         if core.prepare_native_lua(os.fsencode(lua51.__file__)):
             found = self._lua.execute(b"return (package.loadlib(..., 'hashslot_open_lua'))", os.fsencode(core.__file__))
             if found is not None:

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from hashslot.node.engine.admission import check_script_start
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import EncodedReply, Reply
 from hashslot.node.scripts import limits
@@ -24,8 +24,8 @@ from hashslot.node.scripts.source import ScriptFlag, to_command_flags
 if TYPE_CHECKING:
     from greenlet import greenlet
 
+    from hashslot.node.runtime.node import Node
     from hashslot.node.scripts.debugger import DebuggerConnection
-    from hashslot.node.scripts.interfaces import Node
     from hashslot.node.scripts.interpreter import Failure, Interpreter, Outcome, RegisteredFunction
 
 _DECLARABLE_FLAGS = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM | Flag.STALE)
@@ -248,7 +248,7 @@ class ScriptRunner:
         if may_block:
             context.atomic_time_us = 0
         try:
-            with node.propagate_atomically():
+            with node.propagator.group_writes():
                 outcome = self.interpreter.run(script.index, client.resp, count, request)
         finally:
             context.may_block, self.busy.request = may_block, []

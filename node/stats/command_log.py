@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.registry import Args, Command, CommandTable, Flag
+from hashslot.node.settings.config import Config
+from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.stats.slot_stats import compute_request_size
 from hashslot.node.text.numbers import LLONG_MAX
-
-if TYPE_CHECKING:
-    from hashslot.node.stats.interfaces import Node
 
 _ARGS_MAX = 32
 _ARG_MAX = 128
@@ -118,13 +118,20 @@ class CommandLog:
     reaches one. The constructor takes a function that redacts passwords in a request.
     """
 
-    def __init__(self, node: Node, without_passwords: Callable[[Args], Args]) -> None:
+    def __init__(
+        self,
+        config: Config,
+        context: Context,
+        commands: CommandTable,
+        latency: LatencyMonitor,
+        redact: Callable[[Args], Args],
+    ) -> None:
         """Create the node's slow, large-request and large-reply logs, which follow their settings from now on.
 
-        `without_passwords` redacts the passwords in a request before it is logged.
+        `redact` removes the passwords from a request before it is logged.
         """
-        config = node.config
-        self._node, self._without_passwords = node, without_passwords
+        self._redact = redact
+        self._config, self._context, self._commands, self._latency = config, context, commands, latency
         self.slow = ThresholdLog(config.slowlog_log_slower_than, config.slowlog_max_len)
         self.requests = ThresholdLog(config.commandlog_request_larger_than, config.commandlog_large_request_max_len)
         self.replies = ThresholdLog(config.commandlog_reply_larger_than, config.commandlog_large_reply_max_len)
@@ -148,7 +155,7 @@ class CommandLog:
 
     def _on_setting_changed(self, _value: object) -> None:
         """Recompute the thresholds and log lengths from the settings, and pass them to the native engine."""
-        config, slow, requests, replies = self._node.config, self.slow, self.requests, self.replies
+        config, slow, requests, replies = self._config, self.slow, self.requests, self.replies
         slow.limit, requests.limit = config.slowlog_log_slower_than, config.commandlog_request_larger_than
         replies.limit = config.commandlog_reply_larger_than
         slow.set_length(config.slowlog_max_len)
@@ -171,12 +178,12 @@ class CommandLog:
         log. A slow request is also reported to the latency monitor.
         """
         if ns >= self.slow_ns:
-            self._node.latency.record("fast-command" if command.flags & Flag.FAST else "command", ns // _NS_PER_MS)
+            self._latency.record("fast-command" if command.flags & Flag.FAST else "command", ns // _NS_PER_MS)
         if command.flags & Flag.SKIP_SLOWLOG:
             return
         for log, value in ((self.slow, ns // _NS_PER_USEC), (self.requests, size), (self.replies, replied)):
             if value >= log.threshold:
-                log.add(self._node.now_ms // 1000, value, self._without_passwords(args), client)
+                log.add(self._context.now_ms // 1000, value, self._redact(args), client)
 
     def record_large_requests(self, client: Client, requests: Sequence[Args]) -> None:
         """Add to COMMANDLOG's large-request log those of `requests` that reach `commandlog-request-larger-than` bytes."""
@@ -198,4 +205,4 @@ class CommandLog:
         """
         if size >= self.request_bytes or replied >= self.reply_bytes:
             with suppress(CommandError):  # Unknown commands are not logged.
-                self.record(client, self._node.commands.resolve(args), args, -1, size, replied)
+                self.record(client, self._commands.resolve(args), args, -1, size, replied)

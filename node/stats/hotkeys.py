@@ -8,18 +8,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection
-from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
 from hashslot.cluster.slots import slots_to_ranges
+from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.metering import RequestMeters
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.stats.slot_stats import compute_request_size
-
-if TYPE_CHECKING:
-    from hashslot.node.stats.interfaces import Node
 
 _NS_PER_USEC = 1000
 _KEYS_MAX = 4096
@@ -98,47 +96,40 @@ def _read_cpu_times() -> tuple[float, float]:
 class HotKeys:
     """Collects and reports a node's HOTKEYS statistics."""
 
-    def __init__(self, node: Node) -> None:
-        """Create the HOTKEYS tracker of `node`. It measures nothing until `start` is called."""
-        self._node = node
+    def __init__(self, context: Context, meters: RequestMeters, random: RandomSource) -> None:
+        """Create the HOTKEYS tracker. It measures nothing until `start` is called."""
+        self._context, self._meters, self._random = context, meters, random
         self._session: _HotKeysSession | None = None
 
     @property
     def is_active(self) -> bool:
         """Whether requests are being measured: HOTKEYS START was called, and tracking has not stopped since."""
-        return self in self._node.meters
+        return self in self._meters
 
     def start(self, options: HotKeysOptions) -> None:
         """Start measuring the CPU time and network traffic per key (HOTKEYS START), discarding the previous results."""
-        self._session = _HotKeysSession(options, self._node.now_ms, _read_cpu_times())
-        self._set_active(True)
+        self._session = _HotKeysSession(options, self._context.now_ms, _read_cpu_times())
+        self._meters.set_metering(self, True)
 
     def stop(self) -> bool:
         """Stop measuring requests and keep the results (HOTKEYS STOP). Return False if tracking was not active."""
         session = self._session
         if session is None or not self.is_active:
             return False
-        session.ended_ms, session.ended_times = self._node.now_ms, _read_cpu_times()
-        self._set_active(False)
+        session.ended_ms, session.ended_times = self._context.now_ms, _read_cpu_times()
+        self._meters.set_metering(self, False)
         return True
 
     def reset(self) -> None:
         """Discard the collected results."""
         self._session = None
 
-    def _set_active(self, on: bool) -> None:
-        """Start measuring every request's CPU time and traffic for HOTKEYS if `on` is true, and stop otherwise."""
-        meters = self._node.meters
-        if on != self.is_active:
-            (meters.append if on else meters.remove)(self)
-        self._node.set_slow_path_flag(SlowPathFlags.MEASURED, bool(meters))
-
     def tick(self) -> None:
         """Stop tracking once the DURATION given to HOTKEYS START has elapsed. Called ten times per second."""
         session = self._session
         if session is None or not session.options.duration_ms or not self.is_active:
             return
-        if self._node.now_ms - session.began_ms >= session.options.duration_ms:
+        if self._context.now_ms - session.began_ms >= session.options.duration_ms:
             self.stop()
 
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
@@ -154,7 +145,7 @@ class HotKeys:
         if options.slots and slot not in options.slots:
             return
         session.selected_slots.add(ns, size)
-        if options.sample > 1 and self._node.random.randrange(options.sample):
+        if options.sample > 1 and self._random.randrange(options.sample):
             return
         session.sampled.add(ns, size)
         keys = command.get_keys(args)
@@ -176,7 +167,7 @@ class HotKeys:
         )
         reported = [(name, cost) for name, cost, applies in costs if applies]
         ended_ms, ended = (
-            session.ended_ms or self._node.now_ms,
+            session.ended_ms or self._context.now_ms,
             session.ended_times if session.ended_ms else _read_cpu_times(),
         )
         user_ms, system_ms = (int((end - begin) * 1000) for begin, end in zip(session.began_times, ended, strict=True))

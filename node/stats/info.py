@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.choice import FALLBACK_REASON, NATIVE
+from hashslot.node.engine.choice import FALLBACK_REASON
 from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.node.memory.report import build_memory_report
 from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
@@ -25,7 +25,7 @@ except ImportError:  # Windows
 
 if TYPE_CHECKING:
     from hashslot.node.aof.append_only_file import AppendOnlyFile
-    from hashslot.node.stats.interfaces import Node
+    from hashslot.node.runtime.node import Node
 
 InfoFields = dict[str, object]
 """Values by field name. A value of None prints the name alone as the whole line."""
@@ -45,7 +45,7 @@ def format_human_size(size: int) -> str:
     return f"{amount:.2f}{unit}"
 
 
-_ENGINE: InfoFields = {"engine": "native"} if NATIVE else {"engine": "python", "engine_reason": FALLBACK_REASON}
+_ENGINE: InfoFields = {"engine": "python", "engine_reason": FALLBACK_REASON} if FALLBACK_REASON else {"engine": "native"}
 
 
 def _build_server_section(node: Node) -> InfoFields:
@@ -187,7 +187,7 @@ def _build_memory_section(node: Node) -> InfoFields:
         "mem_clients_normal": usage.clients,
         "mem_cluster_links": sum(link.send_buffer_allocated for link in node.io.list_bus_links()),
         "mem_aof_buffer": node.aof.writer.queued,
-        "mem_allocator": "hashslot" if NATIVE else "python",
+        "mem_allocator": node.memory.accounting.allocator_name,
         "active_defrag_running": 0,
         "lazyfree_pending_objects": int(node.io.is_freeing()),
         "lazyfreed_objects": node.stats.lazyfreed_objects,
@@ -206,7 +206,7 @@ def _build_ratio_fields(name: str, more: int, less: int) -> InfoFields:
 
 def _build_persistence_section(node: Node) -> InfoFields:
     """Return the fields of INFO persistence: the state of loading, of RDB saves and of the AOF."""
-    saving, loading, aof = node.rdb_saver, node.load_progress, node.aof
+    saving, loading, aof = node.rdb_saver, node.loading.progress, node.aof
     replica_side = node.replication.replica_side
     rewriting_s = -1 if aof.current_rewrite is None else (node.now_ms - aof.current_rewrite.started_ms) // 1000
     since_s, written, total = saving.progress(node.now_ms)
@@ -219,9 +219,9 @@ def _build_persistence_section(node: Node) -> InfoFields:
         "current_fork_perc": f"{100 * written / total if total else 0:.2f}",
         "current_save_keys_processed": written,
         "current_save_keys_total": total,
-        "rdb_changes_since_last_save": node.dirty,
+        "rdb_changes_since_last_save": node.rdb_saver.unsaved_changes,
         "rdb_bgsave_in_progress": int(saving.in_progress),
-        "rdb_last_save_time": node.last_save_ms // 1000,
+        "rdb_last_save_time": node.rdb_saver.last_save_ms // 1000,
         "rdb_last_bgsave_status": "ok" if saving.last_ok else "err",
         "rdb_last_bgsave_time_sec": saving.last_duration_s,
         "rdb_current_bgsave_time_sec": since_s,

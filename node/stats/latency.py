@@ -6,10 +6,10 @@ Each event type keeps its latest samples, at most one per second: the worst of t
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from hashslot.node.stats.interfaces import Node
+from hashslot.node.engine.context import Context
+from hashslot.node.settings.config import Config
 
 _SAMPLES = 160
 _COLUMNS = 80
@@ -60,16 +60,16 @@ class LatencySeries:
 class LatencyMonitor:
     """A node's latency samples, by event name."""
 
-    def __init__(self, node: Node) -> None:
-        """Create the store behind the LATENCY commands of `node`, with no events recorded yet."""
-        self._node = node
+    def __init__(self, config: Config, context: Context) -> None:
+        """Create the store behind the LATENCY commands, with no events recorded yet."""
+        self._config, self._context = config, context
         self.events: dict[str, LatencySeries] = {}
 
     def record(self, event: str, ms: int) -> None:
         """Record that `event` stalled the node for `ms`, if that reaches `latency-monitor-threshold`."""
-        threshold_ms = self._node.config.latency_monitor_threshold
+        threshold_ms = self._config.latency_monitor_threshold
         if threshold_ms and ms >= threshold_ms:
-            self.events.setdefault(event, LatencySeries()).add(self._node.now_ms // 1000, ms)
+            self.events.setdefault(event, LatencySeries()).add(self._context.now_ms // 1000, ms)
 
     def reset(self, events: list[str]) -> int:
         """Delete the samples of `events`, or of all events if it is empty. Return how many events had samples."""
@@ -81,7 +81,7 @@ class LatencyMonitor:
         samples = list(series.samples)[-_COLUMNS:]
         low, high = min(sample.ms for sample in samples), max(sample.ms for sample in samples)
         heights = [_scale_height(sample.ms - low, max(1, high - low)) for sample in samples]
-        ages = [_format_age(self._node.now_ms // 1000 - sample.time_s) for sample in samples]
+        ages = [_format_age(self._context.now_ms // 1000 - sample.time_s) for sample in samples]
         lines = [f"{event} - high {high} ms, low {low} ms (all time high {series.worst_ms} ms)", "-" * _COLUMNS]
         lines += ["".join(_get_graph_character(height, row) for height in heights) for row in reversed(range(_ROWS))]
         lines.append(" " * len(samples))
@@ -90,13 +90,13 @@ class LatencyMonitor:
 
     def format_report(self) -> str:
         """Return the LATENCY DOCTOR report: a summary of the recorded events, with advice."""
-        if not self._node.config.latency_monitor_threshold:
+        if not self._config.latency_monitor_threshold:
             return (
                 "Latency monitoring is disabled. CONFIG SET latency-monitor-threshold 100 records events that stall this "
                 "node for 100 ms or more.\n"
             )
         if not self.events:
-            return f"No event has stalled this node for {self._node.config.latency_monitor_threshold} ms or more.\n"
+            return f"No event has stalled this node for {self._config.latency_monitor_threshold} ms or more.\n"
         parts = ["These events have stalled this node:", ""]
         for name, series in sorted(self.events.items(), key=lambda item: -item[1].worst_ms):
             parts.append(f"- {name}: {_format_summary(series)}")

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.metering import RequestMeters
 from hashslot.node.engine.protocol import InlineRequest
 from hashslot.node.engine.registry import Args, Command
-
-if TYPE_CHECKING:
-    from hashslot.node.engine.interfaces import Node
+from hashslot.node.settings.config import Config
 
 _NS_PER_USEC = 1000
 
@@ -34,19 +32,19 @@ def compute_request_size(args: Args) -> int:
 class SlotStats:
     """A node's per-slot counters, since it acquired the slot or since CONFIG RESETSTAT."""
 
-    def __init__(self, node: Node) -> None:
-        """Create the CLUSTER SLOT-STATS counters of `node`, which count while `cluster-slot-stats-enabled` is on."""
-        self._node = node
+    def __init__(self, config: Config, database: Database, meters: RequestMeters) -> None:
+        """Create the CLUSTER SLOT-STATS counters, which count while `cluster-slot-stats-enabled` is on."""
+        self._config, self._database, self._meters = config, database, meters
         self.reset()
-        node.config.on_change("cluster-slot-stats-enabled", self._set_enabled)
-        self._set_enabled(node.config.cluster_slot_stats_enabled)
+        self._config.on_change("cluster-slot-stats-enabled", self._set_enabled)
+        self._set_enabled(self._config.cluster_slot_stats_enabled)
 
     @property
     def enabled(self) -> bool:
         """Whether per-slot CPU time and traffic are counted, which requires cluster mode and
         `cluster-slot-stats-enabled`.
         """
-        return self._node.clustered and self._node.config.cluster_slot_stats_enabled
+        return self._database.clustered and self._config.cluster_slot_stats_enabled
 
     @property
     def counters(self) -> tuple[array[int], array[int], array[int]] | None:
@@ -54,7 +52,7 @@ class SlotStats:
 
         None if slot statistics are off, or while HOTKEYS is tracking, because requests must then be measured in Python.
         """
-        return (self._cpu_ns, self._bytes_in, self._bytes_out) if self._node.meters == [self] else None
+        return (self._cpu_ns, self._bytes_in, self._bytes_out) if self._meters == [self] else None
 
     def reset(self) -> None:
         """Set every slot's CPU time and traffic counters to zero, or free them if slot statistics are disabled.
@@ -94,7 +92,7 @@ class SlotStats:
 
         It has only `key-count` while slot statistics are disabled.
         """
-        keys = self._node.databases[0].slots
+        keys = self._database.slots
         metrics = {b"key-count": [len(keys[slot]) for slot in slots]}
         if self.enabled:
             metrics[b"cpu-usec"] = [self._cpu_ns[slot] // _NS_PER_USEC for slot in slots]
@@ -109,10 +107,5 @@ class SlotStats:
         """
         if enabled and not self._cpu_ns:
             self.reset()
-        meters = self._node.meters
-        if self in meters:
-            meters.remove(self)
-        if enabled and self._node.clustered:
-            meters.append(self)
-        self._node.set_slow_path_flag(SlowPathFlags.MEASURED, bool(meters))
+        self._meters.set_metering(self, enabled and self._database.clustered)
         return None

@@ -1,6 +1,6 @@
 """The subpackages of `node/` are ranked: a module imports only from its own rank or lower ones, even for type checking.
 
-A subpackage declares what it needs from higher ones in its `interfaces.py`. Code that two of them need is in the lower one.
+Code that two of them need is in the lower one. The one exception is the type `Node`: see `test_ownership.py`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ IMPORT_ORDER = (
     "text",
     # Modules without dependencies, which any subpackage may use.
     "persistence.errors persistence.files persistence.listpack persistence.lzf persistence.primitives",
-    "engine.native runtime.logs runtime.version",
+    "engine.choice engine.compiled_modules engine.native runtime.logs runtime.version",
 )
 """Highest rank first. A module has the rank of the longest prefix of its name."""
 
@@ -46,11 +46,19 @@ def rank_of(name: str) -> int | None:
     return RANKS.get(name)
 
 
+def list_node_type_imports(tree: ast.Module) -> list[ast.stmt]:
+    """Return the statements that import `Node` and nothing else, for type checking only."""
+    blocks = [block for block in tree.body if isinstance(block, ast.If) and ast.unparse(block.test) == "TYPE_CHECKING"]
+    return [
+        line for block in blocks for line in block.body if ast.unparse(line) == "from hashslot.node.runtime.node import Node"
+    ]
+
+
 def find_upward_imports(name: str, tree: ast.Module) -> Iterator[str]:
     """Yield each import from a higher rank, as "line: imported name"."""
-    own = rank_of(name)
+    own, allowed = rank_of(name), list_node_type_imports(tree)
     for node in walk(tree):
-        if isinstance(node, ast.Import | ast.ImportFrom):
+        if isinstance(node, ast.Import | ast.ImportFrom) and node not in allowed:
             package = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
             for imported_name in (package + alias.name for alias in node.names):
                 found = rank_of(imported_name)
@@ -84,6 +92,7 @@ def test_subpackages_import_only_from_lower_ranks() -> None:
             "if TYPE_CHECKING:\n    import hashslot.node.clients.pubsub",
             ["2: hashslot.node.clients.pubsub"],
         ),
+        ("hashslot.node.engine.context", "if TYPE_CHECKING:\n    from hashslot.node.runtime.node import Node", []),
         ("hashslot.node.engine.context", "from hashslot.node.clients import pubsub", ["1: hashslot.node.clients.pubsub"]),
         (
             "hashslot.node.engine.context",

@@ -22,7 +22,13 @@ LONGER_FILES: dict[str, str] = {}
 LONGER_FUNCTIONS: dict[str, str] = {}
 """Functions that may be longer ("module:name"), each with the reason."""
 
-EMPTY_BODIES: dict[str, str] = {}
+EMPTY_BODIES = {
+    "hashslot.node.memory.eviction:begin_round": "The Python engine's search for a key to evict has no rounds.",
+    "hashslot.node.memory.key_access:tick": "The Python engine's access records have no clock.",
+    "hashslot.node.memory.native_memory:forget": "A native access record is part of its key.",
+    "hashslot.node.memory.native_memory:swap": "A native access record is part of its key.",
+    "hashslot.node.memory.native_memory:recheck_documents": "The native allocator counts each change by itself.",
+}
 """Functions that do nothing, each with the reason."""
 
 UNFINISHED_MARKERS = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
@@ -78,9 +84,8 @@ def test_functions_are_short() -> None:
 
 
 def test_no_two_classes_share_a_name() -> None:
-    """Several protocols and subclasses describe the same `Node` and `Context`, so those two names may repeat."""
     names = Counter(node.name for source in sources() for node in source.tree.body if isinstance(node, ast.ClassDef))
-    assert {name for name, count in names.items() if count > 1} <= {"Node", "Context"}
+    assert [name for name, count in names.items() if count > 1] == []
 
 
 def test_every_module_has_a_docstring() -> None:

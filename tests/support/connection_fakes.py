@@ -9,11 +9,13 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.engine.executor import Executor, Postponed
-from hashslot.node.engine.gate import FOREVER_NS, Deferred, LeaseGuard, ReplyGate
+from hashslot.node.engine.gate import FOREVER_NS, LeaseGuard, ReplyGate
 from hashslot.node.engine.held_replies import HeldReplies
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.node_flags import NodeFlags
 from hashslot.node.engine.resp import NO_REPLY, encode_request
 from hashslot.node.engine.stats import Stats
 from hashslot.node.net.clock import ticks_ns
@@ -80,7 +82,7 @@ class FakeExecutor(Executor):
     def __init__(self, node: Any) -> None:
         self._node, self._context, self._spellings = node, node.context, {}
         self._served, self._slot_mask = bytearray(1), 0
-        self._replication, self._ready_keys = node.replication, deque()
+        self._replication, self._flags = node.replication, NodeFlags()
         self._ticks_ns, self._command_log = int, SimpleNamespace(timing_batch_size=1)
         self._time_valid_until_ns = 1
 
@@ -97,8 +99,8 @@ class FakeNode:
 
     def __init__(self) -> None:
         self.stats = Stats()
-        self.next_field_expiry_ms = 1 << 62
-        self.dirty = 0
+        self.blocking = SimpleNamespace(ready_keys=deque())
+        self.expiry = SimpleNamespace(next_field_expiry_ms=1 << 62)
         self.context = SimpleNamespace(now_ms=0, dirty=0, discard_effects=lambda: self.ran.append("abandoned"))
         self.config = SimpleNamespace(
             proto_max_bulk_len=1 << 29,

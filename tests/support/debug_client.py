@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client
-from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.scripts.debug_mode import DebugSession
 from tests.support.harness import Harness, encode_argument
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from hashslot.node.engine.client import Client
-from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.resp import Reply
 from tests.support.harness import Harness, encode_argument
 from tests.support.oracle.replies import parse_reply

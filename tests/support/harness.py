@@ -24,8 +24,8 @@ from hashslot.cluster.views import LinkView
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.runtime.node import Node

@@ -18,8 +18,8 @@ from typing import Any
 from hashslot.cluster.views import LinkView
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.persistence.encodings import MODULE_CLASSES
@@ -308,7 +308,7 @@ class World:
         member.node.replication.replica_side = None
         again = self.members[member.port] = WorldNode(self, member.port, member.settings)
         if replica_side is not None:
-            again.node.set_slow_path_flag(SlowPathFlags.LOADING, True)
+            again.node.flags.set(SlowPathFlags.LOADING, True)
             again.node.replication.follow(replica_side.host, replica_side.port)
         ended: list[LoadError | None] = []
         loader = RdbLoader(again.node, file, ended.append)

@@ -69,7 +69,7 @@ def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count:
             ctx.discard(key)
         _record_changes(ctx, event, key, count)
         if not len(array) and ctx.node.observers:
-            ctx.node.notify_observers(ctx.database, "del", key)
+            ctx.node.observers.notify(ctx.database, "del", key)
     return count
 
 

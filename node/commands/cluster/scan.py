@@ -20,7 +20,7 @@ from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("cluster")
 

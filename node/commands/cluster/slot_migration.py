@@ -13,8 +13,8 @@ from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.node.commands.cluster import commands as cluster_commands
 from hashslot.node.commands.cluster.commands import require_cluster, subcommand
-from hashslot.node.commands.context import Context
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply
@@ -350,7 +350,7 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
         _check_migration_allowed(cluster)
         if restarts.refuses_imports(cluster):
             raise CommandError("ERR Target node has just restarted and may be replaced: retry once its cluster state is ok")
-        if ctx.node.slow_path_flags & SlowPathFlags.TOO_FEW_REPLICAS:
+        if ctx.node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
             raise CommandError("NOREPLICAS Target node has too few replicas to accept writes: retry once they are in sync")
     lowered = [arg.lower() for arg in args]
     begin = lowered.index(b"slotsrange") if b"slotsrange" in lowered else len(args)

@@ -12,7 +12,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.cluster import slots as cluster_slots
 from hashslot.node.commands.cluster.commands import require_cluster, subcommand, subcommand_arity_error
-from hashslot.node.commands.context import Context
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import ANY_INTEGER, Reply, TemplateArray

@@ -26,9 +26,9 @@ from hashslot.node.commands.cluster.commands import (
     subcommand_arity_error,
 )
 from hashslot.node.commands.cluster.slot_migration import check_no_atomic_migration
-from hashslot.node.commands.context import Context
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, arity_error
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.text.numbers import parse_int
@@ -165,7 +165,7 @@ def setslot(ctx: Context, args: Args) -> Reply:
     replicas = ctx.node.replication.primary_side.online_replicas
     replicas_support_it = bool(replicas) and all(peer.capabilities.setslot for peer in replicas)
     if replicas_support_it:
-        ctx.node.propagate(ctx.database, args[:options_index])
+        ctx.node.propagator.propagate(ctx.database, args[:options_index])
     if not ctx.may_block:
         return run_cluster_operation(
             ctx, lambda: operations.set_slot(order, _has_keys_in_slot(ctx, slot), ctx.node.io.monotonic_ms())

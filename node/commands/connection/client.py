@@ -19,7 +19,7 @@ from hashslot.node.memory.clients import estimate_client_memory, get_queued_byte
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("connection")
 
@@ -374,7 +374,7 @@ def client_pause(ctx: Context, args: Args) -> Reply:
         if args[3].lower() not in (b"write", b"all"):
             raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
         only_writes = args[3].lower() == b"write"
-    ctx.node.pause_clients(ctx.now_ms + parse_integer_timeout_ms(args[2], ctx.now_ms), only_writes)
+    ctx.node.pause.pause_clients(ctx.now_ms + parse_integer_timeout_ms(args[2], ctx.now_ms), only_writes)
     return OK
 
 
@@ -389,7 +389,7 @@ def client_pause(ctx: Context, args: Args) -> Reply:
 )
 def client_unpause(ctx: Context, args: Args) -> Reply:
     """Handle CLIENT UNPAUSE: end a CLIENT PAUSE early."""
-    ctx.node.unpause_clients()
+    ctx.node.pause.unpause_clients()
     return OK
 
 

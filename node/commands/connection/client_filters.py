@@ -12,7 +12,7 @@ from hashslot.node.engine.registry import Args
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 ClientFilter = Callable[[Client], bool]
 

@@ -17,7 +17,7 @@ from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import OK, OrderedSet, Reply
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = client_group
 
@@ -96,7 +96,7 @@ def client_caching(ctx: Context, args: Args) -> Reply:
         raise CommandError(
             f"ERR CLIENT CACHING {answer.decode().upper()} is only valid when tracking is enabled in {choice.upper()} mode."
         )
-    caching.caching_requested = True
+    ctx.node.tracking.request_caching(caching)
     return OK
 
 

@@ -16,8 +16,8 @@ from hashslot.node.stats.info import list_modules
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
-    from hashslot.node.commands.interfaces import Node
+    from hashslot.node.engine.context import Context
+    from hashslot.node.runtime.node import Node
 
 group = CommandGroup("connection")
 
@@ -94,7 +94,7 @@ def describe_server(node: Node, client: Client) -> Reply:
         b"proto": client.resp,
         b"id": client.id,
         b"mode": b"cluster" if node.clustered else b"standalone",
-        b"role": b"replica" if node.slow_path_flags & SlowPathFlags.REPLICA else b"master",
+        b"role": b"replica" if node.flags.mask & SlowPathFlags.REPLICA else b"master",
         b"modules": list_modules(),
     }
 
@@ -185,7 +185,7 @@ def reset(ctx: Context, args: Args) -> Reply:
     It leaves MULTI, MONITOR, pub/sub and tracking, and goes back to RESP2, database 0 and the default user.
     """
     node, client = ctx.node, ctx.client
-    node.stop_monitoring(client)
+    node.monitors.set_monitoring(client, False)
     node.watches.end(client)
     node.pubsub.remove_client(client)
     node.tracking.disable(client)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options
-from hashslot.node.commands.context import Context
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply

@@ -13,7 +13,7 @@ from hashslot.node.text.numbers import INT_MAX
 from hashslot.node.types import get_encoding
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("generic")
 

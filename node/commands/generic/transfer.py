@@ -19,7 +19,7 @@ from hashslot.node.types import copy_value
 from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("generic")
 server_group = CommandGroup("server")
@@ -64,7 +64,7 @@ def move(ctx: Context, args: Args) -> Reply:
     ctx.select_slot(source, 0)
     ctx.take(key)
     ctx.modified("move_from", key)
-    ctx.node.notify_observers(target, "move_to", key)
+    ctx.node.observers.notify(target, "move_to", key)
     return 1
 
 
@@ -189,7 +189,7 @@ def restore(ctx: Context, args: Args) -> Reply:
         ctx.node.key_access.restore_access(ctx.database, key, None if idle is None else idle * 1000, frequency)
     ctx.modified("restore", key)
     ctx.notify_overwritten(key, overwritten, value)
-    if ctx.node.is_propagating:
+    if ctx.node.propagator.is_active:
         _propagate_restore(ctx, args, value, expiry_ms, absolute=options["absttl"] or not expiry_ms)
     return OK
 

@@ -285,7 +285,7 @@ def hdel(ctx: Context, args: Args) -> Reply:
         if hash_value.is_empty:
             ctx.discard(key)
             if ctx.node.observers:
-                ctx.node.notify_observers(ctx.database, "del", key)
+                ctx.node.observers.notify(ctx.database, "del", key)
     return len(removed)
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hashslot.node.commands.common import track_field_expiry
 from hashslot.node.commands.hashes.lookup import lookup_hash_for_write
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, CommandError
@@ -186,7 +185,7 @@ class _FieldExpiryOptions:
 def _notify(ctx: Context, event: str, key: bytes) -> None:
     """Send the keyspace notification `event` for `key`, without adding to the count of changes since the last save."""
     if ctx.node.observers:
-        ctx.node.notify_observers(ctx.database, event, key)
+        ctx.node.observers.notify(ctx.database, event, key)
 
 
 def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes], expires_at_ms: int) -> None:
@@ -202,7 +201,7 @@ def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[
         return
     for field in fields:
         hash_value.expire_at(field, expires_at_ms)
-    track_field_expiry(ctx, key, hash_value)
+    ctx.node.expiry.schedule_fields(ctx.database, key, hash_value)
     ctx.modified("hexpire", key)
     ctx.notify_fields("hexpire", key, fields)
     ctx.dirty += len(fields) - 1

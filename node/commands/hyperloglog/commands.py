@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.context import Context
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import prefer_native
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import KEY_INSERT, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
@@ -11,10 +11,7 @@ from hashslot.node.types import hyperloglog as hll
 from hashslot.node.types.string import STRING_TYPES, StringValue, to_buffer
 from hashslot.node.types.string_snapshot import before_overwrite
 
-if NATIVE:
-    from hashslot.node.engine.native.core import add_all
-else:
-    add_all = hll.add_all
+add_all = prefer_native("add_all", hll.add_all)
 
 group = CommandGroup("hyperloglog")
 

@@ -79,7 +79,7 @@ def _execute_push(ctx: Context, args: Args, head: bool, create: bool = True) -> 
     list_value.push(values, head, ctx.node.config)
     ctx.dirty += len(values)
     if ctx.observers:
-        ctx.node.notify_observers(ctx.database, _PUSH_EVENTS[head], key)
+        ctx.node.observers.notify(ctx.database, _PUSH_EVENTS[head], key)
     return list_value.count
 
 
@@ -90,7 +90,7 @@ def record_pop(ctx: Context, key: bytes, list_value: List, head: bool, count: in
     """
     ctx.dirty += count
     if ctx.observers:
-        ctx.node.notify_observers(ctx.database, _POP_EVENTS[head], key)
+        ctx.node.observers.notify(ctx.database, _POP_EVENTS[head], key)
     if not list_value.count or (list_value.fill is not None and len(list_value.blocks) == 1):
         _shrink_or_delete_list(ctx, key, list_value)
 
@@ -102,7 +102,7 @@ def _shrink_or_delete_list(ctx: Context, key: bytes, list_value: List) -> None:
         return
     ctx.discard(key)
     if ctx.observers:
-        ctx.node.notify_observers(ctx.database, "del", key)
+        ctx.node.observers.notify(ctx.database, "del", key)
 
 
 def move_element(ctx: Context, source: bytes, destination: bytes, from_head: bool, to_head: bool) -> bytes | None:
@@ -122,7 +122,7 @@ def move_element(ctx: Context, source: bytes, destination: bytes, from_head: boo
         ctx.set(destination, destination_list)
     destination_list.push([value], to_head, limits)
     if ctx.observers:
-        ctx.node.notify_observers(ctx.database, _PUSH_EVENTS[to_head], destination)
+        ctx.node.observers.notify(ctx.database, _PUSH_EVENTS[to_head], destination)
     record_pop(ctx, source, source_list, from_head, 1)
     return value
 

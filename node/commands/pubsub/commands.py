@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from hashslot.node.clients.pubsub import Subscribers
-from hashslot.node.commands.context import Context
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine.client import SubscriptionKind
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
@@ -115,7 +115,7 @@ def _publish_message(ctx: Context, args: Args, sharded: bool) -> int:
     is_atomic = not ctx.may_block  # In a transaction or script, the message may announce a write.
     receivers = node.pubsub.publish(args[1], args[2], sharded, Reveals.WRITE if is_atomic else Reveals.NOTHING)
     if node.cluster is not None:
-        node.broadcast_message(args[1], args[2], sharded, is_atomic=is_atomic)
+        node.broadcaster.broadcast(args[1], args[2], sharded, is_atomic=is_atomic)
     else:
         ctx.propagate(*args)
     return receivers

@@ -5,9 +5,9 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.context import Context
 from hashslot.node.commands.help import container_help
 from hashslot.node.commands.scripting.scripts import SCRIPT_RUN_FLAGS, UNKNOWN_KEY_USE_NOTE, build_script_key_specs
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, OrderedSet, Reply

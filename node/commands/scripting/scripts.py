@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.context import Context
 from hashslot.node.commands.help import container_help
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply

@@ -20,7 +20,7 @@ from hashslot.node.engine.resp import OK, OrderedSet, Reply
 from hashslot.node.settings.setting_types import to_text
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 log = logging.getLogger("hashslot")
 

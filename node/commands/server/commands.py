@@ -8,7 +8,6 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_database
 from hashslot.node.commands.server.lolwut import draw_schotter, draw_slot_ring
 from hashslot.node.engine import errors
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
@@ -17,7 +16,7 @@ from hashslot.node.stats.info import format_info
 from hashslot.node.text.numbers import INT_MAX, INT_MIN, parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("server")
 
@@ -133,9 +132,8 @@ def swapdb(ctx: Context, args: Args) -> Reply:
     first, second = _parse_db_index(args[1], "first"), _parse_db_index(args[2], "second")
     first_db, second_db = get_database(node, first), get_database(node, second)
     if first_db is not second_db:
-        for observer in ctx.node.observers:
-            observer.on_database_replaced(first_db, second_db)
-            observer.on_database_replaced(second_db, first_db)
+        node.observers.notify_replaced(first_db, second_db)
+        node.observers.notify_replaced(second_db, first_db)
         first_db.swap(second_db)
         node.key_access.swap(first_db, second_db)
     ctx.dirty += 1
@@ -207,9 +205,7 @@ def monitor(ctx: Context, args: Args) -> Reply:
     node, client = ctx.node, ctx.client
     if client.is_replica:
         return NO_REPLY
-    client.is_monitor = True
-    node.monitors[client.id] = client
-    node.set_slow_path_flag(SlowPathFlags.MONITORED, True)
+    node.monitors.set_monitoring(client, True)
     return OK
 
 

@@ -13,7 +13,7 @@ from hashslot.node.settings.config import ConfigError
 from hashslot.node.settings.config_rewrite import rewrite_config_file
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("server")
 

@@ -41,8 +41,8 @@ from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
-    from hashslot.node.commands.interfaces import Node
+    from hashslot.node.engine.context import Context
+    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -280,21 +280,21 @@ def _debug_reload(ctx: Context, args: Args) -> Reply:
 def _debug_loadaof(ctx: Context, args: Args) -> Reply:
     """Handle DEBUG LOADAOF: flush the AOF, drop all data and load the AOF again."""
     node = ctx.node
-    if not ctx.may_block or node.load_progress is not None:  # The AOF does not have the open transaction's writes yet.
+    if not ctx.may_block or node.loading.progress is not None:  # The AOF does not have the open transaction's writes yet.
         raise CommandError("ERR DEBUG LOADAOF is not allowed in a transaction or script, or while data is being loaded")
     try:
         reload_aof(node, node.aof, lambda: node.flush_databases(node.databases))
     except LoadError as error:
         log.warning("DEBUG LOADAOF: %s", error)
         raise CommandError("ERR Error trying to load the AOF files, check server logs.") from None
-    node.dirty = 0
+    node.rdb_saver.reset_changes()
     log.warning("Append Only File loaded by DEBUG LOADAOF")
     return OK
 
 
 def _debug_aof_flush_sleep(ctx: Context, args: Args) -> Reply:
     """Handle DEBUG AOF-FLUSH-SLEEP: block for the given microseconds before each write to the AOF."""
-    ctx.node.aof.writer.flush_sleep_us = min(max(0, _atoi(args[2])), INT_MAX)
+    ctx.node.aof.writer.delay_writes(min(max(0, _atoi(args[2])), INT_MAX))
     return OK
 
 

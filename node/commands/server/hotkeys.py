@@ -15,7 +15,7 @@ from hashslot.node.stats.hotkeys import HotKeysOptions
 from hashslot.node.text.numbers import INT_MAX, parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("server")
 

@@ -19,8 +19,8 @@ from hashslot.node.memory.report import MemoryReport, build_memory_report
 from hashslot.node.memory.sizes import estimate_key_size
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
-    from hashslot.node.commands.interfaces import Node
+    from hashslot.node.engine.context import Context
+    from hashslot.node.runtime.node import Node
 
 group = CommandGroup("server")
 

@@ -11,7 +11,7 @@ from hashslot.node.engine.resp import Reply
 from hashslot.node.stats.info import list_modules
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("server")
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 
-from hashslot.node.commands.context import Context
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
@@ -94,4 +94,4 @@ def bgrewriteaof(ctx: Context, args: Args) -> Reply:
 )
 def lastsave(ctx: Context, args: Args) -> Reply:
     """Handle LASTSAVE: reply with the Unix time in seconds of the last successful RDB save."""
-    return ctx.node.last_save_ms // 1000
+    return ctx.node.rdb_saver.last_save_ms // 1000

@@ -24,9 +24,9 @@ from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.settings.setting_types import to_bytes, to_text
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
-group = CommandGroup("server")
+group: CommandGroup = CommandGroup("server")
 
 ANSWER_SYNTAX = "ANSWER pattern times fault [COMMAND name] [TO host:port] [ID name]"
 ANSWER_SUMMARY = (

@@ -12,10 +12,8 @@ from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME
 from hashslot.node.engine.resp import OK, Reply
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
-    from hashslot.node.commands.interfaces import Node
-
-_TIMEOUT_TICK_MS = 10
+    from hashslot.node.engine.context import Context
+    from hashslot.node.runtime.node import Node
 
 
 def rehearse_clock(ctx: Context, args: Args) -> Reply:
@@ -54,19 +52,18 @@ def set_clock(ctx: Context, state: ClockState) -> None:
     """Put the node's clock into `state`, then expire the keys and time out the requests that are due."""
     node, injector = ctx.node, ctx.node.fault_injection
     if state != injector.clock.state:
-        caller, position, before_ms = ctx.client, (ctx.database, ctx.slot), ctx.now_ms
+        before_ms = ctx.now_ms
         injector.clock.set_state(state)
-        injector.baselines.clean_marker = ()  # Expiry does not count as a change.
+        node.baselines.clean_marker = ()  # Expiry does not count as a change.
         node.io.clock_ms()
         _adjust_stored_times(node, node.now_ms - before_ms)
         node.key_access.tick()
         if node.now_ms > before_ms:
-            _expire_all_due(node)
-            node.time_out_blocked_clients()
-        ctx.client = caller
-        ctx.select_slot(*position)
-    if state.real_timeouts and not injector.is_timeout_timer_running:
-        _count_down_timeouts(node, node.io.monotonic_ms())
+            with ctx.save_selection():
+                _expire_all_due(node)
+                node.blocking.check_timeouts()
+    if state.real_timeouts:
+        injector.count_down_timeouts()
 
 
 def _estimate_system_ms(node: Node) -> int:
@@ -77,36 +74,18 @@ def _estimate_system_ms(node: Node) -> int:
 
 def _adjust_stored_times(node: Node, delta_ms: int) -> None:
     """Keep the uptime after the clock has jumped by `delta_ms`, and after a jump back also timeouts and idle times."""
-    node.started_ms += delta_ms
+    node.shift_start_time(delta_ms)
     if delta_ms < 0:
-        _shift_timeouts(node, delta_ms)
+        node.fault_injection.shift_timeouts(delta_ms)
     for client in node.clients.values():
         if delta_ms < 0 or client.name == CONTROL_CLIENT_NAME:  # The `timeout` setting must not close that client.
             client.created_ms += delta_ms
             client.last_seen_ms += delta_ms
 
 
-def _shift_timeouts(node: Node, delta_ms: int) -> None:
-    """Add `delta_ms` to the deadlines of blocked requests and of CLIENT PAUSE."""
-    node.blocking.shift_timeouts(delta_ms)
-    if node.pause.until_ms:
-        node.pause.until_ms = max(1, node.pause.until_ms + delta_ms)
-
-
 def _expire_all_due(node: Node) -> None:
     """Delete all expired keys and hash fields now, so that DBSIZE and notifications do not depend on the next cycle."""
     for _ in range(2):  # The first pass starts wherever the last cycle stopped.
-        node.run_active_expiry(max(map(len, node.databases)) + 1)
-    while node.can_expire_keys() and node.next_field_expiry_ms <= node.now_ms:
-        node.expire_fields()
-
-
-def _count_down_timeouts(node: Node, since_ms: int) -> None:
-    """Bring timeouts forward by the real time since `since_ms`, and repeat while `ClockState.real_timeouts` is set."""
-    injector, now_ms = node.fault_injection, node.io.monotonic_ms()
-    injector.is_timeout_timer_running = injector.clock.state.real_timeouts
-    if injector.is_timeout_timer_running:
-        if now_ms > since_ms:
-            _shift_timeouts(node, since_ms - now_ms)
-            node.time_out_blocked_clients()
-        node.io.call_later(_TIMEOUT_TICK_MS, lambda: _count_down_timeouts(node, now_ms))
+        node.expiry.expire_keys(max(map(len, node.databases)) + 1)
+    while node.expiry.can_delete_keys() and node.expiry.next_field_expiry_ms <= node.now_ms:
+        node.expiry.expire_fields()

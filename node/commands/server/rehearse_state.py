@@ -31,8 +31,8 @@ from hashslot.node.types import copy_value
 from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
-    from hashslot.node.commands.interfaces import Node
+    from hashslot.node.engine.context import Context
+    from hashslot.node.runtime.node import Node
 
 _FLUSH_THRESHOLD = 1000
 """With more surplus keys than this, RESET flushes the database instead of deleting them one by one."""
@@ -46,7 +46,7 @@ def rehearse_keep(ctx: Context, args: Args) -> Reply:
     The command is propagated, so that each replica saves its own copy.
     """
     _adopt_current_data(ctx, args)
-    baselines = ctx.node.fault_injection.baselines
+    baselines = ctx.node.baselines
     baselines.kept_data = baselines.data
     return OK
 
@@ -55,7 +55,7 @@ def rehearse_pin(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE PIN`: make RESET restore the current data and configuration until UNPIN."""
     if not ctx.client.is_primary:
         _get_baseline_config(ctx.node)
-        ctx.node.fault_injection.baselines.config = _copy_config(ctx.node)
+        ctx.node.baselines.config = _copy_config(ctx.node)
     if _handles_data(ctx):
         _adopt_current_data(ctx, args)
     return OK
@@ -63,7 +63,7 @@ def rehearse_pin(ctx: Context, args: Args) -> Reply:
 
 def rehearse_unpin(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE UNPIN`: make RESET restore the data of the last KEEP and the initial configuration again."""
-    baselines = ctx.node.fault_injection.baselines
+    baselines = ctx.node.baselines
     if not ctx.client.is_primary:
         baselines.config = baselines.initial_config
     if _handles_data(ctx):
@@ -81,12 +81,12 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
     """
     if len(args) > 2 and args[2].upper() != b"EXCEPT":
         raise CommandError(SYNTAX)
-    node, baselines = ctx.node, ctx.node.fault_injection.baselines
+    node, baselines = ctx.node, ctx.node.baselines
     if not ctx.client.is_primary:
         _close_stateful_clients(ctx, {parse_integer(number) for number in args[3:]})
         node.fault_injection.clear_faults()
         if node.pause.until_ms:
-            node.unpause_clients()
+            node.pause.unpause_clients()
         if node.fault_injection.directory is None:  # Otherwise the controlling program sets all nodes' clocks together.
             set_clock(ctx, ClockState())
         _restore_config(node, _get_baseline_config(node))
@@ -128,7 +128,7 @@ def rehearse_changes(ctx: Context, args: Args) -> Reply:
     """
     if len(args) > 2 and args[2].upper() != b"NOKEYS":
         raise CommandError(SYNTAX)
-    node, baselines = ctx.node, ctx.node.fault_injection.baselines
+    node, baselines = ctx.node, ctx.node.baselines
     keys: list[Reply] = []
     commands = list(_list_config_changes(node, _get_baseline_config(node)))
     if len(args) == 2 and _handles_data(ctx):
@@ -143,7 +143,7 @@ def rehearse_changes(ctx: Context, args: Args) -> Reply:
 
 def rehearse_checkpoint(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE CHECKPOINT`: on a primary, save an in-memory copy of all keys for REHEARSE ROLLBACK."""
-    ctx.node.fault_injection.baselines.checkpoint = (_copy_data(ctx), ctx.now_ms) if _handles_data(ctx) else None
+    ctx.node.baselines.checkpoint = (_copy_data(ctx), ctx.now_ms) if _handles_data(ctx) else None
     return OK
 
 
@@ -152,7 +152,7 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
 
     The changes are propagated as ordinary commands, so replicas and the AOF need no copy of their own.
     """
-    node, baselines = ctx.node, ctx.node.fault_injection.baselines
+    node, baselines = ctx.node, ctx.node.baselines
     data, saved_ms = baselines.checkpoint or (baselines.data, baselines.data_ms)
     if not saved_ms or not _handles_data(ctx):
         raise CommandError("ERR This node has no checkpoint as a primary. Send REHEARSE CHECKPOINT before the writes.")
@@ -161,16 +161,16 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
         ctx.select_slot(database, database.get_slot(key))
         if key in database.get_mapping(key):
             ctx.discard(key)
-        node.propagate(database, [b"DEL", key])
+        node.propagator.propagate(database, [b"DEL", key])
         if saved := data.keys.get(database.index, {}).get(key):
             slot, value, ttl_ms = saved
             expiry_ms = None if ttl_ms is None else saved_ms + ttl_ms
             _store_copy(database, key, slot, value, expiry_ms)
             payload = dump(value, build_save_options(node))
-            node.propagate(database, [b"RESTORE", key, b"%d" % (expiry_ms or 0), payload, b"ABSTTL"])
+            node.propagator.propagate(database, [b"RESTORE", key, b"%d" % (expiry_ms or 0), payload, b"ABSTTL"])
     ctx.select_slot(*position)
-    node.update_next_field_expiry()
-    node.dirty += len(changed)
+    node.expiry.update_next_field_expiry()
+    node.rdb_saver.count_changes(len(changed))
     return len(changed)
 
 
@@ -184,7 +184,7 @@ def _handles_data(ctx: Context) -> bool:
 
 def _adopt_current_data(ctx: Context, args: Args) -> None:
     """Make the current data the baseline, and propagate the request `args` so that replicas do the same."""
-    baselines = ctx.node.fault_injection.baselines
+    baselines = ctx.node.baselines
     baselines.data, baselines.data_ms, baselines.checkpoint = _copy_data(ctx), ctx.now_ms, None
     baselines.clean_marker, baselines.replicas_restored = _get_change_marker(ctx), False
     ctx.propagate(*args)
@@ -203,14 +203,14 @@ def _copy_data(ctx: Context) -> BaselineData:
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:
     """Return (changes since the last save, time of that save). If two results are equal, no key changed in between."""
-    return ctx.node.dirty + ctx.dirty, ctx.node.last_save_ms
+    return ctx.node.rdb_saver.unsaved_changes + ctx.dirty, ctx.node.rdb_saver.last_save_ms
 
 
 def _is_data_unchanged(ctx: Context) -> bool:
     """Return whether no command has changed a key since the data last equalled the baseline."""
-    injector = ctx.node.fault_injection
+    node = ctx.node
     # Under a frozen clock, two saves have the same time.
-    return injector.baselines.clean_marker == _get_change_marker(ctx) and not injector.clock.state.frozen_ms
+    return node.baselines.clean_marker == _get_change_marker(ctx) and not node.fault_injection.clock.state.frozen_ms
 
 
 def _find_changed_keys(ctx: Context, data: BaselineData, saved_ms: int) -> list[tuple[Database, bytes]]:
@@ -255,7 +255,7 @@ def _restore_data(ctx: Context, baseline: BaselineData) -> None:
         for key in [key for key in current_keys if key not in baseline_keys]:
             ctx.select_slot(database, database.get_slot(key))
             ctx.discard(key)
-            node.notify_observers(database, "del", key)
+            node.observers.notify(database, "del", key)
         slots, expires = database.slots, database.expires
         if (
             not expires
@@ -272,7 +272,7 @@ def _restore_data(ctx: Context, baseline: BaselineData) -> None:
                 if type(current) is type(value) and current == value:
                     continue
             _store_copy(database, key, slot, value, None if ttl_ms is None else ctx.now_ms + ttl_ms)
-    node.update_next_field_expiry()
+    node.expiry.update_next_field_expiry()
     ctx.select_slot(*previous_position)
     if tuple(node.libraries.list_sources()) != baseline.functions:
         node.libraries.replace_all(node.libraries.compile_all(baseline.functions))
@@ -306,7 +306,7 @@ def _copy_config(node: Node) -> BaselineConfig:
 
 def _get_baseline_config(node: Node) -> BaselineConfig:
     """Return the configuration that RESET restores. The first call records the current one."""
-    baselines = node.fault_injection.baselines
+    baselines = node.baselines
     if baselines.config is None:
         baselines.initial_config = baselines.config = _copy_config(node)
     return baselines.config

@@ -6,7 +6,7 @@ import logging
 
 from hashslot.cluster import restarts
 from hashslot.node.commands.arguments import parse_integer_timeout_ms
-from hashslot.node.commands.context import Context
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply

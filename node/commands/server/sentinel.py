@@ -15,7 +15,7 @@ from hashslot.node.engine.registry import Args, unknown_command_error
 from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 _FIELDS_PER_INSTANCE = 5
 _HELP = {
@@ -41,7 +41,7 @@ def rehearse_monitor(ctx: Context, args: Args) -> Reply:
         MonitoredInstance(role.decode("latin-1"), host, parse_integer(port), run_id, down == b"1")
         for role, host, port, run_id, down in rows
     )
-    ctx.node.fault_injection.monitored = MonitoredService(args[2], parse_integer(args[3]), instances)
+    ctx.node.fault_injection.serve_as_sentinel(MonitoredService(args[2], parse_integer(args[3]), instances))
     return OK
 
 

@@ -13,7 +13,7 @@ from hashslot.node.stats.command_log import ThresholdLog
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("server")
 

@@ -53,7 +53,7 @@ def _delete_if_empty(ctx: Context, key: bytes, set_value: Set) -> None:
         return
     ctx.discard(key)
     if ctx.observers:
-        ctx.node.notify_observers(ctx.database, "del", key)
+        ctx.node.observers.notify(ctx.database, "del", key)
 
 
 # Single sets ----------------------------------------------------------------------------------------------------------
@@ -81,7 +81,7 @@ def sadd(ctx: Context, args: Args) -> Reply:
             return 0
         ctx.dirty += 1
         if ctx.observers:
-            ctx.node.notify_observers(ctx.database, "sadd", key)
+            ctx.node.observers.notify(ctx.database, "sadd", key)
         return 1
     set_value.prepare_to_add(len(args) - 2, limits)
     added = set_value.update(args[2:], limits)
@@ -235,8 +235,8 @@ def spop(ctx: Context, args: Args) -> Reply:
     member = set_value.pop_random(node.random, node.config)
     ctx.dirty += 1
     if ctx.observers:
-        node.notify_observers(ctx.database, "spop", key)
-    if node.replication.is_feeding or node.slow_path_flags:  # Skip building the SREM if nothing consumes it.
+        node.observers.notify(ctx.database, "spop", key)
+    if node.replication.is_feeding or node.flags.mask:  # Skip building the SREM if nothing consumes it.
         ctx.propagate(b"SREM", key, member)
     if len(set_value.store) < 2:  # A cheap test first: in every encoding, an empty set's store is this short.
         _delete_if_empty(ctx, key, set_value)
@@ -261,7 +261,7 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
         members = set_value.members()
         ctx.discard(key)
         if ctx.observers:
-            ctx.node.notify_observers(ctx.database, "del", key)
+            ctx.node.observers.notify(ctx.database, "del", key)
         ctx.propagate(b"UNLINK" if config.lazyfree_lazy_server_del else b"DEL", key)
     else:
         members = set_value.pop_random_many(count, ctx.node.random, config)

@@ -150,7 +150,7 @@ def zadd(ctx: Context, args: Args) -> Reply:
         return 0
     ctx.dirty += 1
     if ctx.observers:
-        ctx.node.notify_observers(ctx.database, "zadd", key)
+        ctx.node.observers.notify(ctx.database, "zadd", key)
     return 1 if added else 0
 
 

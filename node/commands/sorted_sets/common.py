@@ -119,7 +119,7 @@ def delete_if_empty(ctx: Context, key: bytes, zset: ZSet) -> None:
     if not len(zset):
         ctx.discard(key)
         if ctx.node.observers:
-            ctx.node.notify_observers(ctx.database, "del", key)
+            ctx.node.observers.notify(ctx.database, "del", key)
 
 
 def store_result(ctx: Context, key: bytes, event: str, scores: dict[bytes, float]) -> int:

@@ -301,10 +301,10 @@ def _finish_xadd(ctx: Context, args: Args, stream: Stream, options: _AddTrimOpti
     node, key = ctx.node, args[1]
     ctx.dirty += 1
     if ctx.observers:
-        node.notify_observers(ctx.database, "xadd", key)
+        node.observers.notify(ctx.database, "xadd", key)
     if options.strategy and options.trim(ctx, stream) and ctx.observers:
-        node.notify_observers(ctx.database, "xtrim", key)
-    if node.replication.is_feeding or node.slow_path_flags:  # Skip rewriting the command if nothing consumes it.
+        node.observers.notify(ctx.database, "xtrim", key)
+    if node.replication.is_feeding or node.flags.mask:  # Skip rewriting the command if nothing consumes it.
         given_id, *pairs = args[options.id_index :]
         has_full_id = options.entry_id is not None and not options.auto_sequence
         options.propagate(ctx, args, stream, [given_id if has_full_id else id_text, *pairs])

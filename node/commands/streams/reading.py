@@ -26,7 +26,7 @@ from hashslot.node.types.stream_groups import Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, format_id
 
 if TYPE_CHECKING:
-    from hashslot.node.commands.context import Context
+    from hashslot.node.engine.context import Context
 
 group = CommandGroup("stream")
 
@@ -280,7 +280,7 @@ def _deliver_new_entries(
     `key_and_group` holds the stream's key and the group's name.
     """
     consumer.active_ms = ctx.now_ms
-    should_propagate = ctx.node.is_propagating
+    should_propagate = ctx.node.propagator.is_active
     for entry_id in entry_ids:
         stream.advance_group(group, entry_id)
         if not no_ack:

@@ -51,7 +51,7 @@ def _notify(ctx: Context, event: str, key: bytes) -> None:
     Unlike `ctx.modified`, this does not count as another change to the data.
     """
     if ctx.node.observers:
-        ctx.node.notify_observers(ctx.database, event, key)
+        ctx.node.observers.notify(ctx.database, event, key)
 
 
 # Reading --------------------------------------------------------------------------------------------------------------

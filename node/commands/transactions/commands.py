@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.context import Context
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply, append_messages

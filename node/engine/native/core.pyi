@@ -16,6 +16,8 @@ KIND_JSON: int
 
 BOUNDARY: str
 """What the engine was compiled for, as `boundary.bind_engine` takes it."""
+COMPILED_MODULES: list[str]
+"""The Python modules whose compiled form is in this library (node/engine/compiled_modules.py)."""
 
 def register_packed_type(
     kind: int, cls: type, pack: Callable[[Any, Any], bytes | None], unpack: Callable[[bytes], Any]

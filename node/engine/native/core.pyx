@@ -21,6 +21,7 @@ from c_requests cimport *
 from c_system cimport *
 
 BOUNDARY = BOUNDARY_DEFINITIONS.decode()
+COMPILED_MODULES = COMPILED_MODULE_NAMES.decode().split()
 
 cdef object log = logging.getLogger("hashslot")
 

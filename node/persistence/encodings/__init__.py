@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.node.engine.choice import NATIVE
-from hashslot.node.persistence import lzf
 from hashslot.node.persistence.encodings import (
     arrays,
     bloom,
@@ -26,11 +24,6 @@ from hashslot.node.persistence.encodings.base import ChunkedSaver, RdbEncoding, 
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, is_legacy_value, make_module_encoding
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, SaveOptions
 from hashslot.node.persistence.primitives import encode_length
-
-if NATIVE:
-    from hashslot.node.engine.native import core
-
-    lzf.set_implementation(core.lzf_compress, core.lzf_decompress)
 
 _MODULES = (*bloom.MODULES, *cuckoo.MODULES, *count_min.MODULES, *top_k.MODULES, *tdigest.MODULES, *vectors.MODULES)
 

@@ -8,12 +8,15 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from msgspec import Struct
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor
 
-if NATIVE or TYPE_CHECKING:
+if TYPE_CHECKING:
     from hashslot.node.engine.native.core import FieldTable, FieldTableSnapshot
+
+_FieldTable: type[FieldTable] | None = prefer_native("FieldTable", None)
+_FieldTableSnapshot: type[FieldTableSnapshot] | None = prefer_native("FieldTableSnapshot", None)
 
 ValueLoader = Callable[[RdbCursor], object]
 """Reads one value whose tag has already been read.
@@ -68,7 +71,11 @@ def snapshot_native_table(table: object, pairs: bool) -> FieldTableSnapshot | No
     With `pairs`, the view gives fields with their values, otherwise only the fields. Return None if `table` is not
     native, or already has the maximum number of such views.
     """
-    return FieldTableSnapshot.begin(table, pairs) if NATIVE and isinstance(table, FieldTable) else None
+    return (
+        _FieldTableSnapshot.begin(table, pairs)
+        if _FieldTableSnapshot and _FieldTable and isinstance(table, _FieldTable)
+        else None
+    )
 
 
 class RemainingItems(Generic[T]):

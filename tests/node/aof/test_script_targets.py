@@ -98,11 +98,11 @@ def test_expiry_reaches_the_targets_that_a_script_has_turned_off(tmp_path: Path)
 def test_rewrite_does_not_take_its_snapshot_in_the_middle_of_a_busy_script(tmp_path: Path) -> None:
     server = start(tmp_path)
     server.run("BGREWRITEAOF")
-    with server.node.propagate_atomically():
+    with server.node.propagator.group_writes():
         server.run("INCR", "k")
-        server.node.set_slow_path_flag(SlowPathFlags.BUSY, True)
+        server.node.flags.set(SlowPathFlags.BUSY, True)
         server.world.advance(10)
-        server.node.set_slow_path_flag(SlowPathFlags.BUSY, False)
+        server.node.flags.set(SlowPathFlags.BUSY, False)
     server.world.until(lambda: server.node.aof.current_rewrite is None)
     server.node.replication.flush()
     server.world.advance(5)

@@ -264,7 +264,7 @@ def test_stream_expiry_unblocks_its_consumer(redis: Harness, looked_at: bool) ->
     if looked_at:
         redis.run("GET", "s")
     else:
-        redis.node.run_active_expiry(10)
+        redis.node.expiry.expire_keys(10)
     assert redis.io.calls[-1] == ("call_later", 0)
     redis.advance(0)
     assert isinstance(waiting.value, CommandError)

@@ -13,6 +13,7 @@ from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import PRIMARY, Member
 from hashslot.node.clients.moving_slots import BATCH_INTERVAL_MS, SETTLE_MS, SlotMoveTracker, SlotsMigrated, SlotsMigrating
+from hashslot.node.replication.link_state import ReplicaLinkState
 from tests.support.fake_clients import PushClient
 from tests.support.harness import Harness, make_single_node_cluster
 from tests.support.oracle.replies import ReplyTree
@@ -135,12 +136,12 @@ def test_late_subscriber_is_notified_of_maintenance_in_progress() -> None:
     redis = Harness(cluster=make_single_node_cluster())
     add_other_primary(redis)
     first = connect_listener(redis)
-    redis.node.pause_for_failover(redis.node.now_ms + 1000)
+    redis.node.pause.pause_for_failover(redis.node.now_ms + 1000)
     late = connect_listener(redis)
     for action in redis.io.pending_callbacks:
         action()
     assert read_notifications(first) == read_notifications(late) == [[b"SMIGRATING", b"0-16383"]]
-    redis.node.pause_for_failover(0)
+    redis.node.pause.pause_for_failover(0)
     redis.node.maint_notifications.poll()
     assert read_notifications(first) == read_notifications(late) == [[b"SMIGRATED", []]]
 
@@ -153,9 +154,9 @@ def test_a_failover_by_command_sends_clients_to_the_new_primary() -> None:
     shards = b'["%b"]' % redis.node.replication.id.encode()
     named = connect_listener(redis, "MOVING-ENDPOINT-TYPE", "External-FQDN")
     unnamed = connect_listener(redis, "moving-endpoint-type", "none")
-    redis.node.pause_for_failover(redis.node.now_ms + 1000)
+    redis.node.pause.pause_for_failover(redis.node.now_ms + 1000)
     redis.node.replication.follow("127.0.0.3", 6380)
-    redis.node.pause_for_failover(0)
+    redis.node.pause.pause_for_failover(0)
     redis.node.maint_notifications.poll()
     notices = [[b"FAILING_OVER", b"1", shards], [b"FAILED_OVER", shards]]
     assert read_notifications(named) == [*notices, [b"MOVING", b"30", b"127.0.0.3:6380"]]
@@ -170,7 +171,7 @@ def test_replica_notifies_clients_when_a_new_primary_replaces_its_data() -> None
     assert following is not None
     shards = b'["%b"]' % redis.node.replication.id.encode()
     for state in ("sync", "connected"):
-        following.state = state
+        following.state = ReplicaLinkState(state)
         redis.node.maint_notifications.poll()
     assert read_notifications(subscriber) == [[b"MIGRATING", b"1", shards], [b"MIGRATED", shards]]
 
@@ -181,14 +182,14 @@ def test_redis_py_parses_each_message() -> None:
     other, notices = add_other_primary(clustered), []
     subscribers = [connect_listener(alone, "moving-endpoint-type", "internal-ip"), connect_listener(clustered)]
     for redis in (alone, clustered):
-        redis.node.pause_for_failover(redis.node.now_ms + 1000)
+        redis.node.pause.pause_for_failover(redis.node.now_ms + 1000)
     alone.node.replication.follow("127.0.0.3", 6380)
     assert alone.node.replication.replica_side is not None and clustered.node.cluster is not None
     clustered.node.cluster.assign_slots(0b111, other)
     for state in ("sync", "connected"):
-        alone.node.replication.replica_side.state = state
+        alone.node.replication.replica_side.state = ReplicaLinkState(state)
         for redis in (alone, clustered):
-            redis.node.pause_for_failover(0)
+            redis.node.pause.pause_for_failover(0)
             redis.node.maint_notifications.poll()
             redis.advance(SETTLE_MS)
             redis.node.maint_notifications.poll()
@@ -211,15 +212,15 @@ def test_redis_py_parses_each_message() -> None:
 def test_first_subscriber_gets_the_current_state() -> None:
     redis = Harness()
     gone = connect_listener(redis)
-    redis.node.pause_for_failover(redis.node.now_ms + 1000)
+    redis.node.pause.pause_for_failover(redis.node.now_ms + 1000)
     redis.node.remove_client(gone.client)
-    redis.node.pause_for_failover(0)
+    redis.node.pause.pause_for_failover(0)
     assert not redis.io.pending_callbacks
     early = connect_listener(redis)
     redis.node.maint_notifications.poll()
     assert early.read_messages() == [] and not redis.io.pending_callbacks
     early.run("RESET")
-    redis.node.pause_for_failover(redis.node.now_ms + 1000)
+    redis.node.pause.pause_for_failover(redis.node.now_ms + 1000)
     late = connect_listener(redis)
     for action in redis.io.pending_callbacks:
         action()
@@ -243,7 +244,7 @@ def test_clients_that_opted_out_are_not_notified() -> None:
     off.run("CLIENT", "MAINT_NOTIFICATIONS", "OFF")
     reset.run("RESET")
     back.run("HELLO", 2)
-    redis.node.pause_for_failover(redis.node.now_ms + 1000)
+    redis.node.pause.pause_for_failover(redis.node.now_ms + 1000)
     assert off.read_messages() == reset.read_messages() == back.read_messages() == []
     redis.node.remove_client(back.client)
     assert not redis.node.maint_notifications.clients

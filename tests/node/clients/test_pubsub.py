@@ -155,7 +155,7 @@ def test_standalone_node_propagates_publish(redis: Harness) -> None:
     assert propagated.capture(b"PUBLISH", b"a", b"x") == [[b"PUBLISH", b"a", b"x"]]
     assert propagated.capture(b"SPUBLISH", b"a", b"x") == [[b"SPUBLISH", b"a", b"x"]]
     assert propagated.capture(b"SUBSCRIBE", b"a") == []
-    assert redis.node.dirty == 0
+    assert redis.node.rdb_saver.unsaved_changes == 0
 
 
 def test_replica_delivers_messages_from_its_primary(redis: Harness) -> None:
@@ -277,7 +277,7 @@ def test_subscriptions_match_a_model_in_any_order(steps: list[tuple[str, int, Su
     for subscriber in subscribers:
         pubsub.remove_client(subscriber.client)
     assert (pubsub.channels, pubsub.patterns, pubsub.shard_channels) == ({}, {}, {})
-    assert (pubsub._shard_channels_by_slot, pubsub._matchers) == ({}, {})
+    assert (pubsub._shard_channels_by_slot, pubsub.matchers) == ({}, {})
 
 
 # Notifications --------------------------------------------------------------------------------------------------------
@@ -300,7 +300,7 @@ def test_expiry_and_replicated_writes_emit_events() -> None:
     redis.run("SET", "k", "v", "PX", 10)
     subscriber.read_messages()
     redis.advance(11)
-    redis.node.run_active_expiry(100)
+    redis.node.expiry.expire_keys(100)
     channels = [b"__keyspace@0__:k", b"__keyevent@0__:expired"]
     assert [message[2] for message in subscriber.read_messages()] == channels
 
@@ -322,7 +322,7 @@ def _find_event_names() -> set[str]:
     for text in [text for text in texts if "modified(" in text or "notify_observers(" in text]:
         for call in ast.walk(ast.parse(text)):
             if isinstance(call, ast.Call) and isinstance(call.func, ast.Attribute):
-                at = {"modified": 0, "notify_observers": 1}.get(call.func.attr)
+                at = {"modified": 0, "notify": 1}.get(call.func.attr)
                 if at is not None and at < len(call.args):
                     constants = (one for one in ast.walk(call.args[at]) if isinstance(one, ast.Constant))
                     found |= {one.value for one in constants if isinstance(one.value, str)}

@@ -34,11 +34,11 @@ def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("SETBIT", "k", 7, 1)
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     seen = record_events(redis)
     redis.run(*request_)
     assert seen == expected_events
-    assert redis.node.dirty - before == changes
+    assert redis.node.rdb_saver.unsaved_changes - before == changes
 
 
 def test_long_strings_are_scanned_in_chunks(redis: Harness) -> None:

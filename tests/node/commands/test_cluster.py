@@ -341,7 +341,7 @@ def test_refused_requests_are_counted() -> None:
 def test_redirect_takes_precedence_over_node_state_errors(state: SlowPathFlags, line: str) -> None:
     """A primary that was just replaced is loading its successor's data, and clients with a stale map need the redirect."""
     redis = make_half_owner()
-    redis.node.set_slow_path_flag(state, True)
+    redis.node.flags.set(state, True)
     value = ["v"] if line == "SET" else []
     assert redis.error(line, THERE, *value).startswith(f"MOVED {key_slot(THERE.encode())} ")
     if state & (SlowPathFlags.LOADING | SlowPathFlags.STALE) or line == "SET":

@@ -70,7 +70,7 @@ def test_reset_restores_the_initial_state_and_keeps_the_id() -> None:
         False,
         0,
     )
-    assert not redis.node.monitors and not redis.node.slow_path_flags & SlowPathFlags.MONITORED
+    assert not redis.node.monitors.clients and not redis.node.flags.mask & SlowPathFlags.MONITORED
 
 
 def test_quit_closes_the_connection_after_the_reply() -> None:

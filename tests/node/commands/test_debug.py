@@ -68,9 +68,9 @@ def test_active_expiry_can_be_switched_off(redis: Harness) -> None:
     redis.run("SET", "k", "v", "PX", 1)
     redis.advance(5)
     redis.run("DEBUG", "SET-ACTIVE-EXPIRE", 0)
-    assert redis.node.run_active_expiry(10) == 0
+    assert redis.node.expiry.expire_keys(10) == 0
     redis.run("DEBUG", "SET-ACTIVE-EXPIRE", 1)
-    assert redis.node.run_active_expiry(10) == 1
+    assert redis.node.expiry.expire_keys(10) == 1
 
 
 def test_tuning_subcommands_are_accepted(redis: Harness) -> None:

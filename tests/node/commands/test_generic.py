@@ -80,7 +80,7 @@ def test_an_expired_target_is_free_for_renamenx_copy_move_and_restore(redis: Har
 
 def test_replica_hides_expired_keys_without_deleting_them(redis: Harness) -> None:
     redis.run("SET", "k", "v", "PX", 5)
-    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+    redis.node.flags.set(SlowPathFlags.REPLICA, True)
     stream = record_propagation(redis)
     redis.advance(5)
     assert redis.run("EXISTS", "k") == 0 and redis.run("KEYS", "*") == []
@@ -186,7 +186,7 @@ def test_scan_by_type_and_pattern(redis: Harness) -> None:
 
 def test_idle_time_is_tracked_after_the_first_query(redis: Harness) -> None:
     redis.run("SET", "k", "v")
-    assert not redis.node.slow_path_flags & SlowPathFlags.RECORDING_ACCESS
+    assert not redis.node.flags.mask & SlowPathFlags.RECORDING_ACCESS
     assert redis.run("OBJECT", "IDLETIME", "k") == 0
     redis.advance(5000)
     assert redis.run("OBJECT", "IDLETIME", "k") == 5

@@ -261,7 +261,7 @@ def test_full_sync_includes_field_expiry_times_only_in_rdb_12(count: int, versio
 
 def test_fields_of_a_loaded_hash_expire(redis: Harness) -> None:
     redis.node.databases[0].store(b"h", _make_expiring_hash(4), None)
-    redis.node.run_active_expiry(10)
+    redis.node.expiry.expire_keys(10)
     redis.advance(0)
     assert redis.run("HLEN", "h") == 3
     redis.advance(3000)

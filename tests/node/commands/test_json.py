@@ -289,10 +289,10 @@ ERRORS: list[tuple[str, str]] = [
 
 @pytest.mark.parametrize(("request_", "text"), ERRORS, ids=[request for request, _ in ERRORS])
 def test_errors_change_nothing(redis: Harness, request_: str, text: str) -> None:
-    before, changes = get_document(redis), redis.node.dirty
+    before, changes = get_document(redis), redis.node.rdb_saver.unsaved_changes
     assert redis.error(*f"JSON.{request_}".split(" ")).startswith(text)
     assert get_document(redis) == before
-    assert redis.node.dirty == changes
+    assert redis.node.rdb_saver.unsaved_changes == changes
 
 
 # Writes ---------------------------------------------------------------------------------------------------------------

@@ -48,11 +48,11 @@ def test_writes_emit_events_and_count_changes(
 ) -> None:
     redis.run("RPUSH", "l", "a", "b", "a")
     redis.run("RPUSH", "one", 1)
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     seen = record_events(redis)
     redis.run(*request_)
     assert seen == expected_events
-    assert redis.node.dirty - before == changes
+    assert redis.node.rdb_saver.unsaved_changes - before == changes
 
 
 def test_ltrim_that_removes_nothing_is_not_propagated(redis: Harness) -> None:

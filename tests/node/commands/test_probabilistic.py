@@ -246,11 +246,11 @@ def test_top_k_tie_is_won_by_the_latest_item(redis: Harness) -> None:
 def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: Request, expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     seen = record_events(redis)
     redis.run(*request_)
     assert seen == expected_events
-    assert redis.node.dirty - before == changes
+    assert redis.node.rdb_saver.unsaved_changes - before == changes
 
 
 def test_writes_keep_a_live_expiry_and_replace_an_expired_key(redis: Harness) -> None:
@@ -373,10 +373,10 @@ def test_errors_change_nothing(redis: Harness, line: str) -> None:
         ("TDIGEST.CREATE", "d"),
     ):
         redis.run(*request)
-    before, dirty = redis.run("DEBUG", "DIGEST"), redis.node.dirty
+    before, dirty = redis.run("DEBUG", "DIGEST"), redis.node.rdb_saver.unsaved_changes
     request_line, _, text = line.partition(" | ")
     assert redis.error(*request_line.split()) == text
-    assert (redis.run("DEBUG", "DIGEST"), redis.node.dirty) == (before, dirty)
+    assert (redis.run("DEBUG", "DIGEST"), redis.node.rdb_saver.unsaved_changes) == (before, dirty)
 
 
 # Type by type ---------------------------------------------------------------------------------------------------------

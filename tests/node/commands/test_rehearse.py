@@ -62,7 +62,7 @@ def test_injected_replies_are_returned_in_order(redis: Harness) -> None:
         "TRYAGAIN later", "TRYAGAIN later", "LOADING soon",
     ]  # fmt: skip
     assert redis.run("INCR", "k") == 1, "none of those was run"
-    assert not redis.node.slow_path_flags, "requests take the fast path again"
+    assert not redis.node.flags.mask, "requests take the fast path again"
 
 
 def test_injected_error_aborts_a_transaction(redis: Harness) -> None:
@@ -96,7 +96,7 @@ def test_delayed_request_runs_after_its_delay(redis: Harness) -> None:
     over()
     assert ("resume_clients",) in redis.io.calls
     assert redis.run("INCR", "k") == 2
-    assert not redis.node.slow_path_flags
+    assert not redis.node.flags.mask
 
 
 def test_disconnect_during_a_delay_leaves_no_state(redis: Harness) -> None:
@@ -107,7 +107,7 @@ def test_disconnect_during_a_delay_leaves_no_state(redis: Harness) -> None:
         redis.run("INCR", "k")
     redis.node.remove_client(redis.client)
     later[0]()
-    assert not redis.node.slow_path_flags
+    assert not redis.node.flags.mask
 
 
 # Partitions and failures ----------------------------------------------------------------------------------------------
@@ -221,7 +221,7 @@ def test_reset_does_no_work_if_nothing_changed(redis: Harness) -> None:
     redis.run("REHEARSE", "KEEP")
     redis.run("REHEARSE", "RESET")
     taken: list[BaselineKey] = []
-    for keys in redis.node.fault_injection.baselines.data.keys.values():
+    for keys in redis.node.baselines.data.keys.values():
         taken += keys.values()
         keys.clear()
     redis.run("REHEARSE", "RESET")

@@ -128,7 +128,7 @@ def test_monitor_shows_requests_quoted_and_no_passwords(redis: Harness) -> None:
         head + b'"HELLO" "2" "AUTH" "(redacted)" "(redacted)" "SETNAME" "x"\r\n',
     ]
     redis.node.remove_client(watcher)
-    assert not redis.node.slow_path_flags & SlowPathFlags.MONITORED
+    assert not redis.node.flags.mask & SlowPathFlags.MONITORED
 
 
 @pytest.mark.parametrize(

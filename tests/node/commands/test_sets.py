@@ -50,11 +50,11 @@ def test_writes_emit_events_and_count_changes(
 ) -> None:
     redis.run("SADD", "s", "a", "b", "c")
     redis.run("SADD", "one", "a")
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     seen = record_events(redis)
     redis.run(*request_)
     assert seen == expected_events
-    assert redis.node.dirty - before == changes
+    assert redis.node.rdb_saver.unsaved_changes - before == changes
 
 
 def test_spop_is_propagated_as_its_effect(redis: Harness) -> None:

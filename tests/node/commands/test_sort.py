@@ -16,11 +16,11 @@ def redis() -> Harness:
 def test_writes_emit_events_and_count_changes(redis: Harness) -> None:
     redis.run("RPUSH", "l", 3, 1, 2)
     seen = record_events(redis)
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     redis.run("SORT", "l")
-    assert (seen, redis.node.dirty) == ([], before)
+    assert (seen, redis.node.rdb_saver.unsaved_changes) == ([], before)
     assert redis.run("SORT", "l", "STORE", "r") == 3
-    assert (seen, redis.node.dirty) == ([("sortstore", b"r")], before + 3)
+    assert (seen, redis.node.rdb_saver.unsaved_changes) == ([("sortstore", b"r")], before + 3)
     assert redis.run("SORT", "nothing", "STORE", "r") == 0
     assert seen[1:] == [("del", b"r")]
 

@@ -60,11 +60,11 @@ def test_writes_emit_events_and_count_changes(
     redis: Harness, request_: tuple[object, ...], expected_events: list[tuple[str, bytes]], changes: int
 ) -> None:
     redis.run("ZADD", "z", 1, "a", 2, "b", 3, "c")
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     seen = record_events(redis)
     redis.run(*request_)
     assert seen == expected_events
-    assert redis.node.dirty - before == changes
+    assert redis.node.rdb_saver.unsaved_changes - before == changes
 
 
 def test_emptied_sorted_set_loses_its_expiry(redis: Harness) -> None:

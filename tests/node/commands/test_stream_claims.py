@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.gate import Deferred
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.resp import NULL_ARRAY
 from tests.support.harness import Harness
 from tests.support.streams import (

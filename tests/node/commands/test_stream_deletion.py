@@ -188,7 +188,7 @@ class ReplicatedPair:
         self.primary, self.replica = Harness(settings=settings), Harness(settings=settings)
         self.names: list[str] = []
         self.primary.node.replication.is_feeding = True
-        monkeypatch.setattr(self.primary.node, "propagate", self._propagate)
+        monkeypatch.setattr(self.primary.node.propagator, "propagate", self._propagate)
 
     def _propagate(self, database: object, args: list[bytes]) -> None:
         self.names.append(args[0].decode().upper())
@@ -223,11 +223,11 @@ def test_deletions_and_claims_are_propagated_as_redis_7_commands(monkeypatch: py
 def test_command_that_changes_nothing_is_not_propagated(redis: Harness) -> None:
     add_entries(redis, 1)
     deliver_to_groups(redis, "g")
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     redis.run("XDELEX", "s", "IDS", 1, 5)
     redis.run("XDELEX", "s", "ACKED", "IDS", 1, 1)
     redis.run("XACKDEL", "s", "g", "IDS", 1, 5)
-    assert redis.node.dirty == before
+    assert redis.node.rdb_saver.unsaved_changes == before
 
 
 # Metadata -------------------------------------------------------------------------------------------------------------

@@ -95,11 +95,11 @@ def test_writes_emit_events_and_count_changes(
         redis.run("XADD", "s", number, "a", number)
     redis.run("XGROUP", "CREATE", "s", "g", 0)
     redis.run("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     seen = record_events(redis)
     redis.run(*request_)
     assert seen == expected_events
-    assert redis.node.dirty - before == changes
+    assert redis.node.rdb_saver.unsaved_changes - before == changes
 
 
 # Blocking -------------------------------------------------------------------------------------------------------------

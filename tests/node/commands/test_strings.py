@@ -154,12 +154,12 @@ def test_writes_emit_events_and_count_changes(
 ) -> None:
     redis.run("SET", "a", 10)
     redis.run("SET", "t", 10, "EX", 100)
-    before = redis.node.dirty
+    before = redis.node.rdb_saver.unsaved_changes
     seen = record_events(redis)
     redis.run(*request_)
     assert seen == expected_events
     changes = {"MSET": 2, "SETRANGE": len(expected_events)}.get(str(request_[0]), min(len(expected_events), 1))
-    assert redis.node.dirty - before == changes
+    assert redis.node.rdb_saver.unsaved_changes - before == changes
 
 
 def test_hits_and_misses_are_counted(redis: Harness) -> None:

@@ -18,7 +18,7 @@ DELETE = "return redis.call('del', KEYS[1])"
 @pytest.fixture
 def replica() -> Harness:
     redis = make_replica()
-    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+    redis.node.flags.set(SlowPathFlags.REPLICA, True)
     redis.run("READONLY")
     return redis
 
@@ -43,7 +43,7 @@ def test_replica_runs_a_script_that_only_reads(replica):
 @pytest.mark.parametrize("keys", [[THERE], [THERE, HERE]], ids=["moved", "cross-slot"])
 def test_routing_error_is_immediate_and_counted_once(state, keys):
     redis, command = make_half_owner(), COMMANDS.by_name[b"del"]
-    redis.node.set_slow_path_flag(state, True)
+    redis.node.flags.set(state, True)
     if state is SlowPathFlags.PAUSED:
         redis.run("CLIENT", "PAUSE", 1000)
         with pytest.raises(Postponed):

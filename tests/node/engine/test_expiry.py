@@ -3,7 +3,7 @@
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.runtime.node import MAX_FIELD_EXPIRIES_PER_ITERATION
+from hashslot.node.engine.expiry import MAX_FIELD_EXPIRIES_PER_ITERATION
 from tests.support.aof_nodes import close_all_nodes, dataset, start
 from tests.support.harness import Harness
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hashslot.node.engine.gate import Deferred, ReplyGate
+from hashslot.node.engine.deferred import Deferred
+from hashslot.node.engine.gate import ReplyGate
 
 
 def create_wait_reply(gate: ReplyGate, offset: int) -> Callable[[], int]:

@@ -16,7 +16,7 @@ def redis() -> Harness:
     redis.run("HSET", "h", "f", "v")
     redis.run("PEXPIRE", "h", 50)
     redis.node.set_time(redis.node.now_ms + 1000)
-    redis.node.run_active_expiry(100)
+    redis.node.expiry.expire_keys(100)
     return redis
 
 

@@ -164,7 +164,7 @@ def test_plain_message_for_other_nodes_keeps_its_place_and_is_never_dropped(serv
     node, messages = served.node, []
     monkeypatch.setattr(type(node.cluster), "publish", lambda self, channel, text, sharded: messages.append(text) or [])
     for text in (b"first", b"atomic", b"behind"):
-        node.broadcast_message(b"news", text, False, is_atomic=text == b"atomic")
+        node.broadcaster.broadcast(b"news", text, False, is_atomic=text == b"atomic")
     for callback in served.harness.io.pending_callbacks:
         callback()
     assert messages == [b"first"]

@@ -25,7 +25,7 @@ def make_limited_node(policy: str, **settings: str) -> Harness:
     redis = Harness(settings={"maxmemory-policy": policy, **{name.replace("_", "-"): one for name, one in settings.items()}})
     memory = redis.node.memory
     if NATIVE:  # The allocator also counts pytest's objects, which would swamp so small a limit.
-        memory._accounting.count_data = lambda: HEADROOM + heap_usage()[0]
+        memory.accounting.count_data = lambda: HEADROOM + heap_usage()[0]
     memory.measure()
     redis.run("CONFIG", "SET", "maxmemory", memory.used + HEADROOM)
     return redis
@@ -48,7 +48,7 @@ def test_noeviction_rejects_writes_until_memory_is_freed() -> None:
     assert 60 < written < 120 and redis.run("DBSIZE") == written
     assert redis.run("GET", "k0") is not None and redis.run("DEL", *names[:20]) == 20
     write(redis, "again")
-    assert redis.run("PING") == "PONG" and not redis.node.slow_path_flags & SlowPathFlags.OUT_OF_MEMORY
+    assert redis.run("PING") == "PONG" and not redis.node.flags.mask & SlowPathFlags.OUT_OF_MEMORY
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random"])
@@ -118,7 +118,9 @@ def test_eviction_is_reported_to_replicas_observers_and_watchers() -> None:
         propagated: list[tuple[int, list[bytes]]] = []
         observer = RecordingObserver()
         redis.node.observers.append(observer)
-        redis.node.propagate = lambda database, args, propagated=propagated: propagated.append((database.index, args))  # type: ignore[method-assign, misc]
+        redis.node.propagator.propagate = lambda database, args, propagated=propagated: propagated.append(
+            (database.index, args)
+        )  # type: ignore[method-assign, misc]
         redis.run("SELECT", 2)
         for number in range(150):
             write(redis, f"k{number}")
@@ -130,7 +132,7 @@ def test_replica_does_not_evict() -> None:
     redis = make_limited_node("allkeys-random")
     for number in range(50):
         write(redis, f"k{number}")
-    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+    redis.node.flags.set(SlowPathFlags.REPLICA, True)
     redis.run("CONFIG", "SET", "maxmemory", 1)
     redis.node.memory.tick()
     assert redis.run("DBSIZE") == 50 and redis.node.memory.evict_if_needed()
@@ -146,7 +148,7 @@ def test_large_values_count_as_freed_during_lazy_freeing() -> None:
     redis.run("SADD", "set", *(f"member:{number}" for number in range(20_000)))
     memory = redis.node.memory
     if NATIVE:
-        del memory._accounting.count_data  # A large list consists of Python objects.
+        del memory.accounting.count_data  # A large list consists of Python objects.
     memory.measure()
     used = memory.used
     redis.run("CONFIG", "SET", "maxmemory", used - 30_000)

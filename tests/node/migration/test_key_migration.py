@@ -8,14 +8,15 @@ import pytest
 
 from hashslot.cluster.events import Persist, Tick
 from hashslot.cluster.slots import key_slot
+from hashslot.node.commands.redaction import redact_passwords
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.migration.key_migration import MigrateBatch, MigrateFailure
 from hashslot.node.persistence import payload
-from hashslot.node.runtime.node import COMMANDS, redact_passwords
+from hashslot.node.runtime.node import COMMANDS
 from tests.support.harness import Harness, RecordingObserver, encode_argument
 from tests.support.machines import ME, NOW, SLOTS, THIRD, B, C, three_shard_machine
 
@@ -76,7 +77,7 @@ def test_key_is_deleted_after_the_target_confirms(clustered: bool) -> None:
     assert reply.ready and reply.value == "OK"
     assert redis.run("EXISTS", "k") == 0
     assert stream == [[b"DEL", b"k"]] and observer.seen == [("del", b"k")]
-    assert not redis.node.slow_path_flags and redis.run("MIGRATE", *TARGET, "k", 0, 500) == "NOKEY"
+    assert not redis.node.flags.mask and redis.run("MIGRATE", *TARGET, "k", 0, 500) == "NOKEY"
 
 
 def test_options_credentials_and_database_are_sent(redis: Harness) -> None:
@@ -205,7 +206,7 @@ def test_key_stays_if_the_target_supports_none_of_its_encodings(
         get_retried_requests(batch)
     finish(batch, answers[-1])
     assert reply.value.text == f"ERR Target instance replied with error: {answers[0][1:]} ({why})"
-    assert redis.run("EXISTS", "k") == 1 and not redis.node.slow_path_flags
+    assert redis.run("EXISTS", "k") == 1 and not redis.node.flags.mask
 
 
 def test_connection_loss_before_the_retry_keeps_the_key(redis: Harness) -> None:
@@ -265,10 +266,10 @@ def test_a_node_that_became_a_replica_removes_nothing(redis: Harness) -> None:
     redis.run("SET", "k", 1)
     reply, batch = migrate(redis)
     get_sent_requests(batch)
-    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+    redis.node.flags.set(SlowPathFlags.REPLICA, True)
     finish(batch, "+OK")
     assert reply.value.text.startswith("UNBLOCKED ")
-    assert redis.run("GET", "k") == b"1" and not redis.node.slow_path_flags & SlowPathFlags.MIGRATING_KEYS
+    assert redis.run("GET", "k") == b"1" and not redis.node.flags.mask & SlowPathFlags.MIGRATING_KEYS
 
 
 def test_migration_continues_after_the_client_disconnects(redis: Harness) -> None:
@@ -394,7 +395,7 @@ def test_several_migrations_can_run_at_once(redis: Harness) -> None:
     assert attempt(redis, redis.connect(), "SET a 2") == "waits"
     assert attempt(redis, redis.connect(), "SET b 2") == "OK"
     finish(one, "+OK")
-    assert redis.run("KEYS", "*") == [b"b"] and not redis.node.slow_path_flags
+    assert redis.run("KEYS", "*") == [b"b"] and not redis.node.flags.mask
 
 
 # Key specs and redaction ----------------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ import pytest
 
 from hashslot.cluster.migration import ExportJob
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.lazy_free import LazyFreeQueue
 from hashslot.node.migration import sender
@@ -79,9 +79,9 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
     monkeypatch.setattr(sender, "COST_PER_SLICE", 6)
     monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 8)
-    if plain and snapshot_cursors.NATIVE:
+    if plain and NATIVE:
         # As if three other snapshots were running.
-        monkeypatch.setattr(snapshot_cursors, "KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None))
+        monkeypatch.setattr(snapshot_cursors, "_KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None))
     node, remains = Harness(clustered=True), LazyFreeQueue()
     monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.pending_callbacks.append(action))
     monkeypatch.setattr(node.io, "free_later", remains.add)
@@ -90,9 +90,10 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
         for _ in range(100):
             change(node, rng)
         migrations = node.node.migrations
-        one = ExportSender(node.node, migrations, cast(ExportJob, job), sent.extend, lambda: 0, lambda: None)
+        parts = node.node.config, node.node.commands, node.node.databases[0], node.io, migrations
+        one = ExportSender(*parts, cast(ExportJob, job), sent.extend, lambda: 0, lambda: None)
         migrations._senders[cast(ExportJob, job)] = one
-        node.node.set_slow_path_flag(SlowPathFlags.EXPORTING, True)
+        migrations._update_slow_path_slots(())
         one.start_snapshot()
         left = rng.choice((8, 1 << 30))  # Some are aborted; the next must find all keys again.
         while not job.ended and left:

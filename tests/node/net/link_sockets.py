@@ -19,7 +19,7 @@ class FakeReplicaSide:
     """Stands in for `ReplicaSide`, and applies a little data at a time."""
 
     retry_ms = 60_000
-    state = "connected"
+    is_syncing = False
     is_paused = may_read_ahead = False
     is_connected = True
 

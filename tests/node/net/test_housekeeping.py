@@ -82,7 +82,7 @@ def test_first_ttl_needs_every_tick_until_it_is_gone(request_):
     assert ticked.count_due(10_000) == 100
     ticked.harness.advance(100_001)
     assert not ticked.harness.run("EXISTS", "h")
-    ticked.node.update_next_field_expiry()
+    ticked.node.expiry.update_next_field_expiry()
     ticked.count_due(BUSY_MS + ROUND_MS)
     assert ticked.count_due(3000) == 3
 

@@ -59,10 +59,10 @@ class DiskServer(SocketlessServer):
 
     def __init__(self, config: Config, *, clustered: bool) -> None:
         super().__init__(two_node_cluster() if clustered else None, 1 << 20, config=config)
-        self.node.set_slow_path_flag(SlowPathFlags.LOADING, True)
-        self.node.rdb_saver.can_save = False
+        self.node.flags.set(SlowPathFlags.LOADING, True)
+        self.node.rdb_saver.allow_saving(False)
         if not (loader := self._create_loader()).size:
-            self.node.set_slow_path_flag(SlowPathFlags.LOADING, False)
+            self.node.flags.set(SlowPathFlags.LOADING, False)
         loader.start()
         while not self.node.rdb_saver.can_save:
             assert not self.load_error, self.load_error

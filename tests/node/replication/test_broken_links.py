@@ -80,7 +80,7 @@ class StreamModel:
         if replication.replica_side is None:
             self.parents[replication.id] = saved.history
             self.turned[port] = saved.base + len(saved.stream)
-        early, replication._pending = replication._pending, []
+        early, replication.pending = replication.pending, []
         replication._pending_bytes = 0
         replication.offset -= sum(map(len, early))
         self.instrument(member)
@@ -258,7 +258,7 @@ def test_replicas_converge_after_links_break_at_random_points(
 
 def replicate_when_loaded(world: World, member: WorldNode, port: int) -> None:
     """Run REPLICAOF for `port`, first waiting for any load to end, because REPLICAOF is refused while loading."""
-    world.until(lambda: not member.node.slow_path_flags & SlowPathFlags.LOADING)
+    world.until(lambda: not member.node.flags.mask & SlowPathFlags.LOADING)
     member.run("REPLICAOF", "127.0.0.1", port)
 
 
@@ -272,7 +272,7 @@ class RdbFiles:
 
     def save(self, member: WorldNode) -> None:
         """Save `member`, unless it is loading or has no replication position."""
-        if not member.node.slow_path_flags & SlowPathFlags.LOADING and member.node.replication.position() is not None:
+        if not member.node.flags.mask & SlowPathFlags.LOADING and member.node.replication.position() is not None:
             self.saved[member.port] = self.shadow.save(member, self.directory / f"{member.port}.rdb")
 
     def restart(self, world: World, members: list[WorldNode], member: WorldNode) -> WorldNode:
@@ -325,14 +325,14 @@ def step(
     elif what == "save":
         files.save(chosen)
     elif what == "restart":  # From an older file, a primary would have the shorter of two histories.
-        if chosen.port in files.saved and not chosen.node.slow_path_flags & SlowPathFlags.LOADING:
+        if chosen.port in files.saved and not chosen.node.flags.mask & SlowPathFlags.LOADING:
             files.restart(world, members, chosen)
     elif what == "stop and start":
         ends = primary if value % 2 else chosen
         files.save(ends)
         if (
             ends.port in files.saved
-            and not ends.node.slow_path_flags & SlowPathFlags.LOADING
+            and not ends.node.flags.mask & SlowPathFlags.LOADING
             and ends.node.replication.position()
         ):
             restarted = files.restart(world, members, ends)

@@ -38,7 +38,7 @@ def test_failover_swaps_the_roles(target: tuple[object, ...]) -> None:
     world.until(lambda: is_primary(replica))
     world.settle()
     assert not is_primary(primary) and primary.info("master_failover_state") == "no-failover"
-    assert primary.resumed == 1 and not primary.node.slow_path_flags & SlowPathFlags.PAUSED
+    assert primary.resumed == 1 and not primary.node.flags.mask & SlowPathFlags.PAUSED
     assert primary.error("SET", "too", "late").startswith("READONLY")
     assert replica.node.replication.second_id == before and replica.node.replication.second_offset == offset + 1
     assert replica.node.stats.sync_full == 0 and replica.node.stats.sync_partial_ok == 1

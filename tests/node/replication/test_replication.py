@@ -416,14 +416,14 @@ def test_demoted_primary_is_not_ahead_of_its_successor() -> None:
     primary, replica = pair(world)
     follow(replica, 7000)
     world.settle()
-    primary.node.pause_for_failover(world.now_ms + 5000)
+    primary.node.pause.pause_for_failover(world.now_ms + 5000)
     primary.node.replication.request_acks()
     primary.node.replication.flush()
     end = primary.node.replication.offset
     world.settle()
     assert replica.node.replication.offset == end
     replica.node.replication.stop_following()
-    primary.node.pause_for_failover(0)
+    primary.node.pause.pause_for_failover(0)
     follow(primary, 7001)
     world.settle()
     assert primary.node.replication.offset == replica.node.replication.offset
@@ -433,17 +433,17 @@ def test_demoted_primary_is_not_ahead_of_its_successor() -> None:
 def test_unconfirmed_writes_pause_further_writes_but_not_reads() -> None:
     world = World()
     primary, _ = pair(world)
-    primary.node.pause_while_unconfirmed(True)
+    primary.node.pause.pause_while_unconfirmed(True)
     with pytest.raises(Postponed):
         primary.run("SET", "key", "value")
     assert primary.run("GET", "key:1") == b"value:1"
     primary.run("CLIENT", "UNPAUSE")
     with pytest.raises(Postponed):
         primary.run("SET", "key", "value")
-    primary.node.pause_clients(world.now_ms + 1000, only_writes=True)
-    primary.node.pause_while_unconfirmed(False)
+    primary.node.pause.pause_clients(world.now_ms + 1000, only_writes=True)
+    primary.node.pause.pause_while_unconfirmed(False)
     with pytest.raises(Postponed):
         primary.run("SET", "key", "value")
     resumed = primary.resumed
-    primary.node.unpause_clients()
+    primary.node.pause.unpause_clients()
     assert primary.run("SET", "key", "value") == resp.OK and primary.resumed > resumed

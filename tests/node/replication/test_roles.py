@@ -35,7 +35,7 @@ def test_client_pause_on_a_replica_holds_the_stream(kind: str) -> None:
         and replica.info("master_link_status") == "up"
     )
     world.advance(2000)
-    replica.node.expire_pauses()
+    replica.node.pause.end_expired_pauses(replica.node.io.monotonic_ms())
     world.settle()
     assert replica.run("GET", "key:1") == b"new"
 

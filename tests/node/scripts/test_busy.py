@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import Deferred
 from hashslot.node.engine.resp import Reply
 from tests.node.scripts.libraries import start_lua
 from tests.support.harness import Harness, encode_argument
@@ -184,7 +184,7 @@ def test_keys_do_not_expire_during_a_busy_script(redis: FastClockHarness) -> Non
     redis.run("SET", "k", "v", "PX", 50)
     reply = redis.start("EVAL", f"{SLOW} return redis.call('get', 'k')", 0)
     redis.advance(100)
-    assert redis.node.run_active_expiry(100) == 0
+    assert redis.node.expiry.expire_keys(100) == 0
     assert redis.finish(reply) == b"v"
     assert redis.run_as_other("GET", "k") is None
 

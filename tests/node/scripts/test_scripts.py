@@ -128,7 +128,7 @@ def test_call_takes_as_many_arguments_as_lua_can_unpack(libraries: str, count: i
 
 def test_replica_runs_only_scripts_that_read(redis: Harness) -> None:
     redis.run("SET", "k", "v")
-    redis.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+    redis.node.flags.set(SlowPathFlags.REPLICA, True)
     assert redis.run("EVAL", "return redis.call('get', 'k')", 0) == b"v"
     assert redis.error("EVAL", "return redis.call('set', 'k', 1)", 0).startswith("READONLY You can't write")
     assert redis.error("EVAL", "#!lua\nreturn 1", 0) == "READONLY You can't write against a read only replica."

@@ -39,7 +39,7 @@ def test_tracking_reports_keys_between_start_and_stop() -> None:
     assert found[b"all-commands-all-slots-us"] == 20 and found[b"total-net-bytes"] == 3 * size + both
     assert found[b"collection-duration-ms"] == 700 and found[b"tracking-active"] == 1
     assert "in progress" in redis.error("HOTKEYS", "RESET") and "in progress" in redis.error("HOTKEYS", "START")
-    assert redis.run("HOTKEYS", "STOP") == "OK" and not redis.node.slow_path_flags
+    assert redis.run("HOTKEYS", "STOP") == "OK" and not redis.node.flags.mask
     redis.run("SET", "hot", "x")
     assert get_report(redis)[b"by-net-bytes"][1] == 3 * size
     assert redis.run("HOTKEYS", "RESET") == "OK" and redis.run("HOTKEYS", "GET") is None

@@ -45,7 +45,7 @@ def test_subscribed_watching_blocked_and_paused_clients_are_counted() -> None:
     requests: list[Args] = [[b"SUBSCRIBE", b"c"], [b"WATCH", b"a", b"b"], [b"BLPOP", b"l", b"0"], [b"WATCH", b"b"]]
     for client, request in zip(others, requests, strict=True):
         redis.node.run(client, request)
-    others[2].blocked_on = redis.node.blocking._by_client[others[2]].deferred
+    others[2].blocked_on = next(iter(redis.node.blocking.observed_keys.values()))[others[2]].deferred
     reported = get_info_fields(redis, "clients")
     assert (reported["pubsub_clients"], reported["watching_clients"], reported["total_watched_keys"]) == ("1", "2", "2")
     assert (reported["blocked_clients"], reported["total_blocking_keys"], reported["paused_reason"]) == ("1", "1", "none")
@@ -158,7 +158,7 @@ def test_active_expiry_is_counted_separately() -> None:
     redis.run("HPEXPIRE", "h", 10, "FIELDS", 1, "b")
     redis.advance(11)
     assert redis.run("GET", "k0") is None and redis.run("HLEN", "h") == 1
-    redis.node.run_active_expiry(100)
+    redis.node.expiry.expire_keys(100)
     reported = get_info_fields(redis, "stats")
     assert (reported["expired_keys"], reported["expired_keys_active"]) == ("3", "2")
     assert (reported["expired_subkeys"], reported["expired_subkeys_active"]) == ("2", "1")
@@ -198,4 +198,4 @@ def test_monitor_does_not_see_its_own_reset() -> None:
     redis.client.send = seen.append
     redis.run("MONITOR")
     redis.run("RESET")
-    assert seen == [] and not redis.node.monitors
+    assert seen == [] and not redis.node.monitors.clients

@@ -81,20 +81,20 @@ def test_disabled_stats_cost_nothing_and_report_only_key_counts() -> None:
     redis = Harness(clustered=True)
     redis.node.slot_stats.record_request = None  # type: ignore[assignment]  # It must not be called.
     redis.run("SET", "k", "value")
-    assert not redis.node.slow_path_flags and get_slot_stats(redis, key_slot(b"k")) == {b"key-count": 1}
+    assert not redis.node.flags.mask and get_slot_stats(redis, key_slot(b"k")) == {b"key-count": 1}
     assert redis.error("CLUSTER", "SLOT-STATS", "ORDERBY", "cpu-usec") == "ERR Unrecognized sort metric for ORDERBY."
     del redis.node.slot_stats.record_request
     redis.run("CONFIG", "SET", "cluster-slot-stats-enabled", "yes")
-    assert redis.node.slow_path_flags == SlowPathFlags.MEASURED
+    assert redis.node.flags.mask == SlowPathFlags.MEASURED
     redis.run("GET", "k")
     assert get_slot_stats(redis, key_slot(b"k"))[b"cpu-usec"] == 5
     redis.run("CONFIG", "SET", "cluster-slot-stats-enabled", "no")
-    assert not redis.node.slow_path_flags
+    assert not redis.node.flags.mask
 
 
 def test_a_standalone_server_has_no_slots() -> None:
     redis = Harness(settings=ENABLED)
-    assert not redis.node.slow_path_flags
+    assert not redis.node.flags.mask
     assert redis.error("CLUSTER", "SLOT-STATS", "ORDERBY", "key-count") == "ERR This instance has cluster support disabled"
 
 

@@ -128,7 +128,7 @@ class ClientTransport(asyncio.Transport):
 
 def _propagate_setting(node: Node, name: str, value: int) -> None:
     """Make the replicas of `node` change a setting at the same point of the stream as `node` does."""
-    node.propagate(node.context.client.database, [b"CONFIG", b"SET", name.encode(), b"%d" % value])
+    node.propagator.propagate(node.context.client.database, [b"CONFIG", b"SET", name.encode(), b"%d" % value])
 
 
 class ReplicaTransport(ClientTransport):
@@ -165,6 +165,7 @@ class _ReplicaSideTransport(asyncio.Transport):
         self.protocol = _PrimaryConnection(link)
         # A jump of the fake clock is no stall. Catching up would delay ACKs by a time that depends on the engine.
         self.protocol._catch_up_if_stalled = lambda: None  # type: ignore[method-assign]
+        link.replica_side.on_connecting()
         self.protocol.connection_made(self)
 
     def on_data(self, data: bytes) -> None:

@@ -15,6 +15,7 @@ cdef extern from "bridge/counters.h":
     int GUARD_LEASE_END_NS, GUARD_REPLY_UNTIL_NS, GUARD_REPORT_WRITES_AT_NS
     int CONTEXT_NOW_MS
     const char *BOUNDARY_DEFINITIONS
+    const char *COMPILED_MODULE_NAMES
     int resolve_counter_classes() except -1
     int attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except -1
     int attr_add_int(object owner, const ClassLayout *layout, int attr, int64_t amount) except -1

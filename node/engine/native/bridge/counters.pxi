@@ -56,7 +56,7 @@ cdef class NativeCounters:
     cdef int flush_changes(self, Engine *engine) except -1:
         """Add the pending number of changes, which decides when to save, to the node's."""
         if engine.changes:
-            self.node.dirty += engine.changes
+            self.node.rdb_saver.count_changes(engine.changes)
             engine.changes = 0
             if self.on_change is not None:
                 on_change, self.on_change = self.on_change, None

@@ -44,7 +44,7 @@ cdef int hello_command(Call *call, Request *r) noexcept:
     client = <object>call.client
     call.resp = get_link(call).resp = r.argv[1].data[0] - c"0"
     client.set_protocol(call.resp)
-    variant, id_field = (call.resp, dispatcher.node.slow_path_flags), b"$2\r\nid\r\n:%d" % client.id
+    variant, id_field = (call.resp, dispatcher.node.flags.mask), b"$2\r\nid\r\n:%d" % client.id
     if variant not in dispatcher.hello_replies:
         from hashslot.node.commands.connection.commands import describe_server
         dispatcher.hello_replies[variant] = client.encode_reply(describe_server(dispatcher.node, client)).split(id_field)

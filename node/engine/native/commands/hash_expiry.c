@@ -102,18 +102,14 @@ static int change_expiries(Call *call, FieldWrite *write) {
                     : hash_expire(&write->hash, write->changed, count, write->expire_at);
 }
 
-/* Schedule the deletion of a hash's next field, as `track_field_expiry` in node/commands/common.py does. If memory runs
- * out, expired fields are still hidden from readers. */
+/* Schedule the deletion of a hash's next field. If memory runs out, expired fields are still hidden from readers. */
 static void schedule_expiry(const Call *call, const HashRef *hash) {
-    PyObject *node = PyObject_GetAttrString(((const Engine *)call)->dispatcher, "node");
-    PyObject *database = node ? PyObject_GetAttrString(call->client, "database") : NULL;
+    PyObject *expiry = PyObject_GetAttrString(((const Engine *)call)->dispatcher, "expiry");
+    PyObject *database = expiry ? PyObject_GetAttrString(call->client, "database") : NULL;
     PyObject *key = database ? slice_to_bytes(hash->key.name) : NULL;
-    PyObject *next = key ? PyObject_CallMethod(database, "schedule_field_expiry", "OO", key, hash->object) : NULL;
-    PyObject *earliest = next ? PyObject_GetAttrString(node, "next_field_expiry_ms") : NULL;
-    if (earliest && PyObject_RichCompareBool(next, earliest, Py_LT) > 0)
-        PyObject_SetAttrString(node, "next_field_expiry_ms", next);
+    PyObject *result = key ? PyObject_CallMethod(expiry, "schedule_fields", "OOO", database, key, hash->object) : NULL;
     PyErr_Clear();
-    PyObject *held[] = {node, database, key, next, earliest};
+    PyObject *held[] = {expiry, database, key, result};
     for (size_t i = 0; i < sizeof held / sizeof *held; i++) Py_XDECREF(held[i]);
 }
 

@@ -114,7 +114,7 @@ cdef class ScriptFastPath:
         self.tables.functions, self.tables.load_script = <PyObject *>functions, <PyObject *>self.load_script
         service.engine.call.scripting = &self.tables
         node.script_runner.attach_fast_path(self.set_lua)
-        node.script_runner.busy.native = self
+        node.script_runner.busy.attach_native(self)
 
     def set_lua(self, NativeLua lua):
         """Run scripts in `lua`, or leave them to Python if it is None."""
@@ -128,7 +128,7 @@ cdef class ScriptFastPath:
         if self.lua is None or not self.lua.sandbox.running.is_suspended or client.native_transport is None:
             return
         service.refresh()
-        if service.feed.propagates and service.node._atomic_batch is None:
+        if service.feed.propagates and not service.node.propagator.is_grouping:
             return  # the node has been promoted since the script began
         self.slice_link = client.native_transport
         service.select_client(self.slice_link)

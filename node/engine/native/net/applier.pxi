@@ -35,7 +35,7 @@ cdef class ReplicationApplier:
         cdef const unsigned char *served = engine.served
         cdef size_t offset
         cdef int64_t heap_max
-        if (client.slow_path_flags | service.node.slow_path_flags) & ~self.ignored_flags:
+        if (client.slow_path_flags | service.node.flags.mask) & ~self.ignored_flags:
             return start
         service.select_primary(client, &self.discarded_replies)
         engine.served = <const unsigned char *>PyBytes_AS_STRING(EVERY_SLOT)

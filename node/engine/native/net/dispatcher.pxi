@@ -1,8 +1,7 @@
 # Connects the dispatcher in C (net/execute.h) to the state that Python objects hold.
 #
-# Transactions, blocked clients, subscriptions and tracked keys exist only once, in the objects of node/clients/. The fast
-# path reads and changes those objects directly, without running Python code, so either side can continue what the other
-# has begun.
+# Transactions, blocked clients, subscriptions and tracked keys belong to the classes of node/clients/. The fast path reads
+# their public attributes, and changes them only through their methods, so either side can continue what the other has begun.
 
 
 @cython.final
@@ -11,16 +10,15 @@ cdef class Dispatcher:
 
     cdef NativeService service
     cdef Engine *engine
-    cdef readonly object node  # commands/hash_expiry.c reads it
-    cdef object context
-    cdef list observers
-    cdef NativeTransactions transactions
+    cdef object node, context, observers, transactions
+    cdef readonly object expiry  # commands/hash_expiry.c reads it
+    cdef dict watchers  # `TransactionManager.observed_keys`
     cdef NativeBlocking blocking
     cdef NativePubSub pubsub
     cdef NativeTracking tracking
     cdef tuple endpoint_types  # those of CLIENT MAINT_NOTIFICATIONS
     cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
-    cdef object atomic  # the ExitStack that holds `Node.propagate_atomically` open, or None
+    cdef object atomic  # the ExitStack that holds `Propagator.group_writes` open, or None
     cdef object budget_class  # ReplyBudget
     cdef bytes reply_so_far  # the start of the reply to a suspended EXEC
     cdef list postponed  # its remaining requests, as (Command, arguments)
@@ -31,8 +29,9 @@ cdef class Dispatcher:
         cdef EngineHooks *hooks = &service.engine.hooks
         self.service, self.engine, self.node, self.context = service, service.engine, node, node.context
         self.observers, self.endpoint_types, self.hello_replies = node.observers, ENDPOINT_TYPES, {}
-        self.transactions, self.blocking = NativeTransactions(self, node), NativeBlocking(self, node)
-        self.pubsub, self.tracking = NativePubSub(self, node), NativeTracking(self, node)
+        self.expiry, self.transactions, self.watchers = node.expiry, node.watches, node.watches.observed_keys
+        self.blocking, self.pubsub = NativeBlocking(self, node), NativePubSub(self, node)
+        self.tracking = NativeTracking(self, node)
         self.budget_class, self.reply_so_far, self.postponed = ReplyBudget, b"", []
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
@@ -53,16 +52,6 @@ cdef class Dispatcher:
                 return False
         return True
 
-    cdef int set_observing(self, observer, bint enabled) except -1:
-        """Add `observer` to the node's observers, or remove it."""
-        if enabled:
-            if observer not in self.observers:
-                self.observers.append(observer)
-        elif observer in self.observers:
-            self.observers.remove(observer)
-        self.engine.call.is_observed = len(self.observers) > 0
-        return 0
-
     # Running Python code in the middle of a request ------------------------------------------------------------------------
 
     cdef int enter_python(self) except -1:
@@ -77,7 +66,7 @@ cdef class Dispatcher:
             return 0
         if not engine.is_atomic_in_python:
             self.atomic = ExitStack()
-            self.atomic.enter_context(self.node.propagate_atomically())
+            self.atomic.enter_context(self.node.propagator.group_writes())
             engine.is_atomic_in_python = True
         return self.move_atomic_to_python()
 
@@ -85,7 +74,7 @@ cdef class Dispatcher:
         """Append the commands that the running transaction has propagated natively to those that Python has collected."""
         cdef Engine *engine = self.engine
         if engine.atomic_count:
-            self.node._atomic_batch += [(engine.database_index, args) for args in decode_commands(&engine.atomic)]
+            self.node.propagator.add_to_group(engine.database_index, decode_commands(&engine.atomic))
             engine.atomic.size = engine.atomic_count = 0
         return 0
 
@@ -103,7 +92,7 @@ cdef class Dispatcher:
             self.service.refresh()
             self.service.select_client(<NativeTransport>engine.link)
         engine.call.out, engine.call.resp = out, resp
-        if self.node.propagation_targets != 3:  # REPL_ALL
+        if self.node.propagator.targets != 3:  # REPL_ALL
             engine.may_expire = False  # only Python can propagate an expiry to targets that the script has turned off
         if self.blocking.ready_keys:
             engine.has_ready_keys = engine.must_return = True
@@ -119,7 +108,7 @@ cdef class Dispatcher:
         self.atomic, self.reply_so_far, self.postponed = None, b"", []
         request.reply.reveals = self.engine.reveals
         request.wait_for(script_reply)
-        link.connection._defer(request.reply, [])
+        link.connection.wait_for(request.reply)
         link.fast_path_allowed = False
         return 0
 
@@ -242,10 +231,10 @@ cdef void count_error(Engine *engine, const Command *command, const char *text, 
 cdef void notify_observers(Engine *engine, const KeyEvent *event) noexcept:
     """Report a change to WATCH, blocked clients and keyspace notifications."""
     cdef Dispatcher self = <Dispatcher>engine.dispatcher
-    if self.transactions.watchers or self.blocking.waiters:
+    if self.watchers or self.blocking.waiters:
         key = (self.service.database_index, event.key.data[: event.key.size])
-        if self.transactions.watchers:
-            self.transactions.on_key_changed(key, &event.key)
+        if key in self.watchers:
+            self.transactions.on_key_changed(self.node.databases[key[0]], "", key[1])
         if self.blocking.waiters and event.name != NULL:
             self.blocking.on_key_changed(key, event.name)
     if event.name != NULL and self.pubsub.has_subscribers():

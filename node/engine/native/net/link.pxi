@@ -130,7 +130,7 @@ cdef class NativeTransport:
     def on_unblocked(self):
         """Send the reply with which Python has ended a request that was blocked natively, and go on with the next."""
         self.blocked_on = None
-        self.connection._flush_ready_replies()
+        self.connection.wait_for(self.client.blocked_on)
         if self.input.size and self.reading:
             self.serve_later()
 

@@ -1,5 +1,5 @@
 # Fast paths for PUBLISH, SPUBLISH, SUBSCRIBE, UNSUBSCRIBE and keyspace notifications. node/clients/pubsub.py and
-# node/clients/notifications.py define the behaviour and the state.
+# node/clients/notifications.py define the behaviour and keep the state.
 
 cdef enum:
     NATIVE_PATTERN_MAX = 256  # `glob_match` can take quadratic time, so Python matches longer patterns
@@ -7,24 +7,23 @@ cdef enum:
 
 @cython.final
 cdef class NativePubSub:
-    """The native counterpart of `PubSub` and `KeyspaceNotifier`, which works on the same objects."""
+    """Encodes and delivers messages to the subscribers that `PubSub` lists."""
 
     cdef Dispatcher dispatcher
-    cdef object registry, notifier, subscriptions_class, channel_kind, pattern_kind, shard_kind
+    cdef object registry, notifier, channel_kind
     cdef dict channels, patterns, shard_channels, event_classes
     cdef str module_class
-    cdef object spare  # empty Subscriptions for the next client that subscribes, or None
     cdef list cluster_nodes  # None outside cluster mode
     cdef Buffer message  # the encoded message that is being delivered
     cdef Buffer channel  # the channel of the notification that is being published
     cdef object buffering_client  # the client whose own messages `end_buffering` will send, or None
+    cdef list buffered  # those messages
 
     def __cinit__(self, Dispatcher dispatcher, node):
         from hashslot.node.clients.notifications import EVENT_CLASSES, MODULE_CLASS
-        from hashslot.node.engine.client import SubscriptionKind, Subscriptions
+        from hashslot.node.engine.client import SubscriptionKind
         self.dispatcher, self.registry, self.notifier = dispatcher, node.pubsub, node.notifications
-        self.subscriptions_class, self.event_classes, self.module_class = Subscriptions, EVENT_CLASSES, MODULE_CLASS
-        self.channel_kind, self.pattern_kind, self.shard_kind = SubscriptionKind
+        self.event_classes, self.module_class, self.channel_kind = EVENT_CLASSES, MODULE_CLASS, SubscriptionKind.CHANNEL
         self.channels, self.patterns = node.pubsub.channels, node.pubsub.patterns
         self.shard_channels = node.pubsub.shard_channels
         self.cluster_nodes = None if node.cluster is None else node.cluster.gossip.members.all_members
@@ -65,7 +64,7 @@ cdef class NativePubSub:
     cdef bint matches(self, bytes pattern, const Slice *channel) except -1:
         """Return whether `channel` matches the subscribed `pattern`."""
         if len(pattern) > NATIVE_PATTERN_MAX:
-            return self.registry._matchers[pattern](channel.data[: channel.size])
+            return self.registry.matchers[pattern](channel.data[: channel.size])
         return glob_match(pattern, len(pattern), channel.data, channel.size)
 
     cdef int encode(self, const char *head, const Slice *pattern, const Slice *channel, const Slice *text) except -1:
@@ -131,18 +130,19 @@ cdef class NativePubSub:
         """Hold back the push messages for a client while its request runs, like `PubSub.buffer_own_messages`."""
         if self.dispatcher.engine.tracking.changed.size:
             self.dispatcher.service.flush_invalidations()  # other clients' writes come before this request
-        self.registry.buffering_client = self.buffering_client = link.client
+        self.buffered, self.buffering_client = self.registry.start_buffering(link.client), link.client
         return 0
 
     cdef int end_buffering(self, NativeTransport link, const Command *command) except -1:
         """Append the held messages to the client's output, after `command` has run. That is NULL if it was declined."""
-        cdef list messages = self.registry._buffered
+        cdef list messages = self.buffered
         cdef size_t start = link.out.size
         try:
             if command != NULL and self.dispatcher.engine.is_tracked:
                 self.dispatcher.tracking.end_request(link, command)
         finally:
-            self.registry.buffering_client = self.buffering_client = None
+            self.registry.stop_buffering()
+            self.buffering_client = None
         for data in messages:
             if buffer_append(&link.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)):
                 raise MemoryError
@@ -153,38 +153,12 @@ cdef class NativePubSub:
 
     # Subscriptions ---------------------------------------------------------------------------------------------------------
 
-    cdef int subscribe(self, NativeTransport link, const Request *r) except -1:
-        """Subscribe a client to the channels of a SUBSCRIBE request and confirm each, like `PubSub.subscribe`."""
+    cdef int change_subscriptions(self, NativeTransport link, const Request *r, change, const char *kind) except -1:
+        """Call `change`, a method of `PubSub`, for each channel of the request `r`, and confirm each with `kind`."""
         cdef int i
-        client = link.client
-        if client.subscriptions is None:
-            client.subscriptions, self.spare = self.subscriptions_class() if self.spare is None else self.spare, None
-        cdef dict by_kind = client.subscriptions.names, names = by_kind[self.channel_kind]
         for i in range(1, r.argc):
-            name = r.argv[i].data[: r.argv[i].size]
-            names[name] = None
-            (<dict>self.channels.setdefault(name, {}))[client] = None
-            self.confirm(b"$9\r\nsubscribe\r\n", &r.argv[i], len(names) + len(<dict>by_kind[self.pattern_kind]))
-        return self.dispatcher.service.set_client_flag(link, self.dispatcher.service.subscribed_flag, True)
-
-    cdef int unsubscribe(self, NativeTransport link, const Request *r) except -1:
-        """Unsubscribe a client from the channels that an UNSUBSCRIBE request names, like `PubSub.unsubscribe`."""
-        cdef int i
-        cdef dict subscribers
-        client = link.client
-        cdef dict by_kind = client.subscriptions.names, names = by_kind[self.channel_kind]
-        for i in range(1, r.argc):
-            name = r.argv[i].data[: r.argv[i].size]
-            if name in names:
-                subscribers = self.channels[name]
-                del names[name], subscribers[client]
-                if not subscribers:
-                    del self.channels[name]
-            self.confirm(b"$11\r\nunsubscribe\r\n", &r.argv[i], len(names) + len(<dict>by_kind[self.pattern_kind]))
-        if names or by_kind[self.pattern_kind] or by_kind[self.shard_kind]:
-            return 0
-        self.spare, client.subscriptions = client.subscriptions, None
-        return self.dispatcher.service.set_client_flag(link, self.dispatcher.service.subscribed_flag, False)
+            self.confirm(kind, &r.argv[i], change(link.client, self.channel_kind, r.argv[i].data[: r.argv[i].size]))
+        return self.dispatcher.service.reload_client(link)
 
     cdef int confirm(self, const char *kind, const Slice *name, int64_t count) except -1:
         """Reply with the confirmation of one subscription or its end. `kind` is its encoded first element."""
@@ -212,7 +186,7 @@ cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
         dispatcher.service.needs_event_loop = True
         try:
             channel, message = r.argv[1].data[: r.argv[1].size], r.argv[2].data[: r.argv[2].size]
-            dispatcher.node.broadcast_message(channel, message, sharded, is_atomic=is_atomic)
+            dispatcher.node.broadcaster.broadcast(channel, message, sharded, is_atomic=is_atomic)
         except Exception:
             log.exception("Internal error while forwarding a pub/sub message")
     return reply_integer(call, count)
@@ -231,7 +205,7 @@ cdef int subscribe_command(Call *call, Request *r) noexcept:
     cdef NativePubSub pubsub = get_dispatcher(call).pubsub
     if pubsub.needs_python_for_events():
         return DECLINED
-    pubsub.subscribe(get_link(call), r)
+    pubsub.change_subscriptions(get_link(call), r, pubsub.registry.add_subscription, b"$9\r\nsubscribe\r\n")
     (<Engine *>call).must_return = True  # from now on its requests need `begin_buffering`
     return DONE
 
@@ -240,7 +214,8 @@ cdef int unsubscribe_command(Call *call, Request *r) noexcept:
     """Fast path for UNSUBSCRIBE of named channels by a subscribed client."""
     if r.argc == 1 or (<object>call.client).subscriptions is None:
         return DECLINED
-    get_dispatcher(call).pubsub.unsubscribe(get_link(call), r)
+    cdef NativePubSub pubsub = get_dispatcher(call).pubsub
+    pubsub.change_subscriptions(get_link(call), r, pubsub.registry.remove_subscription, b"$11\r\nunsubscribe\r\n")
     return DONE
 
 

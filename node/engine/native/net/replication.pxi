@@ -31,7 +31,7 @@ cdef class ReplicationFeed:
     cdef bint has_unsent_in_python(self) except -1:
         """Return `Replication.has_unflushed_data` without calling it."""
         replication = self.replication
-        if replication._pending or replication._acks_requested:
+        if replication.pending or replication.acks_requested:
             return True
         recorder = replication.recorder
         return recorder is not None and recorder.has_unflushed_data
@@ -77,9 +77,9 @@ cdef class ReplicationFeed:
         cdef bint transmitted = True
         guard, replication = service.guard, self.replication
         cdef list replica_links = replication.primary_side.direct_links
-        if replica_links is None or replication._pending or replication._acks_requested:
+        if replica_links is None or replication.pending or replication.acks_requested:
             return False
-        if self.database.index != replication._selected:
+        if self.database.index != replication.selected_database:
             return False
         if guard is not None and (
             service.read_guard_clock() >= attr_get_time_ns(guard, &GUARD_CLASS, GUARD_REPORT_WRITES_AT_NS)

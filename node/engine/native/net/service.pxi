@@ -26,7 +26,7 @@ cdef class NativeService:
     cdef NativeSettings settings
     cdef Dispatcher dispatcher
     cdef ScriptFastPath scripting
-    cdef object node, context, observers, loop, guard, send_stream
+    cdef object node, context, flags, expiry, observers, loop, guard, send_stream
     cdef object add_label  # the function of node/engine/output_labels.py
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
@@ -76,7 +76,7 @@ cdef class NativeService:
         if self.engine == NULL:
             raise MemoryError
         self.node, self.loop, self.guard, self.send_stream, self.clock = node, loop, guard, send_stream, clock
-        self.context, self.observers = node.context, node.observers
+        self.context, self.flags, self.expiry, self.observers = node.context, node.flags, node.expiry, node.observers
         self.served, self.readable = memoryview(served), memoryview(readable)
         self.engine.served = <const unsigned char *>PyByteArray_AS_STRING(served)
         self.engine.readable = <const unsigned char *>PyByteArray_AS_STRING(readable)
@@ -100,8 +100,7 @@ cdef class NativeService:
         self.pending_links, self.sender = [], ReplySender(self, node.replication)
         self.time_slice_factor = 1
         load_command_metadata(node.commands)
-        node.memory.native = node.tracking.native = self
-        node.memory.schedule_next_check()
+        node.memory.attach_native(self)
         node.command_log.attach_native(self)
         node.fault_injection.clock.attach_native(self)
         node.users.enable_native_grants(FastPathAcl)
@@ -167,11 +166,11 @@ cdef class NativeService:
             return 0
         self.engine.call.now_ms = now_ms
         attr_set_int(self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS, now_ms)
-        if now_ms >= <int64_t>self.node.next_field_expiry_ms:
+        if now_ms >= <int64_t>self.expiry.next_field_expiry_ms:
             must_refresh = True
             self.flush_to_python()
             try:
-                self.node.expire_fields()
+                self.expiry.expire_fields()
             except Exception:
                 log.exception("Internal error while expiring hash fields")
         self.lease_end_ns = -1
@@ -190,7 +189,7 @@ cdef class NativeService:
         """Reload the node state that the fast path depends on. Call this after Python code has run."""
         self.database = None
         self.engine.call.now_ms = attr_get_int(self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
-        cdef int64_t flags = self.node.slow_path_flags
+        cdef int64_t flags = self.flags.mask
         flags &= ~self.ignored_flags
         self.engine.costs.ns = NULL
         if flags & self.measured_flag and self.attach_slot_stats():
@@ -205,7 +204,7 @@ cdef class NativeService:
         self.engine.reads_allowed = self.fast_path_allowed and not self.context.notifies_misses
         if flags & self.out_of_memory_flag and self.node.memory.is_eviction_due:
             self.engine.reads_allowed = False
-        self.engine.call.is_observed = len(self.observers) > 0
+        self.reload_observers()
         self.writes_allowed = not flags and (not self.observers or self.dispatcher.can_notify_observers())
         self.engine.may_expire = self.writes_allowed and self.engine.migrating == NULL and not self.settings.import_mode
         return self.refresh_lease()
@@ -512,14 +511,16 @@ cdef class NativeService:
             if flags & self.subscribed_flag and engine.call.resp == 2:
                 engine.excluded_traits |= NOT_WHILE_SUBSCRIBED
 
-    cdef int set_client_flag(self, NativeTransport link, int64_t flag, bint enabled) except -1:
-        """Set or clear one of the SlowPathFlags of the current client."""
-        # A slot migration may have unsubscribed it.
-        cdef int64_t flags = attr_get_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS)
-        link.flags = flags | flag if enabled else flags & ~flag
-        attr_set_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS, link.flags)
+    cdef int reload_client(self, NativeTransport link) except -1:
+        """Reload the state of the current client, after a command has changed its transaction or subscriptions."""
+        link.flags = attr_get_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS)
+        link.has_transaction = self.engine.has_transaction = link.client.transaction is not None
         self.load_client_flags(link.flags)
-        self.engine.has_transaction = link.has_transaction
+        return self.reload_observers()
+
+    cdef inline int reload_observers(self) except -1:
+        """Reload whether anything observes changes to keys."""
+        self.engine.call.is_observed = len(self.observers) > 0
         return 0
 
     cdef inline void provide_output_buffer(self, NativeTransport link) noexcept:

@@ -1,18 +1,21 @@
-# Client-side caching on the fast path. node/clients/tracking.py defines the behaviour and the state, and net/tracking.h
+# Client-side caching on the fast path. node/clients/tracking.py keeps the state, and net/tracking.h
 # finds the changed keys that a client may have cached.
 
 
 @cython.final
 cdef class NativeTracking:
-    """The native counterpart of `ClientTracking`, which works on the same objects."""
+    """Passes reads and changes to the table of `ClientTracking`, and sends the simplest invalidations."""
 
     cdef Dispatcher dispatcher
     cdef object registry, table, readers, config
     cdef dict clients
+    cdef bint is_clustered
 
     def __cinit__(self, Dispatcher dispatcher, node):
+        node.tracking.attach_native(dispatcher.service)
         self.dispatcher, self.registry, self.config = dispatcher, node.tracking, node.config
         self.table, self.readers, self.clients = node.tracking.keys, node.tracking.keys.readers, node.tracking.clients
+        self.is_clustered = node.clustered
 
     cdef int record_read(self, client, const Request *r) except -1:
         """Remember that `client` may cache the keys of the read `r`, like `ClientTracking.record_read`."""
@@ -27,31 +30,12 @@ cdef class NativeTracking:
             keys = find_key_range(r, spec)
             i = keys.first
             while i < keys.end:
-                self.add_reader(client.id, &r.argv[i], r.table - self.dispatcher.engine.call.slots.tables)
+                self.table.add(r.argv[i].data[: r.argv[i].size], client.id, r.table - self.dispatcher.engine.call.slots.tables)
                 i += keys.step
         keys_max = self.config.tracking_table_max_keys
         if keys_max and len(self.readers) > keys_max:
             self.dispatcher.service.needs_event_loop = True
-            self.registry._enforce_key_limit(keys_max)
-        return 0
-
-    cdef int add_reader(self, client_id, const Slice *text, int slot) except -1:
-        """Record that a client has read a key, like `TrackingTable.add`."""
-        key = text.data[: text.size]
-        readers = PyDict_GetItem(self.readers, key)
-        if readers != NULL:
-            if isinstance(<object>readers, set):
-                self.table.pair_count += client_id not in <set>readers
-                (<set>readers).add(client_id)
-            elif <object>readers != client_id:
-                self.table.add(key, client_id, slot)
-            return 0
-        if tracking_count_key(&self.dispatcher.engine.tracking, text.data, text.size, 1):
-            raise MemoryError
-        self.readers[key] = client_id
-        self.table.pair_count += 1
-        if self.dispatcher.engine.call.slots.count > 1:
-            (<set>(<dict>self.table.slots).setdefault(slot, set())).add(key)
+            self.registry.enforce_key_limit(keys_max)
         return 0
 
     cdef int invalidate(self, const Slice *text) except -1:
@@ -65,32 +49,14 @@ cdef class NativeTracking:
             return 0
         if PyDict_GetItem(self.readers, key) == NULL:
             return 0
-        for reader_id in self.pop_readers(key):
+        for reader_id in self.table.pop_readers(key, key_hash_slot(text.data, text.size) if self.is_clustered else 0):
             reader = self.clients.get(reader_id)
             if reader is None or (reader is writer and reader.tracking.noloop):
                 continue
             if not self.send_invalidation(reader, key, writer):
                 service.needs_event_loop = True
-                self.registry._send_or_defer(reader, [key])
+                self.registry.send_or_defer(reader, [key])
         return 0
-
-    cdef object pop_readers(self, bytes key):
-        """Stop tracking `key` and return the IDs of its readers, like `TrackingTable.pop_readers`."""
-        cdef dict by_slot = self.table.slots
-        cdef set slot_keys
-        readers = <object>PyDict_GetItem(self.readers, key)
-        del self.readers[key]
-        tracking_count_key(&self.dispatcher.engine.tracking, key, len(key), -1)
-        if by_slot:
-            slot = key_hash_slot(key, len(key))
-            slot_keys = by_slot[slot]
-            slot_keys.discard(key)
-            if not slot_keys:
-                del by_slot[slot]
-        if not isinstance(readers, set):
-            readers = (readers,)
-        self.table.pair_count -= len(readers)
-        return readers
 
     cdef bint send_invalidation(self, reader, bytes key, writer) except -1:
         """Send `reader` an invalidation of `key` if it receives its own in RESP3. Return False if Python must send it."""
@@ -107,19 +73,17 @@ cdef class NativeTracking:
         if reader is not pubsub.buffering_client:
             return service.push(link, message.data, message.size, REVEALS_NOTHING)
         # A client's own invalidations follow its own pub/sub messages, and keep their order.
-        if reader is not writer or link.flags & service.subscribed_flag or self.registry._own_invalidations:
+        if reader is not writer or link.flags & service.subscribed_flag or self.registry.own_invalidations:
             return False
-        (<list>pubsub._buffered).append(message.data[: message.size])
+        pubsub.send_encoded(reader, message.data[: message.size])
         return True
 
     cdef int end_request(self, NativeTransport link, const Command *command) except -1:
-        """Send a tracked client its own invalidations and end CLIENT CACHING, like `ClientTracking.end_request`."""
+        """Send a tracked client its own invalidations and end CLIENT CACHING."""
         if self.dispatcher.engine.tracking.changed.size:
             self.dispatcher.service.flush_invalidations()
-        if self.registry._own_invalidations:
-            self.registry._flush_own_invalidations(link.client)
-        if not self.dispatcher.engine.is_queueing and strncmp(command.name, b"CLIENT|", 7):
-            link.client.tracking.caching_requested = False
+        if self.registry.own_invalidations or link.client.tracking.caching_requested:
+            self.registry.end_request(link.client, <object>command.python)
         return 0
 
 
@@ -137,7 +101,7 @@ cdef int client_caching_command(Call *call, Request *r) noexcept:
     mode = "optin" if is_keyword(&r.argv[2], b"YES") else "optout" if is_keyword(&r.argv[2], b"NO") else None
     if options is None or options.opt_mode != mode or not reply_ok(call):
         return DECLINED
-    options.caching_requested = True
+    get_dispatcher(call).tracking.registry.request_caching(options)
     return DONE
 
 

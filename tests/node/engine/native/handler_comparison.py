@@ -58,9 +58,9 @@ class HandlerComparison:
         reply, changes, rewritten, hits, misses, events = native
         self.observer.seen.clear()
         node.context.may_block = False
-        before = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
+        before = node.rdb_saver.unsaved_changes, node.stats.keyspace_hits, node.stats.keyspace_misses
         effects = self.propagated.capture(*args, protocol=protocol)
-        after = node.dirty, node.stats.keyspace_hits, node.stats.keyspace_misses
+        after = node.rdb_saver.unsaved_changes, node.stats.keyspace_hits, node.stats.keyspace_misses
         assert reply == self.propagated.reply, story
         assert (changes, hits, misses) == tuple(map(operator.sub, after, before)), story
         if effects[:1] == [[b"MULTI"]]:  # On the native engine the dispatcher adds MULTI and EXEC, not the handler.

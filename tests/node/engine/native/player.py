@@ -233,7 +233,7 @@ class ScriptPlayer:
         counted: dict[str, Any] = {name: getattr(stats, name) for name in names}
         if any(command.calls for command in _ALL_COMMANDS if command.name.startswith("json.")):
             del counted["lazyfreed_objects"]  # It counts open documents, and the engines close them at different times.
-        counted |= {"errors": stats.errors, "dirty": node.dirty, "offset": node.replication.offset}
+        counted |= {"errors": stats.errors, "dirty": node.rdb_saver.unsaved_changes, "offset": node.replication.offset}
         for command in _ALL_COMMANDS:
             if command.name == "scan":  # The number of calls needed to see all keys depends on their order.
                 continue

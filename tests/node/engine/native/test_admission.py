@@ -62,7 +62,7 @@ def test_state_that_begins_during_a_script_refuses_only_its_first_write(make_sce
     call = "redis.call('decrby', 'a', 5)" if first == "decrby" else "redis.call('getrange', 'a', 0, 1)"
     assert scene.client.execute(["EVAL", f"{call} {SLOW} return redis.call('incrby', 'b', 5)", "0"]) == b""
     scene.node.aof.write_error = "MISCONF Errors writing to the AOF file"
-    scene.node.set_slow_path_flag(state, True)
+    scene.node.flags.set(state, True)
     scene.run_callbacks()
     assert scene.client.take().startswith(b":5\r\n" if first == "decrby" else (b"-NOREPLICAS", b"-MISCONF"))
 

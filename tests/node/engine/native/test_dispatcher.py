@@ -143,7 +143,13 @@ def play(scenario: str, **options: Any) -> tuple[list[object], set[str]]:
     commands = list(node.commands.iter_with_subcommands())
     seen.append({one.name: (one.calls, one.rejected, one.failed) for one in commands if one.calls or one.rejected})
     seen.append([getattr(node.stats, name) for name in _COUNTERS])
-    seen.append((node.dirty, node.replication.backlog.read_from(1), [one.write_offset > 0 for one in node.clients.values()]))
+    seen.append(
+        (
+            node.rdb_saver.unsaved_changes,
+            node.replication.backlog.read_from(1),
+            [one.write_offset > 0 for one in node.clients.values()],
+        )
+    )
     seen.append(
         (len(node.observers), list(node.tracking.keys.readers), node.tracking.keys.slots, node.tracking.keys.pair_count)
     )

@@ -52,7 +52,7 @@ def test_info_includes_earlier_requests_of_the_same_pipeline(served: ServedNode)
     answer = wire.execute("SET k 1", "GET k", "GET none", "INFO commandstats", "INFO stats", "GET k")
     assert b"cmdstat_get:calls=%d," % (before + 2) in answer
     assert b"keyspace_hits:1\r\nkeyspace_misses:1\r\n" in answer
-    assert (stats.keyspace_hits, calls(served, b"get"), served.node.dirty) == (2, before + 3, 1)
+    assert (stats.keyspace_hits, calls(served, b"get"), served.node.rdb_saver.unsaved_changes) == (2, before + 3, 1)
     assert stats.net_output_bytes == len(answer) and stats.total_reads_processed == 1
 
 
@@ -190,7 +190,7 @@ def test_replica_serves_readonly_clients_natively() -> None:
     wire.execute("SET k 1")
     assert served.node.cluster is not None
     served.node.cluster.served_slots[:], served.node.cluster.readable_slots[:] = bytes(SLOT_COUNT), b"\1" * SLOT_COUNT
-    served.node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+    served.node.flags.set(SlowPathFlags.REPLICA, True)
     with patch.object(Connection, "serve", autospec=True, side_effect=Connection.serve) as in_python:
         wire.execute("GET k")
         assert in_python.call_count == 1
@@ -532,7 +532,7 @@ def test_a_replica_applies_its_primarys_stream_natively() -> None:
     node.replication.open_backlog()
     client = served.harness.connect()
     client.is_primary, client.slow_path_flags = True, int(SlowPathFlags.FROM_PRIMARY)
-    node.set_slow_path_flag(SlowPathFlags.REPLICA, True)
+    node.flags.set(SlowPathFlags.REPLICA, True)
     requests = [encode_request([b"SET", b"k", b"%d" % number]) for number in range(100)]
     data = (
         encode_request([b"PING"])
@@ -546,14 +546,14 @@ def test_a_replica_applies_its_primarys_stream_natively() -> None:
     assert data[end - 6 :].startswith(encode_request([b"SELECT", b"1"])), "SELECT has no fast path"
     assert applies(client, data, end - 6) == end - 6
     assert wire.execute("GET k") == bulk("99") and node.replication.offset == 0, "applied commands are not propagated again"
-    node.set_slow_path_flag(SlowPathFlags.MONITORED, True)
+    node.flags.set(SlowPathFlags.MONITORED, True)
     assert applies(client, data, 0) == 0
 
 
 def test_native_engine_reports_only_its_next_write() -> None:
     served, calls = ServedNode(native=True), []
     client = served.connect()
-    served.service.call_after_next_write(lambda: calls.append(served.node.dirty))
+    served.service.call_after_next_write(lambda: calls.append(served.node.rdb_saver.unsaved_changes))
     client.execute("GET k")
     assert not calls
     for _ in range(2):

@@ -1,0 +1,20 @@
+"""The special states of a whole node, such as loading or paused."""
+
+from __future__ import annotations
+
+from hashslot.node.engine.client import SlowPathFlags
+
+
+class NodeFlags:
+    """The `SlowPathFlags` that apply to every client. While any is set, all requests get the full admission checks."""
+
+    __slots__ = ("mask",)
+
+    def __init__(self) -> None:
+        """Start with no flag set."""
+        self.mask = 0
+        """A plain int, because it is tested per request and IntFlag arithmetic is slow."""
+
+    def set(self, flag: SlowPathFlags, enabled: bool) -> None:
+        """Set `flag` if `enabled` is true, and otherwise clear it."""
+        self.mask = self.mask | int(flag) if enabled else self.mask & ~int(flag)

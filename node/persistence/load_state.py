@@ -1,0 +1,34 @@
+"""Whether the node is loading its files at startup. No I/O."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.node_flags import NodeFlags
+
+
+class LoadProgress(Protocol):
+    """A load in progress, from an RDB file or an AOF."""
+
+    def info(self, now_ms: int) -> dict[str, object]:
+        """Return the `loading_*` fields of INFO persistence as of the Unix time `now_ms`."""
+
+
+class LoadState:
+    """The load that is in progress. Until it ends, most commands get a LOADING error."""
+
+    def __init__(self, flags: NodeFlags) -> None:
+        """Start with no load in progress."""
+        self._flags = flags
+        self.progress: LoadProgress | None = None
+
+    def begin(self, progress: LoadProgress) -> None:
+        """Refuse commands that use the data, and report `progress` in INFO."""
+        self.progress = progress
+        self._flags.set(SlowPathFlags.LOADING, True)
+
+    def end(self) -> None:
+        """Accept all commands again, after the data has been loaded."""
+        self.progress = None
+        self._flags.set(SlowPathFlags.LOADING, False)

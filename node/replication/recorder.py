@@ -1,0 +1,41 @@
+"""What replication needs from the AOF, which is built on top of it."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from hashslot.node.replication.compatibility import CommandGroup
+
+
+class StreamRecorder(Protocol):
+    """Stores the replication stream on disk. Implemented in `node/aof/append_only_file.py`."""
+
+    lacks_synced_data: bool
+    """Whether a full sync has replaced the dataset, and the files do not hold the new one yet."""
+
+    @property
+    def safe_offset(self) -> int | None:
+        """The replication offset up to which the data is as durable as `appendfsync` requires. None if all of it is."""
+
+    @property
+    def has_unflushed_data(self) -> bool:
+        """Whether the AOF has data that must reach the disk before any further reply may be sent."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether so much AOF data is queued for a slow disk that a replica should stop reading from its primary."""
+
+    def record(self, data: bytes) -> None:
+        """Append `data`, the newest encoded commands of the replication stream, to the AOF."""
+
+    def record_instead(self, group: CommandGroup) -> None:
+        """Append the commands of `group` to the AOF as a transaction, in place of the stream's unrecorded bytes."""
+
+    def on_data_discarded(self) -> None:
+        """Stop appending to the AOF, because the dataset is being dropped for a full sync. The files are kept for now."""
+
+    def on_promoted(self) -> None:
+        """Hold the replies to writes while the files lack the dataset, because this node has become a primary."""
+
+    def on_full_sync_loaded(self) -> None:
+        """Start rewriting the AOF, because a full sync has replaced the dataset."""
