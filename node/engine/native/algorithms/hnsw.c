@@ -14,17 +14,17 @@ static int is_nearer(Neighbor a, Neighbor b) {
     return a.distance < b.distance || (a.distance == b.distance && a.point->id < b.point->id);
 }
 
-/* Append to a list. Return -1 if out of memory. */
-static int neighbors_append(NeighborList *list, Neighbor candidate) {
+/* Append to a list. Return false if out of memory. */
+static bool neighbors_append(NeighborList *list, Neighbor candidate) {
     if (list->count == list->capacity) {
         size_t capacity = list->capacity ? 2 * list->capacity : 64;
         Neighbor *items = realloc(list->items, capacity * sizeof *items);
-        if (!items) return -1;
+        if (!items) return false;
         list->items = items;
         list->capacity = capacity;
     }
     list->items[list->count++] = candidate;
-    return 0;
+    return true;
 }
 
 /* Return whether `a` belongs above `b` in a heap. The frontier has the nearest on top; results have the `farthest` on
@@ -33,14 +33,14 @@ static inline int has_heap_priority(Neighbor a, Neighbor b, int farthest) {
     return farthest ? is_nearer(b, a) : is_nearer(a, b);
 }
 
-/* Push onto a heap. Return -1 if out of memory. */
-static int heap_push(NeighborList *list, Neighbor candidate, int farthest) {
-    if (neighbors_append(list, candidate)) return -1;
+/* Push onto a heap. Return false if out of memory. */
+static bool heap_push(NeighborList *list, Neighbor candidate, int farthest) {
+    if (!neighbors_append(list, candidate)) return false;
     size_t i = list->count - 1;
     for (size_t parent; i && has_heap_priority(candidate, list->items[parent = (i - 1) / 2], farthest); i = parent)
         list->items[i] = list->items[parent];
     list->items[i] = candidate;
-    return 0;
+    return true;
 }
 
 /* Replace the top of a heap. */
@@ -61,11 +61,11 @@ static Neighbor heap_pop(NeighborList *list, int farthest) {
     return top;
 }
 
-/* Offer a candidate to a heap of the `count` nearest so far. Return -1 if out of memory. */
-static int keep_nearest(NeighborList *best, Neighbor candidate, size_t count) {
+/* Offer a candidate to a heap of the `count` nearest so far. Return false if out of memory. */
+static bool keep_nearest(NeighborList *best, Neighbor candidate, size_t count) {
     if (best->count < count) return heap_push(best, candidate, 1);
     if (count && is_nearer(candidate, best->items[0])) heap_replace(best, candidate, 1);
-    return 0;
+    return true;
 }
 
 /* Sort a heap that has the farthest on top, nearest first. */
@@ -91,23 +91,23 @@ static void prefetch_vector(const Graph *g, const Point *p) {
     for (; ptr < end; ptr += CACHE_LINE) __builtin_prefetch(ptr);
 }
 
-int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, NeighborList *found) {
+bool graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, NeighborList *found) {
     enum { AHEAD = 8 };
 
     found->count = 0;
     for (size_t i = 0; i < g->count; i++) {
         Point *p = g->points[i];
         if (i + AHEAD < g->count) prefetch_vector(g, g->points[i + AHEAD]);
-        if (p->layers > level && keep_nearest(found, (Neighbor){distance_to(g, vector, p), p}, count)) return -1;
+        if (p->layers > level && !keep_nearest(found, (Neighbor){distance_to(g, vector, p), p}, count)) return false;
     }
     sort_heap(found);
-    return 0;
+    return true;
 }
 
-/* Search one layer, starting from the points in `found`, and replace them with up to `effort` nearest. Return -1 on
+/* Search one layer, starting from the points in `found`, and replace them with up to `effort` nearest. Return false on
  * failure. */
-static int search_layer(Graph *g, const char *vector, NeighborList *found, uint32_t level, size_t effort,
-                        PointFilter accepts, void *context, size_t tries) {
+static bool search_layer(Graph *g, const char *vector, NeighborList *found, uint32_t level, size_t effort,
+                         PointFilter accepts, void *context, size_t tries) {
     static NeighborList frontier;
     static Point **unvisited;
     static size_t unvisited_capacity;
@@ -120,7 +120,7 @@ static int search_layer(Graph *g, const char *vector, NeighborList *found, uint3
         Neighbor candidate = found->items[i];
         candidate.point->last_search = g->searches;
         int accepted = accepts ? accepts(context, candidate.point) : 1;
-        failed = accepted < 0 || heap_push(&frontier, candidate, 0) || (accepted && heap_push(&best, candidate, 1));
+        failed = accepted < 0 || !heap_push(&frontier, candidate, 0) || (accepted && !heap_push(&best, candidate, 1));
     }
     while (frontier.count && !failed) {
         Neighbor next = heap_pop(&frontier, 0);
@@ -148,11 +148,11 @@ static int search_layer(Graph *g, const char *vector, NeighborList *found, uint3
         for (size_t i = 0; i < count && !failed; i++) {
             Neighbor candidate = {distance_to(g, vector, unvisited[i]), unvisited[i]};
             if (best.count >= effort && candidate.distance >= best.items[0].distance) continue;
-            failed = heap_push(&frontier, candidate, 0);
+            failed = !heap_push(&frontier, candidate, 0);
             int accepted = accepts && !failed ? accepts(context, candidate.point) : 1;
             if (accepted < 0) failed = 1;
             else if (accepted && !failed) {
-                if (best.count < effort) failed = heap_push(&best, candidate, 1);
+                if (best.count < effort) failed = !heap_push(&best, candidate, 1);
                 else heap_replace(&best, candidate, 1);
             }
         }
@@ -161,21 +161,21 @@ static int search_layer(Graph *g, const char *vector, NeighborList *found, uint3
     sort_heap(&best);
     free(found->items);
     *found = best;
-    return failed ? -1 : 0;
+    return !failed;
 }
 
 /* Search greedily from the entry point down to the layer above `level`. `found` receives the starting point for `level`. */
-static int descend(Graph *g, const char *vector, uint32_t level, NeighborList *found) {
+static bool descend(Graph *g, const char *vector, uint32_t level, NeighborList *found) {
     found->count = 0;
-    if (neighbors_append(found, (Neighbor){distance_to(g, vector, g->entry), g->entry})) return -1;
+    if (!neighbors_append(found, (Neighbor){distance_to(g, vector, g->entry), g->entry})) return false;
     for (uint32_t upper = g->entry->layers - 1; upper > level; upper--)
-        if (search_layer(g, vector, found, upper, 1, NULL, NULL, 0)) return -1;
-    return 0;
+        if (!search_layer(g, vector, found, upper, 1, NULL, NULL, 0)) return false;
+    return true;
 }
 
-int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries,
-                 NeighborList *found) {
-    return descend(g, vector, 0, found) || search_layer(g, vector, found, 0, effort, accepts, context, tries) ? -1 : 0;
+bool graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries,
+                  NeighborList *found) {
+    return descend(g, vector, 0, found) && search_layer(g, vector, found, 0, effort, accepts, context, tries);
 }
 
 /* Links ----------------------------------------------------------------------------------------------------------------- */
@@ -192,25 +192,25 @@ static size_t max_links(const Graph *g, uint32_t level) { return level ? g->widt
 /* Return the number of links of a point in a layer. */
 static uint32_t links_count(const Point *p, uint32_t level) { return p->links[level] ? p->links[level]->count : 0; }
 
-/* Ensure space for one more link. Return -1 if out of memory. */
-static int reserve_link(Graph *g, Point *p, uint32_t level) {
+/* Ensure space for one more link. Return false if out of memory. */
+static bool reserve_link(Graph *g, Point *p, uint32_t level) {
     Links *links = p->links[level];
     uint32_t old_capacity = links ? links->capacity : 0, capacity = old_capacity ? 2 * old_capacity : INITIAL_LINKS;
-    if (links && links->count < old_capacity) return 0;
+    if (links && links->count < old_capacity) return true;
     Links *grown = PyMem_Realloc(links, links_bytes(capacity));
-    if (!grown) return -1;
+    if (!grown) return false;
     if (!links) grown->count = 0;
     grown->capacity = capacity;
     p->links[level] = grown;
     g->bytes += links_bytes(capacity) - (old_capacity ? links_bytes(old_capacity) : 0);
-    return 0;
+    return true;
 }
 
-int graph_add_link(Graph *g, Point *from, Point *to, uint32_t level) {
-    if (reserve_link(g, from, level)) return -1;
+bool graph_add_link(Graph *g, Point *from, Point *to, uint32_t level) {
+    if (!reserve_link(g, from, level)) return false;
     Links *links = from->links[level];
     links->to[links->count++] = to;
-    return 0;
+    return true;
 }
 
 /* Return whether `from` has exactly one link to `to` in a layer. */
@@ -233,10 +233,10 @@ int graph_is_consistent(const Graph *g) {
     return 1;
 }
 
-/* Link two points to each other. Return nonzero if out of memory. */
-static int link_both_ways(Graph *g, Point *a, Point *b, uint32_t level) {
-    if (reserve_link(g, a, level) || reserve_link(g, b, level)) return -1;
-    return graph_add_link(g, a, b, level) || graph_add_link(g, b, a, level);
+/* Link two points to each other. Return false if out of memory. */
+static bool link_both_ways(Graph *g, Point *a, Point *b, uint32_t level) {
+    if (!reserve_link(g, a, level) || !reserve_link(g, b, level)) return false;
+    return graph_add_link(g, a, b, level) && graph_add_link(g, b, a, level);
 }
 
 /* Remove a one-way link, which must exist. */
@@ -259,9 +259,9 @@ static Neighbor find_extreme(const Graph *g, const Point *p, Point *const *other
     return found;
 }
 
-/* Notify the observer, if any, that the links of `p` are about to change. Return nonzero if that failed. */
-static int before_relink(const LinkObserver *observer, const Point *p) {
-    return observer && observer->notify(observer->context, p) < 0;
+/* Notify the observer, if any, that the links of `p` are about to change. Return false if that failed. */
+static bool before_relink(const LinkObserver *observer, const Point *p) {
+    return !observer || observer->notify(observer->context, p) >= 0;
 }
 
 /* Link `p` to `other` if that has space or can drop its farthest link. Return 1 if linked, 0 if not, or -1 if out of
@@ -271,11 +271,11 @@ static int try_link(Graph *g, Point *p, Neighbor other, uint32_t level, const Li
     if (links && links->count >= max_links(g, level)) {
         Neighbor farthest = find_extreme(g, other.point, links->to, links->count, 0);
         if (farthest.distance <= other.distance || links_count(farthest.point, level) <= g->width / 2) return 0;
-        if (before_relink(observer, other.point) || before_relink(observer, farthest.point)) return -1;
+        if (!before_relink(observer, other.point) || !before_relink(observer, farthest.point)) return -1;
         remove_link(other.point, farthest.point, level);
         remove_link(farthest.point, other.point, level);
-    } else if (before_relink(observer, other.point)) return -1;
-    return link_both_ways(g, p, other.point, level) ? -1 : 1;
+    } else if (!before_relink(observer, other.point)) return -1;
+    return link_both_ways(g, p, other.point, level) ? 1 : -1;
 }
 
 /* Return whether a candidate is nearer to one of the `chosen` neighbors than to the new point. */
@@ -285,9 +285,9 @@ static int is_nearer_to_chosen(const Graph *g, Neighbor candidate, Point *const 
     return 0;
 }
 
-/* Link a new point to some of the candidates in `found`, preferring those in different directions. Return -1 if out of
+/* Link a new point to some of the candidates in `found`, preferring those in different directions. Return false if out of
  * memory. */
-static int link_new_point(Graph *g, Point *p, uint32_t level, const NeighborList *found, const LinkObserver *observer) {
+static bool link_new_point(Graph *g, Point *p, uint32_t level, const NeighborList *found, const LinkObserver *observer) {
     size_t considered = found->count < CONSIDERED * g->width ? found->count : CONSIDERED * g->width, count = 0, others = 0;
     Point **chosen = malloc((g->width + 1) * sizeof *chosen);
     Neighbor *deferred = malloc((considered + 1) * sizeof *deferred);
@@ -299,22 +299,23 @@ static int link_new_point(Graph *g, Point *p, uint32_t level, const NeighborList
     for (size_t i = 0; i < others && count < g->width / 2 && result >= 0; i++)
         if ((result = try_link(g, p, deferred[i], level, observer)) > 0) count++;
     if (!count && considered && result >= 0)
-        result = before_relink(observer, found->items[0].point) ? -1 : link_both_ways(g, p, found->items[0].point, level);
+        result =
+            !before_relink(observer, found->items[0].point) || !link_both_ways(g, p, found->items[0].point, level) ? -1 : 1;
     free(chosen);
     free(deferred);
-    return result < 0 ? -1 : 0;
+    return result >= 0;
 }
 
-/* Link a point that lost a neighbor to the nearest point of `around`, which lost the same one. Return nonzero if out of
+/* Link a point that lost a neighbor to the nearest point of `around`, which lost the same one. Return false if out of
  * memory. */
-static int relink(Graph *g, Point *p, uint32_t level, const Links *around) {
+static bool relink(Graph *g, Point *p, uint32_t level, const Links *around) {
     static Point **others;
     static size_t capacity;
     size_t count = 0;
-    if (links_count(p, level) >= max_links(g, level)) return 0;
+    if (links_count(p, level) >= max_links(g, level)) return true;
     if (capacity < around->count) {
         Point **grown = realloc(others, around->capacity * sizeof *grown);
-        if (!grown) return -1;
+        if (!grown) return false;
         others = grown;
         capacity = around->capacity;
     }
@@ -324,7 +325,7 @@ static int relink(Graph *g, Point *p, uint32_t level, const Links *around) {
     for (uint32_t i = 0; i < around->count; i++)
         if (around->to[i]->last_search != g->searches && links_count(around->to[i], level) < max_links(g, level))
             others[count++] = around->to[i];
-    return count ? link_both_ways(g, p, find_extreme(g, p, others, count, 1).point, level) : 0;
+    return !count || link_both_ways(g, p, find_extreme(g, p, others, count, 1).point, level);
 }
 
 /* Points ---------------------------------------------------------------------------------------------------------------- */
@@ -354,16 +355,16 @@ Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, siz
                  const LinkObserver *observer) {
     NeighborList found[LAYERS_MAX] = {0}, next = {0};
     uint32_t common = !g->entry ? 0 : g->entry->layers < layers ? g->entry->layers : layers;
-    int failed = common && !exhaustive && descend(g, vector, common - 1, &next);
+    int failed = common && !exhaustive && !descend(g, vector, common - 1, &next);
     for (uint32_t level = common; level-- && !failed;) {
-        if (exhaustive) failed = graph_nearest(g, vector, CONSIDERED * g->width, level, &found[level]);
-        else if (!(failed = search_layer(g, vector, &next, level, effort, NULL, NULL, 0)))
+        if (exhaustive) failed = !graph_nearest(g, vector, CONSIDERED * g->width, level, &found[level]);
+        else if (!(failed = !search_layer(g, vector, &next, level, effort, NULL, NULL, 0)))
             for (size_t i = 0; i < next.count && i < CONSIDERED * g->width && !failed; i++)
-                failed = neighbors_append(&found[level], next.items[i]);
+                failed = !neighbors_append(&found[level], next.items[i]);
     }
     Point *p = failed ? NULL : graph_add_unlinked(g, id, vector, layers);
     for (uint32_t level = common; level-- && p;)
-        if (link_new_point(g, p, level, &found[level], observer)) {
+        if (!link_new_point(g, p, level, &found[level], observer)) {
             graph_remove(g, p);
             p = NULL;
         }
@@ -395,7 +396,7 @@ static Point *choose_entry_point(const Graph *g, const Point *removed) {
     return found;
 }
 
-int graph_remove(Graph *g, Point *p) {
+bool graph_remove(Graph *g, Point *p) {
     int failed = 0;
     g->top_layer_counts[p->layers - 1]--;
     g->points[p->index] = g->points[--g->count];
@@ -403,24 +404,24 @@ int graph_remove(Graph *g, Point *p) {
     for (uint32_t level = 0; level < p->layers; level++) {
         const Links *links = p->links[level];
         for (uint32_t i = 0; links && i < links->count; i++) remove_link(links->to[i], p, level);
-        for (uint32_t i = 0; links && i < links->count; i++) failed |= relink(g, links->to[i], level, links);
+        for (uint32_t i = 0; links && i < links->count; i++) failed |= !relink(g, links->to[i], level, links);
     }
     if (p == g->entry) g->entry = choose_entry_point(g, p);
     free_point(g, p);
-    return failed;
+    return !failed;
 }
 
-int graph_copy(const Graph *g, Graph *copy) {
+bool graph_copy(const Graph *g, Graph *copy) {
     *copy = *g;
     copy->count = copy->capacity = copy->bytes = 0;
     copy->entry = NULL;
     copy->points = PyMem_Malloc((g->count + 1) * sizeof *copy->points);
-    if (!copy->points) return -1;
+    if (!copy->points) return false;
     copy->capacity = g->count + 1;
     for (size_t n = 0; n < g->count; n++) {
         size_t size = point_bytes(g, g->points[n]->layers);
         Point *p = PyMem_Malloc(size);
-        if (!p) return -1;
+        if (!p) return false;
         memcpy(p, g->points[n], size);
         memset(p->links, 0, p->layers * sizeof *p->links);
         copy->points[copy->count++] = p;
@@ -431,14 +432,14 @@ int graph_copy(const Graph *g, Graph *copy) {
             const Links *from = g->points[n]->links[level];
             if (!from || !from->count) continue;
             Links *links = PyMem_Malloc(links_bytes(from->count));
-            if (!links) return -1;
+            if (!links) return false;
             links->count = links->capacity = from->count;
             for (uint32_t i = 0; i < from->count; i++) links->to[i] = copy->points[from->to[i]->index];
             copy->points[n]->links[level] = links;
             copy->bytes += links_bytes(from->count);
         }
     if (g->entry) copy->entry = copy->points[g->entry->index];
-    return 0;
+    return true;
 }
 
 void graph_free_some(Graph *g, size_t count) {

@@ -3,6 +3,7 @@
  * Not thread-safe: callers hold the GIL. */
 #ifndef HASHSLOT_ALGORITHMS_HNSW_H
 #define HASHSLOT_ALGORITHMS_HNSW_H
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -59,14 +60,14 @@ typedef struct {
 /* Return the encoded vector of a point. */
 static inline char *point_vector(const Point *p) { return (char *)(p->links + p->layers); }
 
-/* Find the `count` nearest points in a layer by comparing with all of them. Return 0, or -1 if out of memory. The caller
+/* Find the `count` nearest points in a layer by comparing with all of them. Return false if out of memory. The caller
  * frees `found->items`. */
-int graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, NeighborList *found);
+bool graph_nearest(Graph *g, const char *vector, size_t count, uint32_t level, NeighborList *found);
 
 /* Find up to `effort` near points by following links. With the filter `accepts`, give up after about `tries` points.
- * Return 0, or -1 if out of memory or the filter failed. The caller frees `found->items`. */
-int graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries,
-                 NeighborList *found);
+ * Return false if out of memory or the filter failed. The caller frees `found->items`. */
+bool graph_search(Graph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries,
+                  NeighborList *found);
 
 /* Add a point without links. Return NULL if out of memory. */
 Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t layers);
@@ -76,17 +77,17 @@ Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t la
 Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, int exhaustive,
                  const LinkObserver *observer);
 
-/* Add a one-way link. Return -1 if out of memory. */
-int graph_add_link(Graph *g, Point *from, Point *to, uint32_t level);
+/* Add a one-way link. Return false if out of memory. */
+bool graph_add_link(Graph *g, Point *from, Point *to, uint32_t level);
 
 /* Return whether every link exists exactly once in each direction, which the other functions rely on. */
 int graph_is_consistent(const Graph *g);
 
-/* Remove and free a point, and link its former neighbors to each other. Return nonzero if out of memory. */
-int graph_remove(Graph *g, Point *p);
+/* Remove and free a point, and link its former neighbors to each other. Return false if out of memory. */
+bool graph_remove(Graph *g, Point *p);
 
-/* Copy a graph into the empty graph `copy`. Return -1 if out of memory. */
-int graph_copy(const Graph *g, Graph *copy);
+/* Copy a graph into the empty graph `copy`. Return false if out of memory. */
+bool graph_copy(const Graph *g, Graph *copy);
 
 /* Free the last `count` points without unlinking them. After that, the graph can only be freed further. */
 void graph_free_some(Graph *g, size_t count);

@@ -31,18 +31,18 @@ cdef extern from "algorithms/hnsw.h":
         PointFilter notify
         void *context
     char *point_vector(const Point *p)
-    int graph_nearest(CGraph *g, const char *vector, size_t count, uint32_t level, NeighborList *found)
-    int graph_search(
+    bint graph_nearest(CGraph *g, const char *vector, size_t count, uint32_t level, NeighborList *found)
+    bint graph_search(
         CGraph *g, const char *vector, size_t effort, PointFilter accepts, void *context, size_t tries, NeighborList *found
     )
     Point *graph_add_unlinked(CGraph *g, uint64_t id, const char *vector, uint32_t layers)
     Point *graph_add(
         CGraph *g, uint64_t id, const char *vector, uint32_t layers, size_t effort, bint compares, LinkObserver *observer
     )
-    int graph_add_link(CGraph *g, Point *a, Point *b, uint32_t level)
+    bint graph_add_link(CGraph *g, Point *a, Point *b, uint32_t level)
     bint graph_is_consistent(const CGraph *g)
-    int graph_remove(CGraph *g, Point *p)
-    int graph_copy(const CGraph *g, CGraph *copy)
+    bint graph_remove(CGraph *g, Point *p)
+    bint graph_copy(const CGraph *g, CGraph *copy)
     void graph_free_some(CGraph *g, size_t count)
     void graph_free(CGraph *g)
 
@@ -130,7 +130,7 @@ cdef class NativeVectorGraph:
     def copy(self):
         cdef NativeVectorGraph copied = NativeVectorGraph(self.graph.kind, self.graph.dimensions, self.graph.width)
         cdef size_t i
-        if graph_copy(&self.graph, &copied.graph):
+        if not graph_copy(&self.graph, &copied.graph):
             raise MemoryError
         for i in range(copied.graph.count):
             copied.register_point(copied.graph.points[i].id, copied.graph.points[i])
@@ -174,7 +174,7 @@ cdef class NativeVectorGraph:
     def search_exact(self, bytes vector not None, size_t count, uint32_t level=0):
         cdef NeighborList neighbors = [NULL, 0, 0]
         cdef const char *text = self.checked_vector(vector)
-        return self.take_results(&neighbors, graph_nearest(&self.graph, text, count, level, &neighbors) != 0, None)
+        return self.take_results(&neighbors, not graph_nearest(&self.graph, text, count, level, &neighbors), None)
 
     def search(self, bytes vector not None, size_t effort, accepts=None, size_t tries=0):
         cdef NeighborList neighbors = [NULL, 0, 0]
@@ -185,7 +185,7 @@ cdef class NativeVectorGraph:
             search_filter.accepts, callback = accepts, call_search_filter
         return self.take_results(
             &neighbors,
-            graph_search(&self.graph, text, effort, callback, <void *>search_filter, tries, &neighbors) != 0,
+            not graph_search(&self.graph, text, effort, callback, <void *>search_filter, tries, &neighbors),
             search_filter,
         )
 
@@ -206,7 +206,7 @@ cdef class NativeVectorGraph:
         cdef uint32_t level
         for level in range(min(<Py_ssize_t>point.layers, len(links))):
             for other in links[level]:
-                if graph_add_link(&self.graph, point, self.get_point(other), level):
+                if not graph_add_link(&self.graph, point, self.get_point(other), level):
                     raise MemoryError
 
     def has_symmetric_links(self):
@@ -230,7 +230,7 @@ cdef class NativeVectorGraph:
         del page[number]
         if not page:
             del self.pages[number >> POINT_PAGE_BITS]
-        if graph_remove(&self.graph, point):
+        if not graph_remove(&self.graph, point):
             raise MemoryError
 
     def free(self, size_t count):

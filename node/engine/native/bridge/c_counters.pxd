@@ -16,11 +16,11 @@ cdef extern from "bridge/counters.h":
     int CONTEXT_NOW_MS
     const char *BOUNDARY_DEFINITIONS
     const char *COMPILED_MODULE_NAMES
-    int resolve_counter_classes() except -1
-    int attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except -1
-    int attr_add_int(object owner, const ClassLayout *layout, int attr, int64_t amount) except -1
+    bint resolve_counter_classes() except 0
+    bint attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except 0
+    bint attr_add_int(object owner, const ClassLayout *layout, int attr, int64_t amount) except 0
     void attr_set(object owner, const ClassLayout *layout, int attr, object value)
     void attr_copy(object owner, const ClassLayout *layout, int attr, object source, const ClassLayout *of, int source_attr)
     int64_t attr_get_int(object owner, const ClassLayout *layout, int attr)
     int64_t attr_get_time_ns(object owner, const ClassLayout *layout, int attr)
-    int backlog_append(object backlog, const char *data, size_t size) except -1
+    bint backlog_append(object backlog, const char *data, size_t size) except 0

@@ -45,11 +45,11 @@ cdef extern from "store/table.h" nogil:
     Table *table_for_key(const SlotTables *s, const char *key, size_t size)
     bint is_snapshot_pending(const SlotTables *s, uint64_t bucket)
     uint64_t *table_find(Table *t, uint64_t hash, const char *key, size_t size)
-    int table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e)
+    bint table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e)
     void table_replace(SlotTables *s, uint64_t *bucket, Entry *e)
     void table_remove(SlotTables *s, Table *t, uint64_t hash, uint64_t *bucket)
     size_t table_bytes(const Table *t)
-    int slots_init(SlotTables *s, uint32_t count)
+    bint slots_init(SlotTables *s, uint32_t count)
     void slots_free(SlotTables *s)
     Entry *table_nth(const Table *t, uint64_t n)
     Entry *slots_nth(const SlotTables *s, uint64_t n)
@@ -91,7 +91,7 @@ cdef extern from "commands/handler.h":
     void buffer_release_if_large(Buffer *buffer)
     void release_scratch_buffers()
     char *buffer_reserve(Buffer *buffer, size_t size)
-    int buffer_append(Buffer *buffer, const char *text, size_t size)
+    bint buffer_append(Buffer *buffer, const char *text, size_t size)
     ctypedef struct Limits:
         int64_t hash_entries, hash_value, set_intset, set_entries, set_value, zset_entries, zset_value, list_size
         int64_t stream_entries, stream_bytes, bulk_max, hll_sparse_max

@@ -11,9 +11,9 @@ cdef extern from "net/tracking.h":
         int64_t key_count
         Buffer prefixes
         Buffer changed
-    int tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta)
+    bint tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta)
     void tracking_clear_keys(TrackingFilter *filter)
-    int tracking_append(Buffer *buffer, const char *text, size_t size)
+    bint tracking_append(Buffer *buffer, const char *text, size_t size)
 
 cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX

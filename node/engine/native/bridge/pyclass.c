@@ -11,7 +11,7 @@ static Py_ssize_t find_slot_offset(PyTypeObject *type, const char *name) {
     return 0;
 }
 
-int class_resolve(ClassLayout *class) {
+bool class_resolve(ClassLayout *class) {
     PyObject *module = PyImport_ImportModule(class->module);
     PyObject *type = module ? PyObject_GetAttrString(module, class->name) : NULL;
     int missing = !type || !PyType_Check(type);
@@ -23,10 +23,10 @@ int class_resolve(ClassLayout *class) {
     if (missing) {
         PyErr_Clear();
         Py_XDECREF(type);
-        return -1;
+        return false;
     }
     class->type = (PyTypeObject *)type; /* never released, so that no other type can reuse its address */
-    return 0;
+    return true;
 }
 
 int check_all_created(PyObject **objects, int count) {
@@ -38,14 +38,14 @@ int check_all_created(PyObject **objects, int count) {
     return 0;
 }
 
-int list_insert(PyObject *list, Py_ssize_t index, PyObject *element) {
-    if (PyList_Append(list, element)) return -1;
+bool list_insert(PyObject *list, Py_ssize_t index, PyObject *element) {
+    if (PyList_Append(list, element)) return false;
     Py_DECREF(element);
     PyObject **items = PySequence_Fast_ITEMS(list) + index;
     size_t following = (size_t)(PyList_GET_SIZE(list) - 1 - index);
     memmove(items + 1, items, following * sizeof *items);
     *items = element;
-    return 0;
+    return true;
 }
 
 PyObject *list_pop(PyObject *list, Py_ssize_t index) {

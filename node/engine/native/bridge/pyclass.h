@@ -22,12 +22,12 @@ typedef struct {
 #endif
 #include "generated/layouts.h"
 
-/* Import the class and look up the offsets. Return 0, or -1 if out of memory: the import checks that they exist. */
-int class_resolve(ClassLayout *class);
+/* Import the class and look up the offsets. Return false if out of memory: the import checks that they exist. */
+bool class_resolve(ClassLayout *class);
 
 /* Return whether `object` is an instance of exactly this class, resolving the class on first use. */
 static inline int is_instance_of(ClassLayout *class, PyObject *object) {
-    return (class->type || !class_resolve(class)) && Py_TYPE(object) == class->type;
+    return (class->type || class_resolve(class)) && Py_TYPE(object) == class->type;
 }
 
 /* Return the object in an entry (a borrowed reference) if it is an instance of exactly this class, otherwise NULL. */
@@ -76,8 +76,8 @@ static inline Slice bytes_as_slice(PyObject *bytes) {
 }
 
 /* Insert `element` at `index`, stealing the reference on success. One memmove takes half the time of list.insert. Return
- * -1 if out of memory (nothing is changed). */
-int list_insert(PyObject *list, Py_ssize_t index, PyObject *element);
+ * false if out of memory (nothing is changed). */
+bool list_insert(PyObject *list, Py_ssize_t index, PyObject *element);
 
 /* Remove the element at `index` and return it. The caller owns the reference. */
 PyObject *list_pop(PyObject *list, Py_ssize_t index);

@@ -39,11 +39,11 @@ static int reply_point(Call *call, GeoPoint point) {
 /* Single members -------------------------------------------------------------------------------------------------------- */
 
 /* Start the ZADD that is propagated for GEOADD: the options before argv[first], to be followed by `count` members. Return
- * nonzero if out of memory. */
-static int propagate_zadd_head(Call *call, const Request *r, int first, int count) {
-    int failed = propagate_begin(call, first + 2 * count) || propagate_arg(call, "zadd", 4);
-    for (int i = 1; !failed && i < first; i++) failed = propagate_slice(call, r->argv + i);
-    return failed;
+ * false if out of memory. */
+static bool propagate_zadd_head(Call *call, const Request *r, int first, int count) {
+    int failed = !propagate_begin(call, first + 2 * count) || !propagate_arg(call, "zadd", 4);
+    for (int i = 1; !failed && i < first; i++) failed = !propagate_slice(call, r->argv + i);
+    return !failed;
 }
 
 /* Fast path for GEOADD. */
@@ -52,14 +52,14 @@ static int geoadd_command(Call *call, Request *r) {
     int first = parse_zadd_options(r, &options), count = (r->argc - first) / 3;
     if (!first || !count || (r->argc - first) % 3 || options.gt || options.lt || options.incr) return DECLINED;
     ScoredMember *members = reserve_scored_members(count);
-    if (!members || (call->propagates && propagate_zadd_head(call, r, first, count))) return DECLINED;
+    if (!members || (call->propagates && !propagate_zadd_head(call, r, first, count))) return DECLINED;
     for (int i = 0; i < count; i++) {
         GeoPoint point;
         const Slice *args = r->argv + first + 3 * i;
         if (!parse_point(args, &point)) return DECLINED;
         int64_t geohash = (int64_t)geo_encode(point, LATITUDE_MAX);
         members[i] = (ScoredMember){(double)geohash, args + 2};
-        if (call->propagates && (propagate_integer(call, geohash) || propagate_slice(call, args + 2))) return DECLINED;
+        if (call->propagates && (!propagate_integer(call, geohash) || !propagate_slice(call, args + 2))) return DECLINED;
     }
     if (!zset_add(call, r, &options, members, count)) return DECLINED;
     if (!call->changes) call->rewritten.size = call->rewritten_count = 0;
@@ -199,7 +199,7 @@ static int64_t collect_results(const GeoSearch *search) {
             if (!geo_shape_contains(&search->shape, geo_decode(result.score), &result.distance_m)) continue;
             result.sort_key = search->order * result.distance_m;
             result.index = count++;
-            if (buffer_append(&found, (const char *)&result, sizeof result)) return -1;
+            if (!buffer_append(&found, (const char *)&result, sizeof result)) return -1;
             if (search->any && count == search->count) return count;
         }
     }

@@ -40,12 +40,12 @@ char *buffer_grow(Buffer *buffer, size_t size) {
     return ptr + buffer->size;
 }
 
-int buffer_append(Buffer *buffer, const char *text, size_t size) {
+bool buffer_append(Buffer *buffer, const char *text, size_t size) {
     char *to = buffer_reserve(buffer, size);
-    if (!to) return -1;
+    if (!to) return false;
     copy_bytes(to, text, size);
     buffer->size += size;
-    return 0;
+    return true;
 }
 
 /* Keys ------------------------------------------------------------------------------------------------------------------ */
@@ -104,7 +104,7 @@ char *store_value(Call *call, Table *table, uint64_t hash, const Slice *key, uin
     }
     Entry *new_entry = entry_new(key->data, key->size, kind, size, expire_at);
     if (!new_entry) return NULL;
-    if (table_insert(call->slots, table, hash, new_entry)) {
+    if (!table_insert(call->slots, table, hash, new_entry)) {
         entry_free_memory(new_entry);
         return NULL;
     }
@@ -120,7 +120,7 @@ void remove_key(Call *call, Table *table, uint64_t hash, uint64_t *bucket) {
 void record_key_event(Call *call, const Slice *key, const char *name) {
     KeyEvent event = {*key, name};
     /* Aborting is better than a WATCH that misses a change. */
-    if (buffer_append(&call->events, (const char *)&event, sizeof event))
+    if (!buffer_append(&call->events, (const char *)&event, sizeof event))
         Py_FatalError("out of memory while recording a keyspace event");
 }
 
@@ -132,7 +132,7 @@ int block_on_keys(Call *call, Blocking blocking) {
     return BLOCKED;
 }
 
-int replace_arg_for_retry(Call *call, int index, const char *text, size_t size) {
+bool replace_arg_for_retry(Call *call, int index, const char *text, size_t size) {
     RetryArg arg = {index, (int)size, {0}};
     memcpy(arg.text, text, size);
     return buffer_append(&call->retry_args, (const char *)&arg, sizeof arg);
@@ -184,7 +184,7 @@ int is_keyword(const Slice *arg, const char *keyword) {
 
 /* Replies --------------------------------------------------------------------------------------------------------------- */
 
-int reply_raw(Call *call, const char *line, size_t size) { return buffer_append(call->out, line, size) ? DECLINED : DONE; }
+int reply_raw(Call *call, const char *line, size_t size) { return buffer_append(call->out, line, size); }
 
 /* Write a RESP type byte, a number and CRLF. Return the address after them. */
 static inline char *write_header(char *to, char type, int64_t number) {
@@ -199,29 +199,29 @@ static inline char *write_header(char *to, char type, int64_t number) {
     return to;
 }
 
-/* Append a RESP type byte, a number and CRLF. Return -1 if out of memory. */
-static int append_header(Buffer *out, char type, int64_t number) {
+/* Append a RESP type byte, a number and CRLF. Return false if out of memory. */
+static bool append_header(Buffer *out, char type, int64_t number) {
     char *to = buffer_reserve(out, 24);
-    if (!to) return -1;
+    if (!to) return false;
     out->size += (size_t)(write_header(to, type, number) - to);
-    return 0;
+    return true;
 }
 
-/* Append a RESP bulk string. Return -1 if out of memory. */
-static int append_bulk(Buffer *out, const char *text, size_t size) {
+/* Append a RESP bulk string. Return false if out of memory. */
+static bool append_bulk(Buffer *out, const char *text, size_t size) {
     char *start = buffer_reserve(out, size + 26);
-    if (!start) return -1;
+    if (!start) return false;
     char *to = write_header(start, '$', (int64_t)size);
     copy_bytes(to, text, size);
     to[size] = '\r';
     to[size + 1] = '\n';
     out->size += (size_t)(to - start) + size + 2;
-    return 0;
+    return true;
 }
 
-int reply_integer(Call *call, int64_t number) { return append_header(call->out, ':', number) ? DECLINED : DONE; }
+int reply_integer(Call *call, int64_t number) { return append_header(call->out, ':', number); }
 
-int reply_bulk(Call *call, const char *text, size_t size) { return append_bulk(call->out, text, size) ? DECLINED : DONE; }
+int reply_bulk(Call *call, const char *text, size_t size) { return append_bulk(call->out, text, size); }
 
 int reply_nil(Call *call) { return call->resp == 3 ? reply_raw(call, "_\r\n", 3) : reply_raw(call, "$-1\r\n", 5); }
 
@@ -262,34 +262,32 @@ int reply_deferred_end(Call *call, size_t mark, int (*header)(Call *, int64_t), 
     return DONE;
 }
 
-int reply_array(Call *call, int64_t count) { return append_header(call->out, '*', count) ? DECLINED : DONE; }
+int reply_array(Call *call, int64_t count) { return append_header(call->out, '*', count); }
 
-int reply_set(Call *call, int64_t count) {
-    return append_header(call->out, call->resp == 3 ? '~' : '*', count) ? DECLINED : DONE;
-}
+int reply_set(Call *call, int64_t count) { return append_header(call->out, call->resp == 3 ? '~' : '*', count); }
 
 int reply_map(Call *call, int64_t pairs) {
-    return append_header(call->out, call->resp == 3 ? '%' : '*', call->resp == 3 ? pairs : 2 * pairs) ? DECLINED : DONE;
+    return append_header(call->out, call->resp == 3 ? '%' : '*', call->resp == 3 ? pairs : 2 * pairs);
 }
 
 /* Propagation ----------------------------------------------------------------------------------------------------------- */
 
-int propagate_begin(Call *call, int count) {
+bool propagate_begin(Call *call, int count) {
     call->rewritten_count++;
     return append_header(&call->rewritten, '*', count);
 }
 
-int propagate_arg(Call *call, const char *text, size_t size) { return append_bulk(&call->rewritten, text, size); }
+bool propagate_arg(Call *call, const char *text, size_t size) { return append_bulk(&call->rewritten, text, size); }
 
-int propagate_integer(Call *call, int64_t number) {
+bool propagate_integer(Call *call, int64_t number) {
     char digits[20];
     return propagate_arg(call, digits, (size_t)format_int64(digits, number));
 }
 
-int propagate_command(Call *call, const char *name, const Slice *args, int count) {
-    if (!call->propagates) return 0;
-    if (propagate_begin(call, count + 1) || propagate_arg(call, name, strlen(name))) return -1;
+bool propagate_command(Call *call, const char *name, const Slice *args, int count) {
+    if (!call->propagates) return true;
+    if (!propagate_begin(call, count + 1) || !propagate_arg(call, name, strlen(name))) return false;
     for (int i = 0; i < count; i++)
-        if (propagate_slice(call, &args[i])) return -1;
-    return 0;
+        if (!propagate_slice(call, &args[i])) return false;
+    return true;
 }

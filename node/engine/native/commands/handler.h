@@ -13,6 +13,9 @@
  * - find_key returns false. The dispatcher may remove the cause and call the handler again;
  * - memory cannot be allocated.
  *
+ * All C code reports results in one way. A function that can only succeed or fail returns true or false, and DONE and
+ * DECLINED equal those. A function that has a count or a third outcome to report returns a negative number if it fails.
+ *
  * A new command is one function and one row in a table of the same file:
  *
  *      static int persist_command(Call *call, Request *r) {
@@ -67,8 +70,8 @@ static inline char *buffer_reserve(Buffer *buffer, size_t size) {
     return buffer->capacity - buffer->size >= size ? buffer->data + buffer->size : buffer_grow(buffer, size);
 }
 
-/* Append `size` bytes. Return 0, or -1 if out of memory. */
-int buffer_append(Buffer *buffer, const char *text, size_t size);
+/* Append `size` bytes. Return false if out of memory. */
+bool buffer_append(Buffer *buffer, const char *text, size_t size);
 
 /* The settings that handlers depend on, most of them size limits. bridge/settings.pxi maps them to their names. */
 typedef struct {
@@ -222,7 +225,7 @@ typedef struct {
 /* The slow part of notify_key_event. */
 void record_key_event(Call *call, const Slice *key, const char *name);
 
-/* Report a keyspace event without counting a change, like `Node.notify_observers`. After the handler has returned, the
+/* Report a keyspace event without counting a change, like `KeyspaceObservers.notify`. After the handler has returned, the
  * events reach WATCH, blocked clients, keyspace notifications and tracking, in order. So `key` must point into the request,
  * and `name` must be a string literal. Handlers never report "new", "overwritten", "keymiss" or field-level events. */
 static inline void notify_key_event(Call *call, const Slice *key, const char *name) {
@@ -250,8 +253,8 @@ typedef struct {
 } RetryArg;
 
 /* Make the retries of a request that is about to block see `text`, of at most 48 bytes, as argv[index]. XREAD replaces "$"
- * this way. Return -1 if out of memory. */
-int replace_arg_for_retry(Call *call, int index, const char *text, size_t size);
+ * this way. Return false if out of memory. */
+bool replace_arg_for_retry(Call *call, int index, const char *text, size_t size);
 
 /* Parse the timeout of BLPOP and related commands, in seconds, into ms. Return false unless it is plainly valid. */
 int parse_timeout(const Call *call, const Slice *arg, int64_t *timeout_ms);
@@ -299,22 +302,22 @@ static inline int parse_int_arg(const Request *r, int index, int64_t *number) {
 /* Return whether an argument equals the upper-case `keyword`, ignoring case. */
 int is_keyword(const Slice *arg, const char *keyword);
 
-/* Propagation: each returns 0, or -1 if out of memory ------------------------------------------------------------------- */
+/* Propagation: each returns false if out of memory ---------------------------------------------------------------------- */
 
 /* A handler may propagate only commands that every replica supports (node/replication/compatibility.py). Any other must
  * decline if `call->propagates` is set. Without `call->propagates`, these calls can be skipped. */
 
 /* Start a command of `count` arguments that is propagated instead of the request. */
-int propagate_begin(Call *call, int count);
+bool propagate_begin(Call *call, int count);
 
 /* Append one argument to the command started by propagate_begin. */
-int propagate_arg(Call *call, const char *text, size_t size);
-int propagate_integer(Call *call, int64_t number);
+bool propagate_arg(Call *call, const char *text, size_t size);
+bool propagate_integer(Call *call, int64_t number);
 
-static inline int propagate_slice(Call *call, const Slice *text) { return propagate_arg(call, text->data, text->size); }
+static inline bool propagate_slice(Call *call, const Slice *text) { return propagate_arg(call, text->data, text->size); }
 
 /* Propagate the command `name` with `count` arguments instead of the request. Does nothing unless `call->propagates`. */
-int propagate_command(Call *call, const char *name, const Slice *args, int count);
+bool propagate_command(Call *call, const char *name, const Slice *args, int count);
 
 /* Do not propagate the request although it made changes. Commands started with propagate_begin are still propagated. */
 static inline void propagate_nothing(Call *call) { call->skips_propagation = 1; }

@@ -79,16 +79,16 @@ static int parse_expiry_option(const Call *call, const Request *r, int *index, i
 }
 
 /* Propagate `name` with the key, the expiry time if there is one, and the changed fields: as a field list if `is_list`.
- * Return -1 if out of memory. */
-static int propagate_changed(Call *call, const char *name, const FieldWrite *write, int is_list) {
-    if (!call->propagates) return 0;
+ * Return false if out of memory. */
+static bool propagate_changed(Call *call, const char *name, const FieldWrite *write, int is_list) {
+    if (!call->propagates) return true;
     int has_time = write->expire_at >= 0;
-    int failed = propagate_begin(call, 2 + has_time + 2 * is_list + write->changed_count)
-                 || propagate_arg(call, name, strlen(name)) || propagate_slice(call, write->hash.key.name)
-                 || (has_time && propagate_integer(call, write->expire_at))
-                 || (is_list && (propagate_arg(call, "FIELDS", 6) || propagate_integer(call, write->changed_count)));
-    for (int i = 0; !failed && i < write->changed_count; i++) failed = propagate_slice(call, &write->changed[i]);
-    return -failed;
+    int failed = !propagate_begin(call, 2 + has_time + 2 * is_list + write->changed_count)
+                 || !propagate_arg(call, name, strlen(name)) || !propagate_slice(call, write->hash.key.name)
+                 || (has_time && !propagate_integer(call, write->expire_at))
+                 || (is_list && (!propagate_arg(call, "FIELDS", 6) || !propagate_integer(call, write->changed_count)));
+    for (int i = 0; !failed && i < write->changed_count; i++) failed = !propagate_slice(call, &write->changed[i]);
+    return !failed;
 }
 
 /* Give the changed fields the request's expiry time, or remove theirs if it has none. Report and propagate that. */
@@ -97,7 +97,7 @@ static int change_expiries(Call *call, FieldWrite *write) {
     if (!count) return DONE;
     if (call->propagates && (call->rewritten_count || ((const Engine *)call)->atomic_depth)) return DECLINED;
     key_modified_times(call, &write->hash.key, persists ? "hpersist" : "hexpire", count);
-    if (propagate_changed(call, persists ? "HPERSIST" : "HPEXPIREAT", write, 1)) return DECLINED;
+    if (!propagate_changed(call, persists ? "HPERSIST" : "HPEXPIREAT", write, 1)) return DECLINED;
     return persists ? hash_persist(&write->hash, write->changed, count, 1)
                     : hash_expire(&write->hash, write->changed, count, write->expire_at);
 }
@@ -190,7 +190,7 @@ static int hgetdel_command(Call *call, Request *r) {
     if (is_replicated(call) || !open_field_write(call, r, 2, 1, &write) || !reply_and_collect(call, &write, 0))
         return DECLINED;
     if (!write.changed_count) return DONE;
-    return journal_end(!propagate_changed(call, "HDEL", &write, 0)
+    return journal_end(propagate_changed(call, "HDEL", &write, 0)
                        && hash_remove(call, &write.hash, write.changed, write.changed_count));
 }
 
@@ -211,10 +211,10 @@ static int set_with_expiry(Call *call, Request *r, int first, FieldWrite *write,
     if (keeps_ttl && call->propagates && write->hash.expiry_times) return DECLINED; /* they would follow the HSET */
     key_modified_times(call, &write->hash.key, "hset", count);
     if (call->propagates) {
-        if (propagate_begin(call, 2 + 2 * count) || propagate_arg(call, "HSET", 4) || propagate_slice(call, &r->argv[1]))
+        if (!propagate_begin(call, 2 + 2 * count) || !propagate_arg(call, "HSET", 4) || !propagate_slice(call, &r->argv[1]))
             return DECLINED;
         for (int i = first; i < r->argc; i++)
-            if (propagate_slice(call, &r->argv[i])) return DECLINED;
+            if (!propagate_slice(call, &r->argv[i])) return DECLINED;
     }
     if (write->expire_at >= 0) {
         memcpy(write->changed, write->fields, (size_t)count * sizeof *write->fields);

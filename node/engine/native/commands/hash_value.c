@@ -309,7 +309,7 @@ static int copy_to_table(const HashRef *hash, SlotTables *fields) {
         value.size = (size_t)(it.next - 1 - value.data);
         name_copy.size = 0;
         if (memchr(name.data, ESCAPE, name.size)) { /* unescaping the value reuses the buffer of `unescape` */
-            if (!unescape(&name) || buffer_append(&name_copy, name.data, name.size)) return DECLINED;
+            if (!unescape(&name) || !buffer_append(&name_copy, name.data, name.size)) return DECLINED;
             name.data = name_copy.data;
         }
         if (!unescape(&value) || field_set(fields, &name, &value) < 0) return DECLINED;
@@ -357,14 +357,14 @@ static int set_in_packed(const Limits *limits, HashRef *hash, const Slice *pairs
             return DONE;
         }
         size_t offset = old_value.data ? (size_t)(old_value.data - packed.data) : packed.size;
-        if (pair == pairs && draft_begin(packed.data, packed.size)) return DECLINED;
+        if (pair == pairs && !draft_begin(packed.data, packed.size)) return DECLINED;
         if (!old_value.data) {
             ++*created;
-            if (buffer_append(&draft, name.data, name.size) || buffer_append(&draft, (char[]){VALUE_MARK, FIELD_MARK}, 2))
+            if (!buffer_append(&draft, name.data, name.size) || !buffer_append(&draft, (char[]){VALUE_MARK, FIELD_MARK}, 2))
                 return DECLINED;
             offset = draft.size - 1;
         }
-        if (draft_splice(offset, old_value.size, value.data, value.size)) return DECLINED;
+        if (!draft_splice(offset, old_value.size, value.data, value.size)) return DECLINED;
         packed = (Slice){draft.data, draft.size};
         if (count > SEARCHED_PAIRS_MAX && packed.size > SEARCHED_BYTES_MAX)
             return has_too_many_fields(limits, &packed) ? NEEDS_TABLE : DECLINED;
@@ -417,7 +417,7 @@ int hash_remove(Call *call, HashRef *hash, const Slice *fields, int count) {
     if (hash->fields) {
         for (int i = 0; i < count; i++) removed += field_remove(hash->fields, &fields[i]);
     } else {
-        if (draft_begin(hash->packed.data, hash->packed.size) || (removed = remove_from_draft(fields, count)) < 0)
+        if (!draft_begin(hash->packed.data, hash->packed.size) || (removed = remove_from_draft(fields, count)) < 0)
             return DECLINED;
         if (removed && draft.size > 1 && !store_draft(hash)) return DECLINED;
     }

@@ -181,7 +181,7 @@ static int hincrbyfloat_command(Call *call, Request *r) {
     if (!old.data) old = (Slice){"0", 1};
     Slice sum = {digits, add_long_doubles(old.data, old.size, r->argv[3].data, r->argv[3].size, digits)};
     if (!sum.size || !reply_slice(call, &sum)) return DECLINED;
-    if (propagate_command(call, "HSET", (Slice[]){r->argv[1], r->argv[2], sum}, 3)) return DECLINED;
+    if (!propagate_command(call, "HSET", (Slice[]){r->argv[1], r->argv[2], sum}, 3)) return DECLINED;
     return set_one_field(call, r, &hash, sum, "hincrbyfloat");
 }
 

@@ -19,7 +19,7 @@ static int open_hll(Call *call, Request *r, int index, int writes, StringRef *st
 /* Copy a HyperLogLog, or an empty one for a new key, to the draft, with space to raise `count` registers. */
 static uint8_t *begin_hll_draft(const StringRef *string, size_t count) {
     Slice text = string->key.entry ? string->text : (Slice){EMPTY, sizeof EMPTY - 1};
-    if (draft_begin(text.data, text.size) || !buffer_reserve(&draft, HLL_DENSE_SIZE + HLL_GROWTH * count)) return NULL;
+    if (!draft_begin(text.data, text.size) || !buffer_reserve(&draft, HLL_DENSE_SIZE + HLL_GROWTH * count)) return NULL;
     return (uint8_t *)draft.data;
 }
 

@@ -56,7 +56,7 @@ int stage_byte(char *ptr, char value) {
 }
 
 PyObject *new_instance(ClassLayout *class) {
-    PyObject *no_args = class->type || !class_resolve(class) ? PyTuple_New(0) : NULL;
+    PyObject *no_args = class->type || class_resolve(class) ? PyTuple_New(0) : NULL;
     PyObject *object = no_args ? class->type->tp_new(class->type, no_args, NULL) : NULL;
     Py_XDECREF(no_args);
     if (!object) PyErr_Clear();

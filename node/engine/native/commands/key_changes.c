@@ -27,7 +27,7 @@ char *stage_value(KeyRef *key, unsigned kind, size_t size) {
         if (!key->bucket) key->bucket = table_find(key->table, key->hash, name->data, name->size);
         entry_set_clock(new_entry, entry_clock(key->entry));
         table_replace(key->slots, key->bucket, new_entry);
-    } else if (table_insert(key->slots, key->table, key->hash, new_entry)) {
+    } else if (!table_insert(key->slots, key->table, key->hash, new_entry)) {
         entry_free_memory(new_entry);
         return NULL;
     }
@@ -85,7 +85,7 @@ static void finish_list_insertion(const Change *change, int keep) {
 int stage_list_insertion(PyObject *list, Py_ssize_t index, PyObject *item) {
     if (!reserve_for(item)) return 0;
     if (PyList_GET_SIZE(list) < ((PyListObject *)list)->allocated) insert_within_capacity(list, index, item);
-    else if (list_insert(list, index, item)) {
+    else if (!list_insert(list, index, item)) {
         Py_DECREF(item);
         return 0;
     }

@@ -89,5 +89,5 @@ int stage_expiry(KeyRef *key, int64_t expire_at) {
 int delete_and_propagate(Call *call, const KeyRef *key, int64_t is_lazy) {
     if (!is_cheap_to_free(key->entry) || !stage_deletion(key)) return 0;
     key_modified(call, key->name, "del");
-    return !propagate_command(call, is_lazy ? "UNLINK" : "DEL", key->name, 1);
+    return propagate_command(call, is_lazy ? "UNLINK" : "DEL", key->name, 1);
 }

@@ -123,12 +123,12 @@ static int meets_conditions(int flags, int64_t current, int64_t expire_at) {
     return !(flags & IF_NX || (flags & IF_GT && expire_at <= current) || (flags & IF_LT && expire_at >= current));
 }
 
-/* Propagate the request as PEXPIREAT, with the same conditions. Return -1 if out of memory. */
-static int propagate_pexpireat(Call *call, const Request *r, int64_t expire_at) {
-    if (propagate_begin(call, r->argc) || propagate_arg(call, "PEXPIREAT", 9)) return -1;
+/* Propagate the request as PEXPIREAT, with the same conditions. Return false if out of memory. */
+static bool propagate_pexpireat(Call *call, const Request *r, int64_t expire_at) {
+    if (!propagate_begin(call, r->argc) || !propagate_arg(call, "PEXPIREAT", 9)) return false;
     for (int i = 1; i < r->argc; i++)
-        if (i == 2 ? propagate_integer(call, expire_at) : propagate_slice(call, &r->argv[i])) return -1;
-    return 0;
+        if (i == 2 ? !propagate_integer(call, expire_at) : !propagate_slice(call, &r->argv[i])) return false;
+    return true;
 }
 
 /* Run EXPIRE, PEXPIRE, EXPIREAT or PEXPIREAT. Declines if the expiry time has passed and another server decides when keys
@@ -145,7 +145,7 @@ static int expire_key(Call *call, Request *r, int64_t unit_ms, int is_relative) 
     if (!reply_integer(call, 1)) return DECLINED;
     if (expire_at <= call->now_ms)
         return may_expire_keys(call) && delete_and_propagate(call, &key, call->limits->lazy_expire);
-    if (call->propagates && (is_relative || unit_ms != 1) && propagate_pexpireat(call, r, expire_at)) return DECLINED;
+    if (call->propagates && (is_relative || unit_ms != 1) && !propagate_pexpireat(call, r, expire_at)) return DECLINED;
     key_modified(call, key.name, "expire");
     return stage_expiry(&key, expire_at);
 }

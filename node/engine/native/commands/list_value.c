@@ -27,7 +27,7 @@ int open_list(Call *call, Request *r, int index, int writes, ListRef *list) {
     list->size = list->is_quicklist ? 0 : attr_get_int(object, &LIST_CLASS, LIST_SIZE);
     if (attr_get(object, &LIST_CLASS, LIST_PACKED) == Py_None) {
         list->object = object;
-        return BLOCK_CLASS.type || !class_resolve(&BLOCK_CLASS);
+        return BLOCK_CLASS.type || class_resolve(&BLOCK_CLASS);
     }
     /* Python has unpacked the list. A write packs it into its entry again, so nothing else may refer to the object. */
     list->packed = bytes_as_slice(attr_get(object, &LIST_CLASS, LIST_PACKED));

@@ -80,7 +80,7 @@ static int pop_or_block(Call *call, Request *r, int at_head) {
     if (!parse_timeout(call, &r->argv[r->argc - 1], &blocking.timeout_ms) || !open_first_list(call, r, r->argc - 2, &list))
         return DECLINED;
     if (!list.count) return block_on_keys(call, blocking);
-    if (propagate_command(call, at_head ? "LPOP" : "RPOP", list.key.name, 1)) return DECLINED;
+    if (!propagate_command(call, at_head ? "LPOP" : "RPOP", list.key.name, 1)) return DECLINED;
     return reply_array(call, 2) && reply_slice(call, list.key.name) && pop_elements(call, &list, 1, at_head);
 }
 
@@ -106,7 +106,7 @@ static int pop_from_any(Call *call, Request *r, int64_t timeout_ms) {
     if (!list.count) return block_on_keys(call, (Blocking){r->first_key, (int)key_count, WAIT_FOR_LIST, timeout_ms, 0});
     if (count > list.count) count = list.count;
     Slice args[] = {*list.key.name, {digits, (size_t)format_int64(digits, count)}};
-    if (propagate_command(call, at_head ? "LPOP" : "RPOP", args, 2)) return DECLINED;
+    if (!propagate_command(call, at_head ? "LPOP" : "RPOP", args, 2)) return DECLINED;
     return reply_array(call, 2) && reply_slice(call, args) && reply_array(call, count)
            && pop_elements(call, &list, count, at_head);
 }
@@ -142,7 +142,7 @@ static int move_or_block(Call *call, Request *r, int from_head, int to_head, con
     if (plain_name && !parse_timeout(call, &r->argv[r->argc - 1], &blocking.timeout_ms)) return DECLINED;
     if (!open_list(call, r, 1, 1, &source)) return DECLINED;
     if (!source.count) return plain_name ? block_on_keys(call, blocking) : reply_nil(call);
-    if (plain_name && propagate_command(call, plain_name, &r->argv[1], r->argc - 2)) return DECLINED;
+    if (plain_name && !propagate_command(call, plain_name, &r->argv[1], r->argc - 2)) return DECLINED;
     return journal_end(move_element(call, r, &source, from_head, to_head));
 }
 

@@ -36,7 +36,7 @@ const Entry **scan_table(SlotTables *slots, ScanOptions *options, size_t *count)
         }
         last = cursor;
         const Entry *e = bucket_entry(*bucket);
-        if (scan_matches(options, &(Slice){entry_key(e), entry_key_size(e)}) && buffer_append(&page, (char *)&e, sizeof e))
+        if (scan_matches(options, &(Slice){entry_key(e), entry_key_size(e)}) && !buffer_append(&page, (char *)&e, sizeof e))
             return NULL;
     }
     *count = page.size / sizeof(Entry *);

@@ -60,7 +60,7 @@ static int repack_set(Call *call, KeyRef *key, PyObject *store) {
         return DECLINED;
     }
     int is_text = PyBytes_Check(store);
-    int failed = draft_begin(view.format, !is_text) || buffer_append(&draft, view.buf, (size_t)view.len);
+    int failed = !draft_begin(view.format, !is_text) || !buffer_append(&draft, view.buf, (size_t)view.len);
     PyBuffer_Release(&view);
     if (failed) return DECLINED;
     unsigned kind = is_text ? SET : INTSET;
@@ -216,8 +216,8 @@ static int convert_to_packed(SetRef *set) {
     SetIterator it = {.set = set};
     text.size = 0;
     for (Slice member; set_next(&it, &member);)
-        if (buffer_append(&text, member.data, member.size) || buffer_append(&text, "", 1)) return 0;
-    if (draft_begin("", 1) || (text.size && buffer_append(&draft, text.data, text.size))) return 0;
+        if (!buffer_append(&text, member.data, member.size) || !buffer_append(&text, "", 1)) return 0;
+    if (!draft_begin("", 1) || (text.size && !buffer_append(&draft, text.data, text.size))) return 0;
     set->form = AS_PACKED;
     set->packed = (Slice){draft.data, draft.size};
     set->is_in_draft = 1;
@@ -226,7 +226,7 @@ static int convert_to_packed(SetRef *set) {
 
 /* Copy an intset or packed set to the draft, unless it is there already. */
 static int move_to_draft(SetRef *set) {
-    if (!set->is_in_draft && draft_begin(set->packed.data, set->packed.size)) return 0;
+    if (!set->is_in_draft && !draft_begin(set->packed.data, set->packed.size)) return 0;
     set->is_in_draft = 1;
     return 1;
 }
@@ -234,27 +234,27 @@ static int move_to_draft(SetRef *set) {
 /* Writing --------------------------------------------------------------------------------------------------------------- */
 
 /* Convert the intset to the wider type `code`. */
-static int widen_intset(char code) {
+static bool widen_intset(char code) {
     static Buffer old = SCRATCH_BUFFER;
     old.size = 0;
-    if (buffer_append(&old, draft.data, draft.size)) return -1;
+    if (!buffer_append(&old, draft.data, draft.size)) return false;
     Slice packed = {old.data, old.size};
     draft.size = 0;
-    if (buffer_append(&draft, &code, 1)) return -1;
+    if (!buffer_append(&draft, &code, 1)) return false;
     for (int64_t i = 0; i < intset_count(&packed); i++) {
         int64_t number = intset_get(&packed, i);
-        if (buffer_append(&draft, (char *)&number, code == 'i' ? 4 : 8)) return -1; /* little-endian */
+        if (!buffer_append(&draft, (char *)&number, code == 'i' ? 4 : 8)) return false; /* little-endian */
     }
-    return 0;
+    return true;
 }
 
 /* Insert a new integer into an intset. Return false if out of memory. */
 static int add_to_intset(SetRef *set, int64_t number) {
     char code = number == (int16_t)number ? 'h' : number == (int32_t)number ? 'i' : 'q';
     size_t index = (size_t)intset_search(&set->packed, number);
-    if (!move_to_draft(set) || (code > *draft.data && widen_intset(code))) return 0;
+    if (!move_to_draft(set) || (code > *draft.data && !widen_intset(code))) return 0;
     size_t width = intset_width(&(Slice){draft.data, draft.size});
-    if (draft_splice(1 + index * width, 0, (char *)&number, width)) return 0;
+    if (!draft_splice(1 + index * width, 0, (char *)&number, width)) return 0;
     set->packed = (Slice){draft.data, draft.size};
     return 1;
 }
@@ -284,7 +284,7 @@ static int add_to_small_set(const Limits *limits, SetRef *set, const Slice *memb
     if (set->form != AS_DICT && memchr(member->data, 0, member->size) && !convert_to_object(set, AS_DICT)) return -1;
     if (set->form == AS_DICT) return stage_dict_item(set->dict, slice_to_bytes(member), Py_None) ? 1 : -1;
     if (!(set->form == AS_INTSET ? convert_to_packed(set) : move_to_draft(set))) return -1;
-    if (buffer_append(&draft, member->data, member->size) || buffer_append(&draft, "", 1)) return -1;
+    if (!buffer_append(&draft, member->data, member->size) || !buffer_append(&draft, "", 1)) return -1;
     set->packed = (Slice){draft.data, draft.size};
     return 1;
 }

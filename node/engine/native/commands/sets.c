@@ -145,19 +145,19 @@ static int srandmember_command(Call *call, Request *r) {
     return reply_array(call, sample.count) && reply_sample(call, &set, &sample);
 }
 
-/* Propagate the removal of the chosen members as SREM commands. Return -1 if out of memory. */
-static int propagate_removals(Call *call, const SetRef *set, const Sample *sample) {
+/* Propagate the removal of the chosen members as SREM commands. Return false if out of memory. */
+static bool propagate_removals(Call *call, const SetRef *set, const Sample *sample) {
     char digits[20];
     for (int64_t i = 0; call->propagates && i < sample->count; i++) {
         int remaining = (int)(sample->count - i);
         Slice member = set_get_member(set, sample->handles[i], digits);
         if (i % SREM_BATCH_SIZE == 0
-            && (propagate_begin(call, 2 + (remaining < SREM_BATCH_SIZE ? remaining : SREM_BATCH_SIZE))
-                || propagate_arg(call, "SREM", 4) || propagate_slice(call, set->key.name)))
-            return -1;
-        if (propagate_slice(call, &member)) return -1;
+            && (!propagate_begin(call, 2 + (remaining < SREM_BATCH_SIZE ? remaining : SREM_BATCH_SIZE))
+                || !propagate_arg(call, "SREM", 4) || !propagate_slice(call, set->key.name)))
+            return false;
+        if (!propagate_slice(call, &member)) return false;
     }
-    return 0;
+    return true;
 }
 
 /* Run SPOP. Propagated as SREM, or as a deletion if a count takes the whole set. */
@@ -174,8 +174,8 @@ static int pop_members(Call *call, Request *r) {
     key_modified_times(call, &set.key, "spop", sample.count);
     if (r->argc == 3 && sample.count == set_count(&set))
         return is_cheap_to_free(set.key.entry) && delete_empty_collection(call, &set.key)
-               && !propagate_command(call, call->limits->lazy_server_del ? "UNLINK" : "DEL", set.key.name, 1);
-    if (propagate_removals(call, &set, &sample)) return DECLINED;
+               && propagate_command(call, call->limits->lazy_server_del ? "UNLINK" : "DEL", set.key.name, 1);
+    if (!propagate_removals(call, &set, &sample)) return DECLINED;
     const SetRef before = set; /* the handles refer to the packed form as it was */
     for (int64_t i = 0; i < sample.count; i++) {
         Slice member = set_get_member(&before, sample.handles[i], digits);

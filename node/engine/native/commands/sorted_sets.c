@@ -70,7 +70,7 @@ static int bzpop_generic(Call *call, Request *r, int highest) {
     if (!parse_timeout(call, r->argv + r->argc - 1, &blocking.timeout_ms)) return DECLINED;
     if (!open_first_existing(call, r, &blocking, &set)) return DECLINED;
     if (!set.bucket) return block_on_keys(call, blocking);
-    return !propagate_command(call, highest ? "ZPOPMAX" : "ZPOPMIN", set.key, 1) && reply_array(call, 3)
+    return propagate_command(call, highest ? "ZPOPMAX" : "ZPOPMIN", set.key, 1) && reply_array(call, 3)
            && reply_slice(call, set.key) && pop_members(call, r, &set, highest, 1, FLAT_SCORES);
 }
 
@@ -97,7 +97,7 @@ static int zmpop_generic(Call *call, Request *r, int blocks) {
     if (count > set.count) count = set.count;
     char digits[20];
     Slice args[] = {*set.key, {digits, (size_t)format_int64(digits, count)}};
-    return !propagate_command(call, highest ? "ZPOPMAX" : "ZPOPMIN", args, 2) && reply_array(call, 2)
+    return propagate_command(call, highest ? "ZPOPMAX" : "ZPOPMIN", args, 2) && reply_array(call, 2)
            && reply_slice(call, set.key) && reply_array(call, count)
            && pop_members(call, r, &set, highest, count, PAIRED_SCORES);
 }

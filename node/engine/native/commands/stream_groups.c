@@ -191,9 +191,9 @@ int stage_group_position(const StreamGroup *group) {
 
 static inline Slice format_number(char to[20], int64_t number) { return (Slice){to, (size_t)format_int64(to, number)}; }
 
-int propagate_delivery(Call *call, const StreamGroup *group, StreamId id, const Slice *id_text, Delivery delivery) {
+bool propagate_delivery(Call *call, const StreamGroup *group, StreamId id, const Slice *id_text, Delivery delivery) {
     char ids[2][ID_TEXT_MAX], time[20], count[20];
-    if (!call->propagates) return 0;
+    if (!call->propagates) return true;
     Slice args[] = {*group->key,
                     *group->name,
                     delivery.consumer,
@@ -210,9 +210,9 @@ int propagate_delivery(Call *call, const StreamGroup *group, StreamId id, const 
     return propagate_command(call, "XCLAIM", args, sizeof args / sizeof *args);
 }
 
-int propagate_group_position(Call *call, const StreamGroup *group) {
+bool propagate_group_position(Call *call, const StreamGroup *group) {
     char id[ID_TEXT_MAX], count[20];
-    if (!call->propagates) return 0;
+    if (!call->propagates) return true;
     Slice args[] = {LITERAL("SETID"),       *group->key,
                     *group->name,           format_stream_id(id, group->last_id),
                     LITERAL("ENTRIESREAD"), format_number(count, group->entries_read)};

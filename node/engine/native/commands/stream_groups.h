@@ -95,8 +95,8 @@ int stage_group_position(const StreamGroup *group);
 
 /* Propagation, like the functions of the same names in node/commands/streams/common.py ---------------------------------- */
 
-/* Each returns nonzero if out of memory. If `id_text` is NULL, `id` is formatted. */
-int propagate_delivery(Call *call, const StreamGroup *group, StreamId id, const Slice *id_text, Delivery delivery);
-int propagate_group_position(Call *call, const StreamGroup *group);
+/* Each returns false if out of memory. If `id_text` is NULL, `id` is formatted. */
+bool propagate_delivery(Call *call, const StreamGroup *group, StreamId id, const Slice *id_text, Delivery delivery);
+bool propagate_group_position(Call *call, const StreamGroup *group);
 
 #endif

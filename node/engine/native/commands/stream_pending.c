@@ -93,14 +93,14 @@ static int report_outcomes(Call *call, const Request *r, int first, const char *
     call->changes += count;
     if (count && !is_ack) notify_key_event(call, r->argv + 1, "xdel");
     if (!count || !call->propagates) return DONE;
-    int failed = propagate_begin(call, 2 + is_ack + count) || propagate_arg(call, is_ack ? "XACK" : "XDEL", 4)
-                 || propagate_slice(call, r->argv + 1) || (is_ack && propagate_slice(call, r->argv + 2));
+    int failed = !propagate_begin(call, 2 + is_ack + count) || !propagate_arg(call, is_ack ? "XACK" : "XDEL", 4)
+                 || !propagate_slice(call, r->argv + 1) || (is_ack && !propagate_slice(call, r->argv + 2));
     for (int i = first; !failed && i < r->argc; i++) {
         char buffer[ID_TEXT_MAX];
         StreamId id;
         if (!(outcomes[i] & flag) || !parse_stream_id(r->argv + i, 0, &id)) continue;
         Slice text = format_stream_id(buffer, id);
-        failed = propagate_slice(call, &text);
+        failed = !propagate_slice(call, &text);
     }
     return !failed;
 }
@@ -168,7 +168,7 @@ static enum ClaimResult claim_entry(Call *call, Claim *claim, StreamId id, const
         if (!e) return CLAIM_HANDLED;
         if (!delivery.consumer.size) return CLAIM_FAILED; /* Python propagates the removal of a NACKed entry */
         call->changes++;
-        int ok = !propagate_delivery(call, &claim->group, id, id_text, delivery) && stage_acknowledgement(&claim->group, e);
+        int ok = propagate_delivery(call, &claim->group, id, id_text, delivery) && stage_acknowledgement(&claim->group, e);
         return ok ? CLAIM_FOUND_DELETED : CLAIM_FAILED;
     }
     if (e && claim->min_idle_ms > 0 && call->now_ms - delivery.time_ms < claim->min_idle_ms) return CLAIM_HANDLED;
@@ -178,7 +178,7 @@ static enum ClaimResult claim_entry(Call *call, Claim *claim, StreamId id, const
     claim->claimed++;
     int ok = stage_assignment(&claim->group, &claim->consumer, id, delivery.time_ms, delivery.count)
              && stage_consumer_activity(call, &claim->consumer)
-             && !propagate_delivery(call, &claim->group, id, id_text, delivery)
+             && propagate_delivery(call, &claim->group, id, id_text, delivery)
              && (claim->just_id ? reply_stream_id(call, id) : reply_stream_entry(call, &cursor));
     return ok ? CLAIM_HANDLED : CLAIM_FAILED;
 }
@@ -216,7 +216,7 @@ static int run_xclaim(Call *call, Request *r) {
             return DECLINED;
     if (moves_group && !call->changes) {
         call->changes = 1;
-        if (propagate_group_position(call, &claim.group)) return DECLINED;
+        if (!propagate_group_position(call, &claim.group)) return DECLINED;
     }
     return reply_deferred_end(call, mark, reply_array, claim.claimed);
 }
@@ -254,7 +254,7 @@ static int run_xautoclaim(Call *call, Request *r) {
     int more = pending_find(pending, id) || pending_next_id(pending, id, &id);
     for (int64_t attempts = 10 * count; more && attempts && call->changes < count; attempts--) {
         enum ClaimResult result = claim_entry(call, &claim, id, NULL);
-        if (result == CLAIM_FAILED || (result == CLAIM_FOUND_DELETED && buffer_append(&deleted, (char *)&id, sizeof id)))
+        if (result == CLAIM_FAILED || (result == CLAIM_FOUND_DELETED && !buffer_append(&deleted, (char *)&id, sizeof id)))
             return DECLINED;
         more = pending_next_id(pending, id, &id);
     }
@@ -285,7 +285,7 @@ static int xnack_command(Call *call, Request *r) {
         if (!e) continue;
         int64_t count = is_fatal ? INT64_MAX : pending_delivery(e).count;
         count -= is_silent && count;
-        ok = stage_nack(&group, id, count) && !propagate_delivery(call, &group, id, NULL, (Delivery){0, count, {"", 0}});
+        ok = stage_nack(&group, id, count) && propagate_delivery(call, &group, id, NULL, (Delivery){0, count, {"", 0}});
         call->changes++;
     }
     return journal_end(ok && reply_integer(call, call->changes));

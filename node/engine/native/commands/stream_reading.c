@@ -54,7 +54,7 @@ static int read_stream(Call *call, const Request *r, StreamRead *read, const Str
     else if (is_symbol(r->argv + id_index, '$')) {
         char buffer[ID_TEXT_MAX];
         Slice text = format_stream_id(buffer, after);
-        if (read->blocks && replace_arg_for_retry(call, id_index, text.data, text.size)) return DECLINED;
+        if (read->blocks && !replace_arg_for_retry(call, id_index, text.data, text.size)) return DECLINED;
     } else if (!parse_stream_id(r->argv + id_index, 0, &after)) return DECLINED;
     if (after == ID_MAX || !stream_seek(stream, after + 1, 1, &cursor)) return DONE;
     return reply_stream_name(call, read, stream) && reply_stream_range(call, &cursor, ID_MAX, read->count);
@@ -92,12 +92,12 @@ static int deliver_new_entries(Call *call, StreamRead *read, const Stream *strea
         if (!reply_stream_entry(call, &cursor)) return DECLINED;
         if (read->no_ack) continue;
         if (!stage_assignment(group, consumer, cursor.id, call->now_ms, 1)
-            || propagate_delivery(call, group, cursor.id, NULL, (Delivery){call->now_ms, 1, consumer->name}))
+            || !propagate_delivery(call, group, cursor.id, NULL, (Delivery){call->now_ms, 1, consumer->name}))
             return DECLINED;
     } while (++count != read->count && stream_step(&cursor));
     call->changes++;
     return reply_deferred_end(call, mark, reply_array, count) && stage_consumer_activity(call, consumer)
-           && stage_group_position(group) && !propagate_group_position(call, group);
+           && stage_group_position(group) && propagate_group_position(call, group);
 }
 
 /* Deliver a consumer's pending entries after `id` again. */

@@ -95,7 +95,7 @@ static int open_packed(Stream *stream, const Entry *e, int writes) {
     stream->packed_node = entry_value(e) + sizeof *p;
     stream->now = (StreamCounters){
         0, 1, p->count, (int64_t)p->added, id_from_parts(p->last), id_from_parts(p->first), id_from_parts(p->deleted_max)};
-    if (writes && draft_begin(stream->packed_node, entry_value_size(e) - sizeof *p)) return 0;
+    if (writes && !draft_begin(stream->packed_node, entry_value_size(e) - sizeof *p)) return 0;
     if (writes) stream->packed_node = draft.data;
     return 1;
 }
@@ -103,7 +103,7 @@ static int open_packed(Stream *stream, const Entry *e, int writes) {
 static int open_object(Stream *stream, const Entry *e) {
     int overflow;
     PyObject *object = stream->object = entry_instance(e, &STREAM_CLASS);
-    if (!object || (!NODE_CLASS.type && class_resolve(&NODE_CLASS))) return 0;
+    if (!object || (!NODE_CLASS.type && !class_resolve(&NODE_CLASS))) return 0;
     stream->now =
         (StreamCounters){attr_get_int(object, &STREAM_CLASS, STREAM_START),
                          PyList_GET_SIZE(attr_get(object, &STREAM_CLASS, STREAM_NODES)),
@@ -407,7 +407,7 @@ static int append_node_object(const Stream *stream, const NewEntry *entry, PyObj
 static int append_node(Stream *stream, const NewEntry *entry, const StreamNode *last) {
     stream->now.end++;
     if (stream->object) return append_node_object(stream, entry, last && has_same_fields(entry, last) ? last->object : NULL);
-    if (last || draft_begin(entry->head.data, entry->head.size)) return 0;
+    if (last || !draft_begin(entry->head.data, entry->head.size)) return 0;
     stream->packed = (PackedStream){.head = (uint32_t)entry->head.size};
     stream->packed_node = draft.data;
     id_to_parts(stream->packed.node_first, entry->id);
@@ -418,7 +418,7 @@ static int append_node(Stream *stream, const NewEntry *entry, const StreamNode *
 static int append_to_packed(Stream *stream, Slice encoded) {
     PackedStream *p = &stream->packed;
     if (sizeof *p + draft.size + encoded.size + 4 > STREAM_PACKED_MAX) return 0;
-    if (draft_splice(p->head + p->body, 0, encoded.data, encoded.size) || buffer_append(&draft, (char *)&p->body, 4))
+    if (!draft_splice(p->head + p->body, 0, encoded.data, encoded.size) || !buffer_append(&draft, (char *)&p->body, 4))
         return 0;
     stream->packed_node = draft.data;
     p->body += (uint32_t)encoded.size;

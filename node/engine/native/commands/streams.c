@@ -43,21 +43,21 @@ static int parse_add_trim_options(const Call *call, const Request *r, AddTrimOpt
 }
 
 /* Propagate XADD or XTRIM with an approximate trim made exact and, unless `id` is NULL, with that ID for the new entry.
- * Return nonzero if out of memory. */
-static int propagate_exactly(Call *call, const Request *r, const AddTrimOptions *options, const Stream *stream,
-                             const Slice *id) {
+ * Return false if out of memory. */
+static bool propagate_exactly(Call *call, const Request *r, const AddTrimOptions *options, const Stream *stream,
+                              const Slice *id) {
     int threshold_index = options->trim.whole_nodes ? options->threshold_index : -1;
-    if (!call->propagates || (!id && threshold_index < 0)) return 0;
-    int failed = propagate_begin(call, r->argc);
+    if (!call->propagates || (!id && threshold_index < 0)) return true;
+    int failed = !propagate_begin(call, r->argc);
     for (int i = 0; !failed && i < r->argc; i++) {
         char buffer[ID_TEXT_MAX];
         Slice text = id && i == options->end ? *id : i == threshold_index - 1 ? (Slice){"=", 1} : r->argv[i];
         if (i == threshold_index)
             text = options->trim.by_id ? format_stream_id(buffer, stream_first_stored_id(stream))
                                        : (Slice){buffer, (size_t)format_int64(buffer, stream->now.length)};
-        failed = propagate_slice(call, &text);
+        failed = !propagate_slice(call, &text);
     }
-    return failed;
+    return !failed;
 }
 
 /* Set *id to the ID of a new entry, given as "*", "ms-*" or in full. Return false unless it is valid and after `last`. */
@@ -93,7 +93,7 @@ static int xadd_command(Call *call, Request *r) {
     key_modified(call, stream.key, "xadd");
     if (removed) notify_key_event(call, stream.key, "xtrim");
     int ok = removed >= 0 && reply_slice(call, &id_text)
-             && !propagate_exactly(call, r, &options, &stream, id_arg->data[id_arg->size - 1] == '*' ? &id_text : NULL);
+             && propagate_exactly(call, r, &options, &stream, id_arg->data[id_arg->size - 1] == '*' ? &id_text : NULL);
     return stream_finish(call, r, &stream, ok);
 }
 
@@ -106,7 +106,7 @@ static int xtrim_command(Call *call, Request *r) {
     int64_t removed = call->changes = stream_trim(&stream, &options.trim);
     if (removed) notify_key_event(call, stream.key, "xtrim");
     int ok =
-        removed >= 0 && reply_integer(call, removed) && !(removed && propagate_exactly(call, r, &options, &stream, NULL));
+        removed >= 0 && reply_integer(call, removed) && (!removed || propagate_exactly(call, r, &options, &stream, NULL));
     return stream_finish(call, r, &stream, ok);
 }
 

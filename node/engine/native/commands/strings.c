@@ -185,10 +185,10 @@ static int check_condition(const KeyRef *key, const SetOptions *options) {
     return is_equal == !!(options->flags & OPT_IFEQ);
 }
 
-/* Propagate SET key text, with PXAT or KEEPTTL as the options ask. Return -1 if out of memory. */
-static int propagate_set(Call *call, const Slice *key, const Slice *text, const SetOptions *options) {
+/* Propagate SET key text, with PXAT or KEEPTTL as the options ask. Return false if out of memory. */
+static bool propagate_set(Call *call, const Slice *key, const Slice *text, const SetOptions *options) {
     char digits[INT64_DIGITS];
-    if (!call->propagates) return 0;
+    if (!call->propagates) return true;
     if (options->flags & OPT_EXPIRY) {
         Slice time = {digits, (size_t)format_int64(digits, options->expire_at)};
         return propagate_command(call, "SET", (Slice[]){*key, *text, {"PXAT", 4}, time}, 4);
@@ -196,13 +196,13 @@ static int propagate_set(Call *call, const Slice *key, const Slice *text, const 
     return propagate_command(call, "SET", (Slice[]){*key, *text, {"KEEPTTL", 7}}, options->flags & OPT_KEEPTTL ? 3 : 2);
 }
 
-/* Propagate a SET request without its GET option. Return -1 if out of memory. */
-static int propagate_set_without_get(Call *call, const Request *r) {
-    if (!call->propagates) return 0;
-    if (propagate_begin(call, r->argc - 1)) return -1;
+/* Propagate a SET request without its GET option. Return false if out of memory. */
+static bool propagate_set_without_get(Call *call, const Request *r) {
+    if (!call->propagates) return true;
+    if (!propagate_begin(call, r->argc - 1)) return false;
     for (int i = 0; i < r->argc; i++)
-        if ((i < 3 || !is_keyword(&r->argv[i], "GET")) && propagate_slice(call, &r->argv[i])) return -1;
-    return 0;
+        if ((i < 3 || !is_keyword(&r->argv[i], "GET")) && !propagate_slice(call, &r->argv[i])) return false;
+    return true;
 }
 
 /* Replace a key's value with `text` and its expiry time as the options ask, and report the events. */
@@ -226,8 +226,8 @@ static int set_with_options(Call *call, Request *r) {
     int gets = options.flags & OPT_GET, is_met = check_condition(&key, &options);
     if (is_met < 0 || !(gets ? reply_old_string(call, &key) : is_met ? reply_ok(call) : reply_nil(call))) return DECLINED;
     if (!is_met) return DONE;
-    if (options.flags & (OPT_EXPIRY | COMPARISONS) ? propagate_set(call, key.name, &r->argv[2], &options)
-                                                   : gets && propagate_set_without_get(call, r))
+    if (options.flags & (OPT_EXPIRY | COMPARISONS) ? !propagate_set(call, key.name, &r->argv[2], &options)
+                                                   : gets && !propagate_set_without_get(call, r))
         return DECLINED;
     return set_key(call, r, &key, &r->argv[2], &options, LAST_STEP);
 }
@@ -252,7 +252,7 @@ static int set_with_ttl(Call *call, Request *r, int64_t unit_ms) {
     SetOptions options = {.flags = OPT_EXPIRY};
     KeyRef key;
     if (!parse_expiry(call, r, 2, unit_ms, 1, &options.expire_at) || !open_key(call, r, 1, 1, &key)) return DECLINED;
-    if (!reply_ok(call) || propagate_set(call, key.name, &r->argv[3], &options)) return DECLINED;
+    if (!reply_ok(call) || !propagate_set(call, key.name, &r->argv[3], &options)) return DECLINED;
     return journal_end(set_key(call, r, &key, &r->argv[3], &options, LAST_STEP));
 }
 
@@ -264,7 +264,7 @@ static int psetex_command(Call *call, Request *r) { return set_with_ttl(call, r,
 static int getset_command(Call *call, Request *r) {
     KeyRef key;
     if (!open_key(call, r, 1, 1, &key) || !reply_old_string(call, &key)) return DECLINED;
-    if (propagate_command(call, "SET", &r->argv[1], 2)) return DECLINED;
+    if (!propagate_command(call, "SET", &r->argv[1], 2)) return DECLINED;
     return journal_end(set_key(call, r, &key, &r->argv[2], &NO_OPTIONS, LAST_STEP));
 }
 
@@ -307,7 +307,7 @@ static int msetex_command(Call *call, Request *r) {
     if (!parse_set_options(call, r, end, OPT_EXPIRY | OPT_KEEPTTL | OPT_NX | OPT_XX, &options)) return DECLINED;
     int result = set_pairs_if(call, r, end, &options);
     for (int i = 2; result && call->changes && i < end; i += 2)
-        result = !propagate_set(call, &r->argv[i], &r->argv[i + 1], &options);
+        result = propagate_set(call, &r->argv[i], &r->argv[i + 1], &options);
     return journal_end(result);
 }
 
@@ -349,13 +349,13 @@ static int getex_command(Call *call, Request *r) {
         Slice args[] = {*key.name, {digits, (size_t)format_int64(digits, options.expire_at)}};
         if (options.expire_at <= call->now_ms)
             return journal_end(may_expire_keys(call) && delete_and_propagate(call, &key, call->limits->lazy_expire));
-        if (propagate_command(call, "PEXPIREAT", args, 2)) return DECLINED;
+        if (!propagate_command(call, "PEXPIREAT", args, 2)) return DECLINED;
         key_modified(call, key.name, "expire");
         return journal_end(stage_expiry(&key, options.expire_at));
     }
     if (!(options.flags & OPT_PERSIST) || key.expire_at < 0) return DONE;
     key_modified(call, key.name, "persist");
-    return journal_end(!propagate_command(call, "PERSIST", key.name, 1) && stage_expiry(&key, -1));
+    return journal_end(propagate_command(call, "PERSIST", key.name, 1) && stage_expiry(&key, -1));
 }
 
 /* Counters -------------------------------------------------------------------------------------------------------------- */
@@ -397,7 +397,7 @@ static int incrbyfloat_command(Call *call, Request *r) {
     Slice old = string.key.entry ? string.text : (Slice){"0", 1};
     Slice sum = {digits, add_long_doubles(old.data, old.size, r->argv[2].data, r->argv[2].size, digits)};
     if (!sum.size || !reply_slice(call, &sum)) return DECLINED;
-    if (propagate_set(call, &r->argv[1], &sum, &(SetOptions){.flags = OPT_KEEPTTL})) return DECLINED;
+    if (!propagate_set(call, &r->argv[1], &sum, &(SetOptions){.flags = OPT_KEEPTTL})) return DECLINED;
     key_modified(call, &r->argv[1], "incrbyfloat");
     return journal_end(store_inline(&string.key, STRING, &sum, LAST_STEP));
 }

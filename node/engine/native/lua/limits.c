@@ -44,7 +44,7 @@ char *grow_output(lua_State *L, Sandbox *sandbox, size_t size) {
 /* Call `ScriptRunner.poll`, which may suspend the script, and record its verdict. */
 static void poll_runner(Sandbox *sandbox) {
     PyGILState_STATE gil = PyGILState_Ensure(); /* lupa releases the GIL while it loads a library */
-    PyObject *verdict = begin_python_call(sandbox)
+    PyObject *verdict = !begin_python_call(sandbox)
                             ? NULL
                             : PyObject_CallMethod(sandbox->runner, "poll", "i", sandbox->running.state.has_written);
     if (!verdict) PyErr_WriteUnraisable(sandbox->runner);

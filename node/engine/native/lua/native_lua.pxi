@@ -34,7 +34,7 @@ cdef extern from "lua/runner.h":
     void collect_garbage(void *state, LuaMemory *memory)
     object run_script_for_python(Sandbox *sandbox, int index, int resp, int key_count, object request)
     object serve_scripts(Sandbox *sandbox, object switch_back)
-    int announce_script(Sandbox *sandbox) except -1
+    bint announce_script(Sandbox *sandbox) except 0
 
 cdef extern from "commands/doubles.h":
     bint load_powers_of_ten "init_double_formatting"()

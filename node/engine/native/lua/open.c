@@ -43,7 +43,7 @@ static int call_with_python(lua_State *L) {
     on_tick(L, sandbox);
     lua.pushvalue(L, UPVALUE(1));
     lua.insert(L, 1);
-    if (is_native && begin_python_call(sandbox)) {
+    if (is_native && !begin_python_call(sandbox)) {
         PyErr_Clear();
         end_python_call(sandbox);
         raise_out_of_memory(L);

@@ -25,17 +25,17 @@ static Slice *collect_arguments(lua_State *L, Sandbox *sandbox, int argc) {
     return argv;
 }
 
-/* Run a command without the dispatcher, and append its reply to `out`. Return -1 if that fails. Without `argv`, Python
+/* Run a command without the dispatcher, and append its reply to `out`. Return false if that fails. Without `argv`, Python
  * replies that the arguments have the wrong type. */
-static int call_in_python(Sandbox *sandbox, int argc, const Slice *argv, Buffer *out) {
-    PyObject *args = begin_python_call(sandbox) ? NULL : argv ? slices_to_list(argv, argc) : Py_BuildValue("");
+static bool call_in_python(Sandbox *sandbox, int argc, const Slice *argv, Buffer *out) {
+    PyObject *args = !begin_python_call(sandbox) ? NULL : argv ? slices_to_list(argv, argc) : Py_BuildValue("");
     PyObject *reply = args ? PyObject_CallOneArg(sandbox->python_call, args) : NULL;
     if (!reply) PyErr_WriteUnraisable(sandbox->python_call);
-    int status = reply ? buffer_append(out, PyBytes_AS_STRING(reply), (size_t)PyBytes_GET_SIZE(reply)) : -1;
+    bool ok = reply && buffer_append(out, PyBytes_AS_STRING(reply), (size_t)PyBytes_GET_SIZE(reply));
     Py_XDECREF(args);
     Py_XDECREF(reply);
     end_python_call(sandbox);
-    return status;
+    return ok;
 }
 
 /* Run the command on the stack and push its reply. Return whether that is an error. */
@@ -48,8 +48,8 @@ static int run_command(lua_State *L) {
     int argc = lua.gettop(L);
     Slice *argv = collect_arguments(L, sandbox, argc);
     reply->size = 0;
-    if (running->call && argv && argc ? dispatch_script_call(running->call, &running->state, argc, argv, reply)
-                                      : call_in_python(sandbox, argc, argv, reply))
+    if (running->call && argv && argc ? !dispatch_script_call(running->call, &running->state, argc, argv, reply)
+                                      : !call_in_python(sandbox, argc, argv, reply))
         raise_out_of_memory(L);
     lua.settop(L, 0); /* the arguments may fill the whole stack */
     push_reply(L, sandbox, reply->data);

@@ -129,19 +129,19 @@ PyObject *slices_to_list(const Slice *slices, int count) {
     return list;
 }
 
-int announce_script(Sandbox *sandbox) {
+bool announce_script(Sandbox *sandbox) {
     RunningScript *running = &sandbox->running;
-    if (!running->call || running->has_entered) return 0;
+    if (!running->call || running->has_entered) return true;
     const Slice *name = running->args - FIRST_SCRIPT_ARG;
     PyObject *result = PyObject_CallMethod(sandbox->runner, "enter_from_native", "ONOiiL", running->call->client,
                                            PyBytes_FromStringAndSize(name->data, (Py_ssize_t)name->size), running->script,
                                            running->state.slot, running->state.read_only, (long long)running->elapsed_ns);
     running->has_entered = result != NULL;
     Py_XDECREF(result);
-    return result ? 0 : -1;
+    return result;
 }
 
-int begin_python_call(Sandbox *sandbox) {
+bool begin_python_call(Sandbox *sandbox) {
     if (sandbox->running.call) enter_python(sandbox->running.call);
     return announce_script(sandbox);
 }
@@ -202,7 +202,7 @@ static int finish_request(Call *call, Sandbox *sandbox) {
     PyObject *error = NULL;
     int failed = 0;
     if (running->has_entered || running->error || sandbox->memory.used > sandbox->garbage_threshold) {
-        if (!begin_python_call(sandbox))
+        if (begin_python_call(sandbox))
             error = PyObject_CallMethod(sandbox->runner, "finish_native", "OO", running->script,
                                         running->error ? running->error : Py_False);
         if ((failed = !error)) PyErr_WriteUnraisable(sandbox->runner);

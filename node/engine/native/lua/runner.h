@@ -22,7 +22,8 @@ PyObject *run_script_for_python(Sandbox *sandbox, int index, int resp, int key_c
 /* The body of the greenlet: run one script each time a handler switches to it. Return NULL when the greenlet is killed. */
 PyObject *serve_scripts(Sandbox *sandbox, PyObject *switch_back);
 
-/* Tell Python which script is running if a handler has started it and Python does not know yet. Return -1 on failure. */
-int announce_script(Sandbox *sandbox);
+/* Report the running script to Python, if a handler has started it and Python does not know yet.
+ * Return false on failure. */
+bool announce_script(Sandbox *sandbox);
 
 #endif

@@ -219,9 +219,9 @@ int run_script_body(lua_State *L);
 /* Return a new list of `count` bytes objects, or NULL with an exception set. */
 PyObject *slices_to_list(const Slice *slices, int count);
 
-/* Prepare for running Python code on behalf of the script. Return -1 with an exception set if that fails. Call
+/* Prepare for running Python code on behalf of the script. Return false with an exception set if that fails. Call
  * end_python_call afterwards in either case. */
-int begin_python_call(Sandbox *sandbox);
+bool begin_python_call(Sandbox *sandbox);
 void end_python_call(Sandbox *sandbox);
 
 #endif

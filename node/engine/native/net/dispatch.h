@@ -17,12 +17,12 @@ typedef struct {
     PyObject *python_call;
 } ScriptState;
 
-/* Run a command for a script, and append its encoded reply or error to `out`. Return -1, without an exception, if out of
+/* Run a command for a script, and append its encoded reply or error to `out`. Return false, without an exception, if out of
  * memory or `python_call` raised.
  *
  * If the command has no native handler, is not allowed natively or is declined, `python_call` runs it between enter_python
  * and leave_python. The next command is tried natively again. */
-int dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv, Buffer *out);
+bool dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv, Buffer *out);
 
 /* Prepare for running Python code in the middle of a script or transaction, and return the client (a borrowed reference).
  *

@@ -14,8 +14,8 @@ static void propagate_encoded(Engine *engine, const char *data, size_t size, int
     Buffer *to = engine->atomic_depth ? &engine->atomic : &engine->stream;
     int wraps = count > 1 && !engine->atomic_depth;
     /* Aborting is better than keeping a write that replicas never receive. */
-    if ((wraps && buffer_append(to, "*1\r\n$5\r\nMULTI\r\n", 15)) || buffer_append(to, data, size)
-        || (wraps && buffer_append(to, "*1\r\n$4\r\nEXEC\r\n", 14)))
+    if ((wraps && !buffer_append(to, "*1\r\n$5\r\nMULTI\r\n", 15)) || !buffer_append(to, data, size)
+        || (wraps && !buffer_append(to, "*1\r\n$4\r\nEXEC\r\n", 14)))
         Py_FatalError("out of memory while appending to the replication stream");
     if (engine->atomic_depth) engine->atomic_count += count;
     else engine->has_propagated = 1;
@@ -30,8 +30,8 @@ void propagate_request(Engine *engine, const Request *r, const char *chunk) {
             return;
         }
         call->rewritten_count = 0;
-        int failed = propagate_begin(call, r->argc);
-        for (int i = 0; i < r->argc; i++) failed |= propagate_slice(call, &r->argv[i]);
+        int failed = !propagate_begin(call, r->argc);
+        for (int i = 0; i < r->argc; i++) failed |= !propagate_slice(call, &r->argv[i]);
         if (failed) Py_FatalError("out of memory while appending to the replication stream");
     }
     propagate_encoded(engine, call->rewritten.data, call->rewritten.size, call->rewritten_count);
@@ -57,7 +57,7 @@ void deliver_event(Engine *engine, const KeyEvent *event) {
             entry_set_clock(bucket_entry(*bucket), slots->clock);
         /* Aborting is better than leaving client caches stale forever. */
         if (tracking_may_match(&engine->tracking, hash, key->data, key->size)
-            && tracking_append(&engine->tracking.changed, key->data, key->size))
+            && !tracking_append(&engine->tracking.changed, key->data, key->size))
             Py_FatalError("out of memory while queuing a client-side caching invalidation");
     }
     engine->hooks.notify_observers(engine, event);
@@ -73,7 +73,7 @@ static int drop_key(Engine *engine, Table *table, uint64_t hash, uint64_t *bucke
     Entry *entry = bucket_entry(*bucket);
     KeyEvent dropped = {{entry_key(entry), entry_key_size(entry)}, event};
     call->rewritten.size = 0;
-    if (propagate_command(call, lazy ? "UNLINK" : "DEL", &dropped.key, 1)) return 0;
+    if (!propagate_command(call, lazy ? "UNLINK" : "DEL", &dropped.key, 1)) return 0;
     if (call->propagates) propagate_encoded(engine, call->rewritten.data, call->rewritten.size, 1);
     call->rewritten.size = 0;
     call->rewritten_count = 0;

@@ -40,7 +40,7 @@ static void count_slot_cost(Engine *engine, const Request *r, RequestCost cost, 
 
 /* Count a call that a command's handler has declined, for INFO slowpath. `reason` is one of the command's attributes. */
 static __attribute__((noinline)) int decline(const Command *command, int reason) {
-    if (attr_add_int(command->python, &COMMAND_CLASS, reason, 1)) PyErr_Clear();
+    if (!attr_add_int(command->python, &COMMAND_CLASS, reason, 1)) PyErr_Clear();
     return DECLINED;
 }
 
@@ -282,8 +282,8 @@ static int may_call_natively(const Engine *engine, const ScriptState *script, co
     return (!r->table || r->table - engine->call.slots->tables == script->slot) && !needs_slow_path(engine, r);
 }
 
-/* Run a script's command with its `python_call`, and append the reply to `out`. Return -1 on failure. */
-static int call_in_python(Call *call, const ScriptState *script, int argc, const Slice *argv, Buffer *out) {
+/* Run a script's command with its `python_call`, and append the reply to `out`. Return false on failure. */
+static bool call_in_python(Call *call, const ScriptState *script, int argc, const Slice *argv, Buffer *out) {
     PyObject *args = PyList_New(argc), *reply = NULL;
     for (int i = 0; args && i < argc; i++) {
         PyObject *arg = PyBytes_FromStringAndSize(argv[i].data, (Py_ssize_t)argv[i].size);
@@ -298,13 +298,13 @@ static int call_in_python(Call *call, const ScriptState *script, int argc, const
     }
     PyErr_Clear();
     int failed =
-        !reply || !PyBytes_Check(reply) || buffer_append(out, PyBytes_AS_STRING(reply), (size_t)PyBytes_GET_SIZE(reply));
+        !reply || !PyBytes_Check(reply) || !buffer_append(out, PyBytes_AS_STRING(reply), (size_t)PyBytes_GET_SIZE(reply));
     Py_XDECREF(args);
     Py_XDECREF(reply);
-    return -failed;
+    return !failed;
 }
 
-int dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv, Buffer *out) {
+bool dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv, Buffer *out) {
     Engine *engine = (Engine *)call;
     Request r = {.argc = argc, .argv = argv, .command = argc ? lookup_command(argv, argc) : &UNKNOWN_COMMAND};
     locate_first_key(call->slots, &r);
@@ -318,7 +318,7 @@ int dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv,
         call->resp = client_resp;
         if (status != DECLINED) {
             script->has_written |= r.command->flags & CMD_WRITE;
-            return 0;
+            return true;
         }
     }
     return call_in_python(call, script, argc, argv, out);

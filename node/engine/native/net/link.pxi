@@ -93,7 +93,7 @@ cdef class NativeTransport:
         """Execute the requests in `data` and buffer what is left. The input buffer must be empty."""
         cdef size_t consumed = self.service.serve(self, data, size)
         if consumed < size and not self.closing:
-            if buffer_append(&self.input, data + consumed, size - consumed):
+            if not buffer_append(&self.input, data + consumed, size - consumed):
                 raise MemoryError
             if self.service.out_of_time:
                 self.serve_later()
@@ -144,7 +144,7 @@ cdef class NativeTransport:
         """Append `data` to the output, together with its label (node/engine/output_labels.py) if it has one."""
         cdef bytes text = data if type(data) is bytes else bytes(data)
         cdef size_t start = self.out.size
-        if buffer_append(&self.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)):
+        if not buffer_append(&self.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)):
             raise MemoryError
         if text is not data:
             self.label_output(start, getattr(data, "reveals", REVEALS_WRITE))

@@ -144,7 +144,7 @@ cdef class NativePubSub:
             self.registry.stop_buffering()
             self.buffering_client = None
         for data in messages:
-            if buffer_append(&link.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)):
+            if not buffer_append(&link.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)):
                 raise MemoryError
         if messages and self.dispatcher.service.feed.is_synchronous:
             link.label_output(start, self.dispatcher.engine.reveals)

@@ -410,7 +410,7 @@ cdef class NativeService:
 
     def adjust_tracked_count(self, bytes key, int delta):
         """Add a key that clients have read to the tracking filter (`delta` is 1), or remove it (-1)."""
-        if tracking_count_key(&self.engine.tracking, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), delta):
+        if not tracking_count_key(&self.engine.tracking, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), delta):
             raise MemoryError
 
     def clear_tracked_keys(self):
@@ -423,7 +423,7 @@ cdef class NativeService:
         cdef bytes prefix
         tracking.prefixes.size = 0
         for prefix in prefixes:
-            if tracking_append(&tracking.prefixes, PyBytes_AS_STRING(prefix), PyBytes_GET_SIZE(prefix)):
+            if not tracking_append(&tracking.prefixes, PyBytes_AS_STRING(prefix), PyBytes_GET_SIZE(prefix)):
                 raise MemoryError
         tracking.active = tracking.key_count > 0 or tracking.prefixes.size > 0
 
@@ -543,7 +543,7 @@ cdef class NativeService:
         if link.closing or link.out.size - link.sent + size > link.high_water:
             return False
         self.provide_output_buffer(link)
-        if buffer_append(&link.out, data, size):
+        if not buffer_append(&link.out, data, size):
             return False
         if self.feed.is_synchronous:
             link.label_output(link.out.size - size, reveals)

@@ -96,7 +96,7 @@ cdef class SocketTransport(NativeTransport):
             written = 0
         self.total_sent += written
         if <size_t>written < size:
-            if buffer_append(&self.out, data + written, size - written):
+            if not buffer_append(&self.out, data + written, size - written):
                 raise MemoryError
             self.update_epoll()
             self.check_water_marks()
@@ -115,7 +115,7 @@ cdef class SocketTransport(NativeTransport):
         self.count_read(size)
         if self.reading:
             return self.serve_borrowing(data, size)
-        if buffer_append(&self.input, data, size):
+        if not buffer_append(&self.input, data, size):
             raise MemoryError
         return 0
 

@@ -31,7 +31,7 @@ cdef class TlsTransport(SocketTransport):
         return 0
 
     cdef int send_stream(self, const char *data, size_t size) except -1:
-        if buffer_append(&self.out, data, size):
+        if not buffer_append(&self.out, data, size):
             raise MemoryError
         return self.flush()
 

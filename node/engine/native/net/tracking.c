@@ -6,13 +6,13 @@ enum { COUNTERS = 1 << 20, SATURATED = 255 }; /* a saturated counter is never de
 /* Return the counter for a key's hash. */
 static uint8_t *counter_for(const TrackingFilter *filter, uint64_t hash) { return filter->counts + (hash & (COUNTERS - 1)); }
 
-int tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta) {
-    if (!filter->counts && !(filter->counts = calloc(COUNTERS, 1))) return -1;
+bool tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta) {
+    if (!filter->counts && !(filter->counts = calloc(COUNTERS, 1))) return false;
     uint8_t *count = counter_for(filter, hash_bytes(key, size));
     if (*count != SATURATED) *count = (uint8_t)(*count + delta);
     filter->key_count += delta;
     filter->active = filter->key_count || filter->prefixes.size;
-    return 0;
+    return true;
 }
 
 void tracking_clear_keys(TrackingFilter *filter) {
@@ -37,7 +37,7 @@ int tracking_may_match(const TrackingFilter *filter, uint64_t hash, const char *
            || (filter->prefixes.size && has_prefix(&filter->prefixes, key, size));
 }
 
-int tracking_append(Buffer *buffer, const char *text, size_t size) {
+bool tracking_append(Buffer *buffer, const char *text, size_t size) {
     uint32_t length = (uint32_t)size;
-    return buffer_append(buffer, (const char *)&length, sizeof length) || buffer_append(buffer, text, size) ? -1 : 0;
+    return buffer_append(buffer, (const char *)&length, sizeof length) && buffer_append(buffer, text, size);
 }

@@ -15,8 +15,8 @@ typedef struct {
     Buffer changed;    /* changed keys that Python has not been notified of yet */
 } TrackingFilter;      /* both buffers hold strings, each preceded by its 4-byte length */
 
-/* Add a tracked key (`delta` is 1) or remove one (-1). Return -1 if out of memory. */
-int tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta);
+/* Add a tracked key (`delta` is 1) or remove one (-1). Return false if out of memory. */
+bool tracking_count_key(TrackingFilter *filter, const char *key, size_t size, int delta);
 
 /* Remove all tracked keys. The prefixes stay. */
 void tracking_clear_keys(TrackingFilter *filter);
@@ -24,7 +24,7 @@ void tracking_clear_keys(TrackingFilter *filter);
 /* Return whether a change of this key may need an invalidation message. False positives are possible. */
 int tracking_may_match(const TrackingFilter *filter, uint64_t hash, const char *key, size_t size);
 
-/* Append a length-prefixed string to `prefixes` or `changed`. Return -1 if out of memory. */
-int tracking_append(Buffer *buffer, const char *text, size_t size);
+/* Append a length-prefixed string to `prefixes` or `changed`. Return false if out of memory. */
+bool tracking_append(Buffer *buffer, const char *text, size_t size);
 
 #endif

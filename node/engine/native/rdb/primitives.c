@@ -24,16 +24,16 @@ static char *encode_length(char *to, uint64_t length) {
     return to;
 }
 
-int rdb_write_length(Buffer *out, uint64_t length) {
+bool rdb_write_length(Buffer *out, uint64_t length) {
     char *to = buffer_reserve(out, LENGTH_MAX);
-    if (!to) return -1;
+    if (!to) return false;
     out->size += (size_t)(encode_length(to, length) - to);
-    return 0;
+    return true;
 }
 
-int rdb_write_integer(Buffer *out, int64_t number) {
+bool rdb_write_integer(Buffer *out, int64_t number) {
     char *to = buffer_reserve(out, 24);
-    if (!to) return -1;
+    if (!to) return false;
     int bytes = number == (int8_t)number ? 1 : number == (int16_t)number ? 2 : number == (int32_t)number ? 4 : 0;
     if (bytes) {
         *to = (char)(bytes == 4 ? 0xc2 : 0xbf + bytes);
@@ -43,15 +43,15 @@ int rdb_write_integer(Buffer *out, int64_t number) {
         *to = (char)format_int64(to + 1, number);
         out->size += 1 + (size_t)*to;
     }
-    return 0;
+    return true;
 }
 
-int rdb_write_string(Buffer *out, const char *text, size_t size, size_t compress_max) {
+bool rdb_write_string(Buffer *out, const char *text, size_t size, size_t compress_max) {
     int64_t number;
     if (size <= INT_TEXT_MAX && parse_int64(text, size, &number) && number == (int32_t)number)
         return rdb_write_integer(out, number);
     char *to = buffer_reserve(out, size + 2 * LENGTH_MAX + 1);
-    if (!to) return -1;
+    if (!to) return false;
     if (size >= COMPRESS_MIN && size <= compress_max) {
         /* The compressed bytes follow two lengths, neither of which takes more space than the length `size`. */
         char head[2 * LENGTH_MAX + 1], *head_end = head;
@@ -64,14 +64,14 @@ int rdb_write_string(Buffer *out, const char *text, size_t size, size_t compress
             memmove(to + head_size, to + 1 + 2 * length_size, compressed_size);
             memcpy(to, head, head_size);
             out->size += head_size + compressed_size;
-            return 0;
+            return true;
         }
     }
     char *from = to;
     to = encode_length(to, size);
     memcpy(to, text, size);
     out->size += (size_t)(to - from) + size;
-    return 0;
+    return true;
 }
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */

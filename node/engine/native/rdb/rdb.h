@@ -41,9 +41,9 @@ typedef struct EarlyWrites {
     int64_t key_count;
 } EarlyWrites;
 
-/* Make native handlers save keys for the snapshot with `snapshot_bit` before they change them. Return 0, or -1 if out of
+/* Make native handlers save keys for the snapshot with `snapshot_bit` before they change them. Return false if out of
  * memory. */
-int early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options);
+bool early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options);
 
 /* Return the early writes of a snapshot, or NULL if Python saves its keys. */
 EarlyWrites *early_writes_get(const SlotTables *slots, uint64_t snapshot_bit);
@@ -60,7 +60,7 @@ int rdb_save_before_change(SlotTables *slots, uint64_t *bucket);
 const char *rdb_load_keys(SlotTables *slots, const Limits *limits, const char *ptr, const char *end, int64_t now_ms,
                           int64_t *key_count);
 
-/* The building blocks of the functions above. Writers return -1 if out of memory. Readers return false if the input ends
+/* The building blocks of the functions above. Writers return false if out of memory. Readers return false if the input ends
  * early or holds something else; `scratch` receives a string that has to be decoded. */
 typedef struct {
     const uint8_t *pos, *end;
@@ -68,9 +68,9 @@ typedef struct {
 
 static inline int input_has(const RdbInput *in, size_t size) { return (size_t)(in->end - in->pos) >= size; }
 
-int rdb_write_length(Buffer *out, uint64_t length);
-int rdb_write_integer(Buffer *out, int64_t number);
-int rdb_write_string(Buffer *out, const char *text, size_t size, size_t compress_max);
+bool rdb_write_length(Buffer *out, uint64_t length);
+bool rdb_write_integer(Buffer *out, int64_t number);
+bool rdb_write_string(Buffer *out, const char *text, size_t size, size_t compress_max);
 int rdb_write_stream(Buffer *out, const char *packed, const RdbOptions *options); /* returns like rdb_write_key */
 
 int rdb_read_length(RdbInput *in, uint64_t *length);

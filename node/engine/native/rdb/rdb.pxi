@@ -10,7 +10,7 @@ cdef extern from "rdb/rdb.h":
     ctypedef struct EarlyWrites:
         Buffer out
         int64_t key_count
-    int early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options)
+    bint early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options)
     EarlyWrites *early_writes_get(const SlotTables *slots, uint64_t snapshot_bit)
     void early_writes_free(SlotTables *slots, uint64_t snapshot_bit)
     const char *rdb_load_keys(

@@ -267,7 +267,7 @@ const char *rdb_load_keys(SlotTables *slots, const Limits *limits, const char *p
         if (!e) return start;
         memcpy(entry_value(e), data.data, data.size);
         entry_set_clock(e, clock);
-        if (table_insert(slots, table, hash, e)) {
+        if (!table_insert(slots, table, hash, e)) {
             entry_free_memory(e);
             return start;
         }

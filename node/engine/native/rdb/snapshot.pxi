@@ -109,7 +109,7 @@ cdef class KeyspaceSnapshot:
         The arguments are as for `encode_keys`.
         """
         cdef RdbOptions options = self.make_options(save_options, with_access_info)
-        if early_writes_enable(&self.keyspace.slots, self.bit, &options):
+        if not early_writes_enable(&self.keyspace.slots, self.bit, &options):
             raise MemoryError
 
     def take_early_writes(self):
@@ -222,7 +222,7 @@ cdef class FieldTableSnapshot:
         bit &= -bit
         if not bit:
             return None
-        if early_writes_enable(&fields.slots, bit, &options):
+        if not early_writes_enable(&fields.slots, bit, &options):
             raise MemoryError
         snapshot.fields, snapshot.bit, snapshot.pairs = fields, bit, pairs
         fields.slots.snapshot_bits |= bit

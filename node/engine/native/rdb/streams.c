@@ -7,9 +7,9 @@ enum { ID_BYTES = 16, COUNTERS_MAX = 2 * LISTPACK_INT_MAX, ENTRY_OVERHEAD = 4 };
 
 /* Writing --------------------------------------------------------------------------------------------------------------- */
 
-/* Append an ID as two lengths. Return nonzero if out of memory. */
-static int write_id(Buffer *out, const uint64_t id[2]) {
-    return rdb_write_length(out, id[1]) || rdb_write_length(out, id[0]);
+/* Append an ID as two lengths. Return false if out of memory. */
+static bool write_id(Buffer *out, const uint64_t id[2]) {
+    return rdb_write_length(out, id[1]) && rdb_write_length(out, id[0]);
 }
 
 /* Write a node's key: its first ID in big-endian order. */
@@ -41,10 +41,10 @@ int rdb_write_stream(Buffer *out, const char *packed, const RdbOptions *options)
     memcpy(from + 4, &count, 2);
     char key[ID_BYTES];
     encode_node_key(key, p.node_first);
-    int failed = rdb_write_length(out, 1) || rdb_write_string(out, key, sizeof key, 0)
-                 || rdb_write_string(out, listpack.data, listpack.size, options->compress_max)
-                 || rdb_write_length(out, p.count) || write_id(out, p.last) || write_id(out, p.first)
-                 || write_id(out, p.deleted_max) || rdb_write_length(out, p.added) || rdb_write_length(out, 0);
+    int failed = !rdb_write_length(out, 1) || !rdb_write_string(out, key, sizeof key, 0)
+                 || !rdb_write_string(out, listpack.data, listpack.size, options->compress_max)
+                 || !rdb_write_length(out, p.count) || !write_id(out, p.last) || !write_id(out, p.first)
+                 || !write_id(out, p.deleted_max) || !rdb_write_length(out, p.added) || !rdb_write_length(out, 0);
     return failed ? -1 : 1;
 }
 

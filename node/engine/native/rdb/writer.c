@@ -12,25 +12,25 @@ enum { LISTPACK_HEAD = 6, LISTPACK_COUNT_UNKNOWN = 0xffff };
 
 static Buffer listpack = SCRATCH_BUFFER; /* the listpack that is being built; its memory is reused */
 
-/* Start a new listpack. Return -1 if out of memory. */
-static int begin_listpack(void) {
+/* Start a new listpack. Return false if out of memory. */
+static bool begin_listpack(void) {
     listpack.size = 0;
-    if (!buffer_reserve(&listpack, LISTPACK_HEAD)) return -1;
+    if (!buffer_reserve(&listpack, LISTPACK_HEAD)) return false;
     listpack.size = LISTPACK_HEAD;
-    return 0;
+    return true;
 }
 
-/* Append an element to the listpack. Return -1 if out of memory. */
-static int add_element(const char *text, size_t size) {
+/* Append an element to the listpack. Return false if out of memory. */
+static bool add_element(const char *text, size_t size) {
     char *to = buffer_reserve(&listpack, size + LISTPACK_STRING_OVERHEAD);
-    if (!to) return -1;
+    if (!to) return false;
     listpack.size += (size_t)(listpack_write_string(to, text, size) - to);
-    return 0;
+    return true;
 }
 
-/* Finish the listpack of `count` elements and append it to `out` as an RDB string. Return -1 if out of memory. */
-static int write_listpack(Buffer *out, int64_t count, size_t compress_max) {
-    if (!buffer_reserve(&listpack, 1)) return -1;
+/* Finish the listpack of `count` elements and append it to `out` as an RDB string. Return false if out of memory. */
+static bool write_listpack(Buffer *out, int64_t count, size_t compress_max) {
+    if (!buffer_reserve(&listpack, 1)) return false;
     listpack.data[listpack.size++] = (char)0xff;
     uint32_t size = (uint32_t)listpack.size;
     uint16_t header_count = (uint16_t)(count < LISTPACK_COUNT_UNKNOWN ? count : LISTPACK_COUNT_UNKNOWN);
@@ -44,23 +44,23 @@ static int64_t add_elements(const char *ptr, const char *end) {
     int64_t count = 0;
     for (const char *next; ptr + 1 < end; ptr = next, count++) {
         next = element_end(ptr, end);
-        if (add_element(ptr + 1, (size_t)(next - ptr - 1))) return -1;
+        if (!add_element(ptr + 1, (size_t)(next - ptr - 1))) return -1;
     }
     return count;
 }
 
 /* Values: each writer returns 1 on success, 0 if Python must write the value, or -1 if out of memory -------------------- */
 
-/* Convert a failure flag to the return value of a writer. */
-static int write_status(int failed) { return failed ? -1 : 1; }
+/* Convert success or failure to the result of a value's writer. */
+static int write_status(bool ok) { return ok ? 1 : -1; }
 
-/* Append a field or value of a packed hash to the listpack, undoing its escaping. Return -1 if out of memory. */
-static int add_unescaped(const char *text, size_t size) {
+/* Append a field or value of a packed hash to the listpack, undoing its escaping. Return false if out of memory. */
+static bool add_unescaped(const char *text, size_t size) {
     static Buffer plain = SCRATCH_BUFFER;
     if (!memchr(text, 0xff, size)) return add_element(text, size);
     plain.size = 0;
     char *to = buffer_reserve(&plain, size), *from = to;
-    if (!to) return -1;
+    if (!to) return false;
     for (const char *end = text + size; text < end; text++)
         if (*text != (char)0xff) *to++ = *text;
         else *to++ = (char)(*++text == 3 ? 0xff : 0xbf + *text);
@@ -73,7 +73,7 @@ static int write_hash(Buffer *out, const char *ptr, size_t size, const RdbOption
     int64_t count = 0;
     for (char mark = (char)0xc0; ptr + 1 < end; mark ^= 1, count++) {
         const char *next = memchr(ptr + 1, mark & 255, (size_t)(end - ptr - 1));
-        if (next - ptr - 1 > options->hash_value || add_unescaped(ptr + 1, (size_t)(next - ptr - 1)))
+        if (next - ptr - 1 > options->hash_value || !add_unescaped(ptr + 1, (size_t)(next - ptr - 1)))
             return next - ptr - 1 > options->hash_value ? 0 : -1;
         ptr = next;
     }
@@ -85,10 +85,10 @@ static inline int has_set_listpacks(const RdbOptions *options) { return options-
 
 /* Write a packed set as a count followed by one string per member. */
 static int write_plain_set(Buffer *out, const char *ptr, const char *end, size_t compress_max) {
-    if (rdb_write_length(out, count_byte(ptr, (size_t)(end - ptr), 0) - 1)) return -1;
+    if (!rdb_write_length(out, count_byte(ptr, (size_t)(end - ptr), 0) - 1)) return -1;
     for (const char *next; ptr + 1 < end; ptr = next) {
         next = element_end(ptr, end);
-        if (rdb_write_string(out, ptr + 1, (size_t)(next - ptr - 1), compress_max)) return -1;
+        if (!rdb_write_string(out, ptr + 1, (size_t)(next - ptr - 1), compress_max)) return -1;
     }
     return 1;
 }
@@ -113,7 +113,7 @@ static int write_intset(Buffer *out, const char *ptr, size_t size, const RdbOpti
 /* Write a packed list as a quicklist with one node. */
 static int write_list(Buffer *out, const char *ptr, size_t size, const RdbOptions *options) {
     int64_t count = add_elements(ptr + 8, ptr + size);
-    if (count < 0 || buffer_append(out, "\1\2", 2)) return -1; /* one node, which is a listpack */
+    if (count < 0 || !buffer_append(out, "\1\2", 2)) return -1; /* one node, which is a listpack */
     return write_status(write_listpack(out, count, options->compress_max));
 }
 
@@ -126,7 +126,7 @@ static int write_zset(Buffer *out, const char *ptr, size_t size, const RdbOption
     const char *score = ptr + 4, *member = score + count * score_size, *end = ptr + size;
     for (; member + 1 < end; score += score_size) {
         const char *next = element_end(member, end);
-        if (add_element(member + 1, (size_t)(next - member - 1))) return -1;
+        if (!add_element(member + 1, (size_t)(next - member - 1))) return -1;
         member = next;
         double number;
         float float_score;
@@ -138,7 +138,7 @@ static int write_zset(Buffer *out, const char *ptr, size_t size, const RdbOption
         char text[DOUBLE_TEXT_MAX];
         int length = format_double(text, number);
         if (!length) return 0;
-        if (add_element(text, (size_t)length)) return -1;
+        if (!add_element(text, (size_t)length)) return -1;
     }
     return write_status(write_listpack(out, 2 * (int64_t)count, options->compress_max));
 }
@@ -160,13 +160,13 @@ static int write_value(Buffer *out, const Entry *e, const RdbOptions *options) {
     }
 }
 
-/* Append a key's LFU frequency or idle time in seconds, depending on the policy. Return nonzero if out of memory. */
-static int write_access_info(Buffer *out, const Entry *e, const SlotTables *slots) {
+/* Append a key's LFU frequency or idle time in seconds, depending on the policy. Return false if out of memory. */
+static bool write_access_info(Buffer *out, const Entry *e, const SlotTables *slots) {
     uint32_t clock = entry_clock(e);
     char mark[2] = {(char)RDB_FREQUENCY, (char)decayed_frequency(slots, clock)};
     if (slots->lfu_factor) return buffer_append(out, mark, 2);
     mark[0] = (char)RDB_IDLE;
-    return buffer_append(out, mark, 1) || rdb_write_length(out, clock ? (slots->clock - clock) & 0xffffff : 0);
+    return buffer_append(out, mark, 1) && rdb_write_length(out, clock ? (slots->clock - clock) & 0xffffff : 0);
 }
 
 int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
@@ -177,9 +177,9 @@ int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
     unsigned kind = entry_kind(e);
     if (kind == OBJECT || kind == JSON) return 0;
     size_t start = out->size;
-    if (options->access_source && write_access_info(out, e, options->access_source)) return -1;
+    if (options->access_source && !write_access_info(out, e, options->access_source)) return -1;
     char *to = buffer_reserve(out, 10), *from = to;
-    if (!to || begin_listpack()) return -1;
+    if (!to || !begin_listpack()) return -1;
     if (e->meta & HAS_EXPIRY) {
         int64_t expire_at = entry_expiry(e);
         *to++ = (char)RDB_EXPIRES;
@@ -189,7 +189,7 @@ int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
     *to++ = kind == SET && !has_set_listpacks(options) ? RDB_SET_TABLE : tags[kind];
     out->size += (size_t)(to - from);
     int result =
-        rdb_write_string(out, entry_key(e), entry_key_size(e), options->compress_max) ? -1 : write_value(out, e, options);
+        !rdb_write_string(out, entry_key(e), entry_key_size(e), options->compress_max) ? -1 : write_value(out, e, options);
     if (result < 1) out->size = start;
     return result;
 }
@@ -205,13 +205,13 @@ EarlyWrites *early_writes_get(const SlotTables *slots, uint64_t snapshot_bit) {
     return slots->early_writes[snapshot_index(snapshot_bit)];
 }
 
-int early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options) {
+bool early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options) {
     EarlyWrites *early = calloc(1, sizeof *early);
-    if (!early) return -1;
+    if (!early) return false;
     early->options = *options;
     if (early->options.compress_max > EARLY_COMPRESS_MAX) early->options.compress_max = EARLY_COMPRESS_MAX;
     slots->early_writes[snapshot_index(snapshot_bit)] = early;
-    return 0;
+    return true;
 }
 
 void early_writes_free(SlotTables *slots, uint64_t snapshot_bit) {

@@ -4,6 +4,7 @@
 #ifndef HASHSLOT_STORE_BYTES_H
 #define HASHSLOT_STORE_BYTES_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>

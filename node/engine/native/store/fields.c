@@ -31,8 +31,8 @@ static void save_for_snapshots(SlotTables *fields, uint64_t *bucket) {
     size_t sizes[2] = {entry_key_size(e), entry_value_size(e)};
     for (uint64_t bits = (*bucket ^ fields->visited_bits) & fields->snapshot_bits; bits; bits &= bits - 1) {
         EarlyWrites *early = early_writes_get(fields, bits);
-        if (buffer_append(&early->out, (const char *)sizes, sizeof sizes)
-            || buffer_append(&early->out, entry_key(e), sizes[0] + sizes[1]))
+        if (!buffer_append(&early->out, (const char *)sizes, sizeof sizes)
+            || !buffer_append(&early->out, entry_key(e), sizes[0] + sizes[1]))
             early->key_count = -1; /* the snapshot is incomplete, and raises MemoryError when it is read */
         *bucket ^= bits & -bits;
     }
@@ -54,7 +54,7 @@ int field_set(SlotTables *fields, const Slice *name, const Slice *value) {
         entry_free_memory(old);
         return 0;
     }
-    if (!table_insert(fields, fields->tables, hash, new_entry)) return 1;
+    if (table_insert(fields, fields->tables, hash, new_entry)) return 1;
     entry_free_memory(new_entry);
     return -1;
 }

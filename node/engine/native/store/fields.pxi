@@ -13,7 +13,7 @@ cdef class FieldTable(KeyTables):
     cdef uint64_t dirty_bits  # bits of aborted snapshots, which differ between buckets
 
     def __cinit__(self):
-        if slots_init(&self.slots, 1):
+        if not slots_init(&self.slots, 1):
             raise MemoryError
 
     def __init__(self, entries=()):

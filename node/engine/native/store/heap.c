@@ -184,20 +184,20 @@ static inline int is_pinned(const void *block) {
     return flags && flags[address / CHUNK_SIZE % CHUNKS_PER_REGION];
 }
 
-/* Record whether a chunk is pinned. Return -1 if out of memory. */
-static int set_pinned(const Chunk *chunk, unsigned char pinned) {
+/* Record whether a chunk is pinned. Return false if out of memory. */
+static bool set_pinned(const Chunk *chunk, unsigned char pinned) {
     uint64_t address = (uintptr_t)chunk;
     unsigned char **flags = &pinned_flags[address >> REGION_SHIFT];
-    if (!*flags && !(*flags = calloc(CHUNKS_PER_REGION, 1))) return -1;
+    if (!*flags && !(*flags = calloc(CHUNKS_PER_REGION, 1))) return false;
     (*flags)[address / CHUNK_SIZE % CHUNKS_PER_REGION] = pinned;
-    return 0;
+    return true;
 }
 
 /* Create an empty chunk for a class and add it to `open_chunks`. Return NULL if out of memory. */
 static Chunk *new_chunk(unsigned class) {
     Chunk *chunk = map_chunk();
     if (!chunk) return heap_spend_reserve(CHUNK_SIZE) ? new_chunk(class) : NULL;
-    if (class >= CLASSES && set_pinned(chunk, 1)) {
+    if (class >= CLASSES && !set_pinned(chunk, 1)) {
         unmap_pages(chunk, CHUNK_SIZE);
         return NULL;
     }

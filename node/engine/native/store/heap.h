@@ -7,6 +7,7 @@
 #ifndef HASHSLOT_STORE_HEAP_H
 #define HASHSLOT_STORE_HEAP_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

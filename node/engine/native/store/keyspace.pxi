@@ -274,7 +274,7 @@ cdef class Keyspace(KeyTables):
 
         `before` is the keyspace that this one replaces; its access clock settings are copied.
         """
-        if slots_init(&self.slots, count):
+        if not slots_init(&self.slots, count):
             raise MemoryError
         if before is not None:
             self.configure_access_clock(
@@ -445,7 +445,7 @@ cdef class Keyspace(KeyTables):
         memcpy(entry_value(new_entry), data, length)
         if bucket != NULL:
             table_replace(&self.slots, bucket, new_entry)
-        elif table_insert(&self.slots, table, hash, new_entry):
+        elif not table_insert(&self.slots, table, hash, new_entry):
             entry_free_memory(new_entry)
             raise MemoryError
         if kind == OBJECT:

@@ -65,16 +65,16 @@ size_t count_byte(const char *ptr, size_t size, char byte) {
 
 Buffer draft = SCRATCH_BUFFER;
 
-int draft_begin(const char *from, size_t size) {
+bool draft_begin(const char *from, size_t size) {
     draft.size = 0;
     return buffer_append(&draft, from, size);
 }
 
-int draft_splice(size_t offset, size_t size, const char *text, size_t text_size) {
-    if (text_size > size && !buffer_reserve(&draft, text_size - size)) return -1;
+bool draft_splice(size_t offset, size_t size, const char *text, size_t text_size) {
+    if (text_size > size && !buffer_reserve(&draft, text_size - size)) return false;
     char *ptr = draft.data + offset;
     memmove(ptr + text_size, ptr + size, draft.size - offset - size);
     memcpy(ptr, text, text_size);
     draft.size += text_size - size;
-    return 0;
+    return true;
 }

@@ -31,10 +31,10 @@ size_t count_byte(const char *ptr, size_t size, char byte);
  * entry, or discarded if the handler declines. */
 extern Buffer draft;
 
-/* Start the draft as a copy of `size` bytes. Return 0, or -1 if out of memory. */
-int draft_begin(const char *from, size_t size);
+/* Start the draft as a copy of `size` bytes. Return false if out of memory. */
+bool draft_begin(const char *from, size_t size);
 
-/* Replace `size` bytes at `offset` in the draft with `text`. Return 0, or -1 if out of memory. */
-int draft_splice(size_t offset, size_t size, const char *text, size_t text_size);
+/* Replace `size` bytes at `offset` in the draft with `text`. Return false if out of memory. */
+bool draft_splice(size_t offset, size_t size, const char *text, size_t text_size);
 
 #endif

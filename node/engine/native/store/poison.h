@@ -1,4 +1,4 @@
-/* Tell AddressSanitizer which parts of our own allocators' memory are in use. In other builds these do nothing. */
+/* Mark for AddressSanitizer which parts of our allocators' memory are in use. In other builds these do nothing. */
 #ifndef HASHSLOT_STORE_POISON_H
 #define HASHSLOT_STORE_POISON_H
 

@@ -42,19 +42,19 @@ static BlockRecord *seek_record(uintptr_t inverted_address) {
     return records + pos;
 }
 
-/* Ensure space for one more record. Return -1 if out of memory. */
-static int reserve_record(void) {
-    if (2 * (record_count + 1) <= record_capacity) return 0;
+/* Ensure space for one more record. Return false if out of memory. */
+static bool reserve_record(void) {
+    if (2 * (record_count + 1) <= record_capacity) return true;
     BlockRecord *old = records;
     size_t old_capacity = record_capacity, capacity = old_capacity ? 2 * old_capacity : 256;
     BlockRecord *grown = calloc(capacity, sizeof *grown);
-    if (!grown) return -1;
+    if (!grown) return false;
     records = grown;
     record_capacity = capacity;
     for (size_t i = 0; i < old_capacity; i++)
         if (old[i].inverted_address) *seek_record(old[i].inverted_address) = old[i];
     free(old);
-    return 0;
+    return true;
 }
 
 /* Count a block. Call reserve_record first. */
@@ -132,7 +132,7 @@ static int recover_memory(size_t size) {
 /* Allocate and count a block of the original allocator. Return NULL if out of memory. */
 static void *alloc_recorded(PyMemAllocatorEx *origin, size_t size, int zeroed) {
     void *block;
-    if (reserve_record()) return NULL;
+    if (!reserve_record()) return NULL;
     prepare_allocation(size);
     do block = zeroed ? origin->calloc(origin->ctx, 1, size) : origin->malloc(origin->ctx, size);
     while (!block && recover_memory(size));
@@ -179,7 +179,7 @@ static void *counting_realloc(void *context, void *block, size_t size) {
     size_t old_size = heap_pinned_size(block);
     if (old_size && size <= old_size && heap_block_size(size) == old_size) return block;
     if (old_size) return move_to_new_block(context, block, old_size, size);
-    if (reserve_record()) return NULL;
+    if (!reserve_record()) return NULL;
     BlockRecord *record = seek_record(~(uintptr_t)block);
     if (record->inverted_address && size < pinned_limit) return move_to_new_block(context, block, record->size, size);
     old_size = remove_record(block);

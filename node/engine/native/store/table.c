@@ -113,13 +113,13 @@ uint64_t *table_find(Table *t, uint64_t hash, const char *key, size_t size) {
 /* Free the bucket array of a leaf table. */
 static void free_buckets(const Table *t) { heap_free(t->buckets, t->size * sizeof *t->buckets); }
 
-/* Reallocate a leaf table with at least `size` buckets. Return -1 if out of memory.
+/* Reallocate a leaf table with at least `size` buckets. Return false if out of memory.
  *
  * Buckets keep their order, so each goes to its home position or directly after its predecessor. */
-static int resize(Table *t, uint32_t size) {
+static bool resize(Table *t, uint32_t size) {
     for (;; size += size / 16 + 2) {
         uint64_t *buckets = heap_alloc_zeroed(size * sizeof *buckets);
-        if (!buckets) return -1;
+        if (!buckets) return false;
         uint32_t next = 0, i;
         for (i = 0; i < t->size; i++) {
             if (!t->buckets[i]) continue;
@@ -136,17 +136,18 @@ static int resize(Table *t, uint32_t size) {
         free_buckets(t);
         t->buckets = buckets;
         t->size = size;
-        return 0;
+        return true;
     }
 }
 
 /* Return the table size for `count` keys plus a quarter of free space. */
 static uint32_t size_for_count(uint32_t count) { return count + count / 4 + 3 + TABLE_TAIL; }
 
-/* Insert the tagged bucket value `bits` into a leaf table, growing it if needed. Return -1 if out of memory. */
-static int leaf_insert(Table *t, uint64_t bits) {
+/* Insert the tagged bucket value `bits` into a leaf table, growing it if needed. Return false if out of memory. */
+static bool leaf_insert(Table *t, uint64_t bits) {
     uint32_t capacity = t->size ? t->size - TABLE_TAIL : 0;
-    if ((t->count + 1) * 8 > capacity * 7 && resize(t, t->size ? t->size + t->size / 8 + 3 : size_for_count(1))) return -1;
+    if ((t->count + 1) * 8 > capacity * 7 && !resize(t, t->size ? t->size + t->size / 8 + 3 : size_for_count(1)))
+        return false;
     for (;;) {
         uint64_t tag = bits >> 48, *bucket = t->buckets + table_home(tag, t->size), *end;
         while (*bucket && *bucket >> 48 <= tag) bucket++;
@@ -155,9 +156,9 @@ static int leaf_insert(Table *t, uint64_t bits) {
             memmove(bucket + 1, bucket, (size_t)((char *)end - (char *)bucket));
             *bucket = bits;
             t->count++;
-            return 0;
+            return true;
         }
-        if (resize(t, t->size + t->size / 8 + 3)) return -1;
+        if (!resize(t, t->size + t->size / 8 + 3)) return false;
     }
 }
 
@@ -170,30 +171,30 @@ static void free_subtables(Table *subtables) {
     heap_free(subtables, 16 * sizeof *subtables);
 }
 
-/* Turn a full leaf table into a directory. `used` is the number of hash bits consumed above it. Return -1 if out of
+/* Turn a full leaf table into a directory. `used` is the number of hash bits consumed above it. Return false if out of
  * memory. */
-static int split_table(Table *t, int used) {
+static bool split_table(Table *t, int used) {
     Table *subtables = heap_alloc_zeroed(16 * sizeof *subtables);
-    if (!subtables) return -1;
+    if (!subtables) return false;
     for (int i = 0; i < 16; i++)
-        if (resize(subtables + i, size_for_count(t->count / 16))) {
+        if (!resize(subtables + i, size_for_count(t->count / 16))) {
             free_subtables(subtables);
-            return -1;
+            return false;
         }
     for (uint32_t i = 0; i < t->size; i++) {
         if (i + 16 < t->size) __builtin_prefetch(bucket_entry(t->buckets[i + 16]));
         if (!t->buckets[i]) continue;
         Entry *e = bucket_entry(t->buckets[i]);
         uint64_t hash = hash_bytes(entry_key(e), entry_key_size(e)) << used;
-        if (leaf_insert(subtables + (hash >> 60), with_tag(t->buckets[i], hash << 4))) {
+        if (!leaf_insert(subtables + (hash >> 60), with_tag(t->buckets[i], hash << 4))) {
             free_subtables(subtables);
-            return -1;
+            return false;
         }
     }
     free_buckets(t);
     t->buckets = (uint64_t *)subtables;
     t->size = TABLE_DIRECTORY;
-    return 0;
+    return true;
 }
 
 /* Merge a directory with few keys into one leaf table. Its buckets are in hash order already. Does nothing if out of
@@ -202,11 +203,11 @@ static void merge_directory(Table *t) {
     Table *subtables = (Table *)t->buckets, merged = {0};
     for (int i = 0; i < 16; i++)
         if (subtables[i].size == TABLE_DIRECTORY) return;
-    if (resize(&merged, size_for_count(t->count))) return;
+    if (!resize(&merged, size_for_count(t->count))) return;
     for (uint64_t part = 0; part < 16; part++)
         for (uint32_t i = 0; i < subtables[part].size; i++) {
             uint64_t bits = subtables[part].buckets[i];
-            if (bits && leaf_insert(&merged, with_tag(bits, part << 60 | bits >> 52 << 48))) {
+            if (bits && !leaf_insert(&merged, with_tag(bits, part << 60 | bits >> 52 << 48))) {
                 free_buckets(&merged);
                 return;
             }
@@ -222,7 +223,7 @@ static inline Table *subtable_for(Table *t, uint64_t *hash) {
     return t;
 }
 
-int table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
+bool table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
     uint64_t has_expiry = e->meta & HAS_EXPIRY ? BUCKET_HAS_EXPIRY : 0, leaf_hash = hash;
     Table *leaf = table_leaf(t, &leaf_hash);
     if (leaf->count >= TABLE_SPLIT) {
@@ -230,18 +231,18 @@ int table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
         uint64_t rest = hash;
         for (Table *ptr = t; ptr != leaf; ptr = subtable_for(ptr, &rest)) used += 4;
         if (used < 48) { /* a tag needs 16 bits, so a table at this depth is never split */
-            if (split_table(leaf, used)) return -1;
+            if (!split_table(leaf, used)) return false;
             leaf = subtable_for(leaf, &leaf_hash);
         }
     }
     if (!entry_clock(e)) entry_set_clock(e, s->clock);
-    if (leaf_insert(leaf, with_tag((uint64_t)e | has_expiry | (s->visited_bits & BUCKET_SNAPSHOT_BITS), leaf_hash)))
-        return -1;
+    if (!leaf_insert(leaf, with_tag((uint64_t)e | has_expiry | (s->visited_bits & BUCKET_SNAPSHOT_BITS), leaf_hash)))
+        return false;
     s->key_count++;
     s->expiring_count += has_expiry;
     if (s->group_counts) s->group_counts[(t - s->tables) >> 7]++;
     for (; t != leaf; t = subtable_for(t, &hash)) t->count++;
-    return 0;
+    return true;
 }
 
 uint32_t decayed_frequency(const SlotTables *s, uint32_t clock) {
@@ -309,12 +310,12 @@ static void table_free(Table *t) {
     heap_free(t->buckets, 16 * sizeof *t);
 }
 
-int slots_init(SlotTables *s, uint32_t count) {
+bool slots_init(SlotTables *s, uint32_t count) {
     s->tables = PyObject_Calloc(count, sizeof *s->tables);
     s->group_counts = count > 1 ? PyObject_Calloc((count + 127) / 128, sizeof *s->group_counts) : NULL;
     s->count = count;
     defrag_register(s);
-    return s->tables && (s->group_counts || count == 1) ? 0 : -1;
+    return s->tables && (s->group_counts || count == 1);
 }
 
 void slots_free(SlotTables *s) {

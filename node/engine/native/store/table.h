@@ -215,8 +215,8 @@ static inline void table_prefetch_entry(const Table *t, uint64_t hash) {
 /* Return the bucket of `key`, or NULL if the key does not exist. The pointer is valid until the table changes. */
 uint64_t *table_find(Table *t, uint64_t hash, const char *key, size_t size);
 
-/* Insert an entry whose key does not exist yet into `t`, the table of its slot. Return -1 if out of memory. */
-int table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e);
+/* Insert an entry whose key does not exist yet into `t`, the table of its slot. Return false if out of memory. */
+bool table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e);
 
 /* Point `bucket` to `e`, another entry for the same key. The caller frees the old entry. */
 void table_replace(SlotTables *s, uint64_t *bucket, Entry *e);
@@ -233,8 +233,8 @@ uint32_t decayed_frequency(const SlotTables *s, uint32_t clock);
 /* Return the bytes used by a table's buckets, not counting the entries. */
 size_t table_bytes(const Table *t);
 
-/* Initialize `count` empty slots. Return -1 if out of memory. */
-int slots_init(SlotTables *s, uint32_t count);
+/* Initialize `count` empty slots. Return false if out of memory. */
+bool slots_init(SlotTables *s, uint32_t count);
 
 /* Exclude tables that are about to be freed from defragmentation, so that their entries are not moved. */
 void defrag_unregister(SlotTables *s);

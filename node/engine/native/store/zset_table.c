@@ -110,7 +110,7 @@ int zset_snapshot_read(ZsetSnapshot *s, const Entry **found, int count) {
     s->has_position = 1;
     s->score = entry_score(e);
     s->member.size = 0;
-    if (entry_key_size(e) && buffer_append(&s->member, entry_key(e), entry_key_size(e))) s->failed = 1;
+    if (entry_key_size(e) && !buffer_append(&s->member, entry_key(e), entry_key_size(e))) s->failed = 1;
     return s->failed ? ZSET_SNAPSHOT_FAILED : size;
 }
 
@@ -159,7 +159,7 @@ Entry *zset_table_stage_put(ZsetTable *t, const Slice *member, double score, siz
     Entry *before = bucket ? bucket_entry(*bucket) : NULL;
     if (tree_insert(&t->tree, e)) {
         if (bucket) table_replace(members, bucket, e);
-        if (bucket || !table_insert(members, members->tables, hash, e)) {
+        if (bucket || table_insert(members, members->tables, hash, e)) {
             journal_add((Change){finish_put, t, before, e});
             return e;
         }

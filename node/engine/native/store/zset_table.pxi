@@ -46,7 +46,7 @@ cdef class ZsetTable(KeyTables):
     cdef ZsetTableStruct table
 
     def __cinit__(self):
-        if slots_init(&self.slots, 1):
+        if not slots_init(&self.slots, 1):
             raise MemoryError
         zset_table_init(&self.table, &self.slots, <PyObject *>self)
 
