@@ -20,7 +20,7 @@ from docker.errors import APIError, ImageNotFound
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 
-from hashslot.testing.connections import BlockingConnectionPool
+from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.launcher_process import NotStarted
 from hashslot.testing.options import SYNC_SETTINGS, format_arguments, format_settings, resolve_replica_count

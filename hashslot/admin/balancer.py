@@ -14,7 +14,7 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.admin.connection import AdminError, ConnectOptions, NodeUnreachable
+from hashslot.admin.connection import AdminError, NodeUnreachable
 from hashslot.admin.hot_slots import METRIC_NOUNS, explain_hot_slot
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
@@ -22,6 +22,7 @@ from hashslot.admin.memory_usage import describe_overflows, predict_overflows, r
 from hashslot.admin.options import to_command_line_args
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.slot_mover import MoveOptions, SlotMover
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.load_plan import LoadPlan
 from hashslot.cluster.admin.moves import MoveError

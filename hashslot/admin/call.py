@@ -8,8 +8,10 @@ from typing import Any
 import click
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminError, ConnectOptions
-from hashslot.admin.remote_cluster import RemoteCluster, reply_to_text
+from hashslot.admin.connection import AdminError
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import reply_to_text
 from hashslot.cluster.admin.observed import HostPort, ObservedNode
 
 

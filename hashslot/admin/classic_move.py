@@ -20,7 +20,8 @@ from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, E
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import KeyMover, MigrateOptions
 from hashslot.admin.memory_usage import MAKE_ROOM, estimate_total_bytes, predict_overflows, query_memory
-from hashslot.admin.remote_cluster import RemoteCluster, reply_to_text
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.client.replies import reply_to_text
 from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.moves import Move
 from hashslot.cluster.admin.observed import parse_nodes_reply

@@ -22,7 +22,7 @@ from hashslot.admin.options import (
 )
 
 if TYPE_CHECKING:
-    from hashslot.admin.connection import ConnectOptions
+    from hashslot.client.options import ConnectOptions
     from hashslot.cluster.admin.observed import HostPort
 
 

@@ -1,7 +1,6 @@
 """The admin tool's connection to one node, and its one-line errors. Performs I/O.
 
-The connection uses redis-py, which is imported only here and only on first use. Replies are returned as raw RESP2
-values.
+Replies are returned as raw RESP2 values.
 """
 
 from __future__ import annotations
@@ -10,15 +9,19 @@ import re
 import socket
 import time
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
 from typing import Any
 
+from hashslot.client.blocking import BlockingConnection
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.admin.observed import HostPort
 
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
 _MAX_PIPELINE = 1024
 """The most requests in flight to one node. More could fill the socket buffers on both sides."""
 _POLL_S = 0.05
+_CONNECTION_REFUSALS = ("NOAUTH", "ERR max number of clients")
+"""Errors that concern the whole connection, and not the request that they answer."""
 
 _HOST_AND_PORT = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<name>[^\[\]]*?)):(?P<port>[0-9]{1,5})")
 
@@ -88,25 +91,6 @@ def parse_host_port(text: str) -> HostPort:
     return HostPort(match["bracketed"] or match["name"] or "127.0.0.1", port)
 
 
-@dataclass(frozen=True, slots=True)
-class ConnectOptions:
-    """The credentials and connection options for all nodes."""
-
-    user: str = ""
-    password: str = field(default="", repr=False)
-    timeout_s: float = 10.0
-    """The timeout for connecting and for each reply."""
-    tls: dict[str, Any] | None = None
-    """redis-py's `ssl_*` keyword arguments. None for plain TCP."""
-
-    @property
-    def credentials(self) -> tuple[str, ...]:
-        """The arguments of AUTH, or none for the default user without a password. A `nopass` user accepts an empty one."""
-        if self.user:
-            return self.user, self.password
-        return (self.password,) if self.password else ()
-
-
 class AdminConnection:
     """A connection to the node at `host`. It connects on the first request, and reconnects on the next
     one after a failure.
@@ -116,7 +100,7 @@ class AdminConnection:
         """Store the node's address and the credentials, TLS and timeout options. The first request opens the connection."""
         self.host = host
         self._connect_options = connect_options
-        self._connection: Any = None
+        self._connection: BlockingConnection | None = None
 
     def execute(self, *args: CommandArg) -> Any:
         """Run one command and return its reply.
@@ -151,77 +135,46 @@ class AdminConnection:
 
         Raises: NodeUnreachable if the connection or authentication fails.
         """
-        import redis
-
-        if redis.VERSION < (4, 1):  # The test fixtures support older versions, so they can be installed.
-            raise NodeUnreachable(self.host, "this command needs redis-py 4.1 or later: pip install --upgrade redis")
         try:
-            connection = self._ensure_connected()
-            connection.send_packed_command(connection.pack_commands(requests))
-            return [self._read_reply(connection, args) for args in requests]
-        except redis.AuthenticationError as error:
-            self.close()
-            raise NodeUnreachable(self.host, _explain_auth_error(str(error))) from None
-        except (redis.RedisError, OSError) as error:
+            replies = self._ensure_connected().execute_all(requests)
+            for reply in replies:
+                if isinstance(reply, NodeReplyError) and str(reply).startswith(_CONNECTION_REFUSALS):
+                    raise reply
+        except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
             self.close()
             raise NodeUnreachable(self.host, self._explain_connection_error(error)) from None
         except BaseException:
             self.close()  # Otherwise the reply to an interrupted request would be read as the next one's.
             raise
+        return [
+            ErrorReply(self.host, args, str(reply).removeprefix("ERR ")) if isinstance(reply, NodeReplyError) else reply
+            for args, reply in zip(requests, replies, strict=True)
+        ]
 
-    def _read_reply(self, connection: Any, args: Sequence[CommandArg]) -> Any:
-        """Read the reply to the command `args`. An error is returned as an `ErrorReply`."""
-        import redis
-
-        try:
-            return connection.read_response(**({"disconnect_on_error": False} if redis.VERSION >= (5,) else {}))
-        except redis.AuthenticationError:
-            raise
-        except redis.exceptions.BusyLoadingError as error:  # redis-py treats this as a connection error.
-            return ErrorReply(self.host, args, f"LOADING {error}")
-        except redis.ResponseError as error:
-            return ErrorReply(self.host, args, _restore_error_code(error))
-
-    def _ensure_connected(self) -> Any:
-        """Return the redis-py connection, connecting first if necessary."""
+    def _ensure_connected(self) -> BlockingConnection:
+        """Return the connection, connecting and logging in first if necessary."""
         if self._connection is None:
-            from redis import VERSION
-            from redis.backoff import NoBackoff
-            from redis.connection import Connection, SSLConnection
-            from redis.retry import Retry
-
-            connect_options = self._connect_options
-            options: dict[str, Any] = {
-                "host": self.host.name,
-                "port": self.host.port,
-                **({"protocol": 2} if VERSION >= (5,) else {}),
-                "retry": Retry(NoBackoff(), 0),
-                "socket_timeout": connect_options.timeout_s,
-                "socket_connect_timeout": connect_options.timeout_s,
-                "username": connect_options.user or None,
-                "password": connect_options.password or None,
-            }
-            kind = Connection if connect_options.tls is None else SSLConnection
-            self._connection = kind(**options, **(connect_options.tls or {}))
-            self._connection.connect()
+            options = self._connect_options
+            tls = None if options.tls is None else options.tls.context
+            self._connection = BlockingConnection(self.host.name, self.host.port, tls=tls, timeout_s=options.timeout_s)
+            self._connection.log_in(options.credentials)
         return self._connection
 
     def _explain_connection_error(self, error: Exception) -> str:
         """Return a short explanation of a connection `error`, with a hint at the likely cause."""
-        import redis
-
-        text = str(error)
-        if isinstance(error, redis.TimeoutError | TimeoutError):
-            hint = "" if self._connect_options.tls is None else ": does this port use TLS?"
-            return f"no answer within {self._connect_options.timeout_s:g} s{hint}"
-        if "refused" in text:
+        text, uses_tls = str(error), self._connect_options.tls is not None
+        if isinstance(error, NodeReplyError):
+            return _explain_refusal(text)
+        if isinstance(error, TimeoutError):
+            return f"no answer within {self._connect_options.timeout_s:g} s" + ": does this port use TLS?" * uses_tls
+        if isinstance(error, ConnectionRefusedError):
             return "connection refused: is a node running there?"
+        if isinstance(error, socket.gaierror):
+            return f"its host name cannot be resolved: {error.strerror}"
         if "certificate" in text.lower() or "SSL" in text:
             return next((f"TLS: {hint}" for part, hint in _TLS_HINTS.items() if part in text), f"TLS: {text}")
-        if self._connect_options.tls is None and ("closed by server" in text or "reset by peer" in text):
+        if not uses_tls and isinstance(error, ConnectionResetError | BrokenPipeError):
             return "the connection was closed: does this port require --tls?"
-        if isinstance(error, redis.ResponseError):
-            return text
         return text.rstrip(".") or type(error).__name__
 
     def resolve_ip(self) -> str:
@@ -240,30 +193,14 @@ class AdminConnection:
     def close(self) -> None:
         """Close the connection. The next request reopens it."""
         if self._connection is not None:
-            self._connection.disconnect()
+            self._connection.close()
             self._connection = None
 
 
-def _explain_auth_error(text: str) -> str:
-    """Return an explanation of the authentication error `text`, with advice on how to pass the password."""
+def _explain_refusal(text: str) -> str:
+    """Return an explanation of the error `text` with which a node has refused a connection or a login."""
     if "without any password" in text:
         return "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): omit it"
-    if "required" in text.lower() or "NOAUTH" in text:
+    if text.startswith("NOAUTH"):
         return f"it requires a password: {AUTH_HINT}"
-    return f"it rejected the password: {AUTH_HINT}"
-
-
-def _restore_error_code(error: Exception) -> str:
-    """Return the message of a redis-py `error`, with its Redis error code (such as MOVED) in front."""
-    # redis-py strips the codes that it knows from the message, and raises specific classes instead.
-    import redis
-
-    codes = {
-        redis.exceptions.MovedError: "MOVED",
-        redis.exceptions.AskError: "ASK",
-        redis.exceptions.TryAgainError: "TRYAGAIN",
-        redis.exceptions.ClusterDownError: "CLUSTERDOWN",
-        redis.exceptions.ReadOnlyError: "READONLY",
-    }
-    code = codes.get(type(error), "")
-    return str(error) if not code or str(error).startswith(code) else f"{code} {error}"
+    return f"it rejected the password: {AUTH_HINT}" if text.startswith("WRONGPASS") else text.removeprefix("ERR ")

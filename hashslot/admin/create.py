@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from hashslot.admin.connection import AdminConnection, AdminError, ConnectOptions, ErrorReply, NodeUnreachable
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.layout import PlannedShard, plan_layout
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.slots import expand_ranges

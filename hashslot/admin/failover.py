@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 
 from hashslot.admin import display, resharding
-from hashslot.admin.connection import AdminError, ConnectOptions, ErrorReply
+from hashslot.admin.connection import AdminError, ErrorReply
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.gossip.ids import NodeId

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import NoReturn
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminError, ConnectOptions
+from hashslot.admin.connection import AdminError
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.repairer import Repairer, introduce_nodes
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.checks import find_problems, has_errors
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster
 from hashslot.cluster.admin.repairs import RepairPlan, find_broken_slots, plan_meetings, plan_repairs

@@ -21,7 +21,8 @@ from msgspec import Struct
 
 from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.memory_usage import choose_keys_per_slot, count_slot_keys, estimate_slot_bytes
-from hashslot.admin.remote_cluster import RemoteCluster, reply_to_text
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.client.replies import reply_to_text
 from hashslot.cluster.admin.load_coverage import CommandTimes, find_unmeasured_node
 from hashslot.cluster.admin.load_history import cap_spikes
 from hashslot.cluster.admin.moves import SlotsByNode

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from hashslot.admin import display, membership, resharding
-from hashslot.admin.connection import ConnectOptions
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.moves import plan_evacuation
 from hashslot.cluster.admin.observed import HostPort
 

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
-from hashslot.admin.remote_cluster import RemoteCluster, parse_info_fields
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.admin.capacity import NodeMemory, Overflow, find_overflows
 from hashslot.cluster.admin.moves import Move
 

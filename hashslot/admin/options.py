@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 if TYPE_CHECKING:
-    from hashslot.admin.connection import ConnectOptions
+    from hashslot.client.options import ConnectOptions
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
@@ -128,10 +128,6 @@ def with_connection_options(function: Callable[..., None]) -> Callable[..., None
     return run
 
 
-_TLS_OPTION_NAMES = {"cacert": "ssl_ca_certs", "cacertdir": "ssl_ca_path", "cert": "ssl_certfile", "key": "ssl_keyfile"}
-"""Option name -> redis-py's keyword argument."""
-
-
 def to_command_line_args(options: ConnectOptions) -> list[str]:
     """Return the command-line options that reproduce the user and TLS settings of `options`.
 
@@ -140,9 +136,9 @@ def to_command_line_args(options: ConnectOptions) -> list[str]:
     args = ["--user", options.user] if options.user else []
     if options.tls is not None:
         args.append("--tls")
-        for name, keyword in _TLS_OPTION_NAMES.items():
-            args += [f"--{name}", options.tls[keyword]] if keyword in options.tls else []
-        args += ["--insecure"] if options.tls.get("ssl_cert_reqs") == "none" else []
+        for name, path in options.tls.files.items():
+            args += [f"--{name}", path]
+        args += ["--insecure"] if options.tls.verifies == "nothing" else []
     return args
 
 
@@ -152,16 +148,13 @@ def _pop_connection_options(params: dict[str, Any]) -> ConnectOptions:
 
     Raises: click.UsageError if a TLS option is given without --tls.
     """
-    from hashslot.admin.connection import ConnectOptions
+    from hashslot.client.options import TLS_FILE_OPTIONS, ConnectOptions, TlsOptions
 
     tls, insecure = params.pop("tls"), params.pop("insecure")
-    tls_options: dict[str, Any] = {
-        keyword: value for name, keyword in _TLS_OPTION_NAMES.items() if (value := params.pop(name))
-    }
-    if (tls_options or insecure) and not tls:
+    files = {name: path for name in TLS_FILE_OPTIONS if (path := params.pop(name))}
+    if (files or insecure) and not tls:
         raise click.UsageError("--cacert, --cacertdir, --cert, --key and --insecure require --tls")
-    if insecure:
-        tls_options |= {"ssl_cert_reqs": "none", "ssl_check_hostname": False}
+    tls_options = TlsOptions(files, "nothing" if insecure else "host")
     password, askpass = params.pop("password"), params.pop("askpass")
     if askpass:
         password = click.prompt("Password", hide_input=True, err=True)

@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from hashslot.admin import display, resharding
 from hashslot.admin.balancer import BalanceEvent, Balancer
-from hashslot.admin.connection import AdminError, ConnectOptions
+from hashslot.admin.connection import AdminError
 from hashslot.admin.hot_slots import METRIC_NOUNS, explain_hot_slot
 from hashslot.admin.load_sampler import RATE_COUNTERS, LoadSampler
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.slot_mover import MoveOptions
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.load_history import MIN_RATE, LoadHistory
 from hashslot.cluster.admin.load_plan import plan_by_load, select_participants
 from hashslot.cluster.admin.observed import HostPort

@@ -18,7 +18,9 @@ from typing import Any, Self
 
 from msgspec.structs import replace
 
-from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ConnectOptions, ErrorReply, NodeUnreachable
+from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, NodeUnreachable
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.cluster.admin.checks import find_conflicting_claims, find_owner_disagreements, find_uncovered_slots
 from hashslot.cluster.admin.observed import (
     HostPort,
@@ -35,17 +37,6 @@ _POLL_S = 0.1
 _PROBE_TIMEOUT_S = 0.5
 _MAX_THREADS = 16
 _CLUSTER_DISABLED = "it is not in cluster mode: start it with cluster-enabled yes"
-
-
-def reply_to_text(reply: Any) -> str:
-    """Convert a reply to a string, decoding bytes as UTF-8 with replacement characters."""
-    return reply.decode("utf-8", "replace") if isinstance(reply, bytes) else str(reply)
-
-
-def parse_info_fields(reply: Any) -> dict[str, str]:
-    """Parse the `name:value` lines of an INFO or CLUSTER INFO reply into a dict."""
-    pairs = (line.partition(":") for line in reply_to_text(reply).splitlines() if ":" in line)
-    return {name: value for name, _, value in pairs}
 
 
 def reply_to_dict(reply: Any) -> dict[str, str]:

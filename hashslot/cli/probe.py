@@ -1,14 +1,13 @@
-"""Queries a node's status without a client library, for the launcher's readiness check. Performs I/O: sockets."""
+"""Queries a node's status for the launcher's readiness check. Performs I/O: sockets."""
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-import hiredis
-
-from hashslot.node.engine import resp
+from hashslot.client.blocking import BlockingConnection
+from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
 
 if TYPE_CHECKING:
     import ssl
@@ -25,9 +24,8 @@ class StatusProbe:
         `login` holds the arguments of AUTH: empty, a password, or a user and a password.
         """
         self._address = (host, port)
-        self._tls = tls
-        self._login = [credential.encode("utf-8", "surrogateescape") for credential in login]
-        self._socket: socket.socket | None = None
+        self._login, self._tls = login, tls
+        self._connection: BlockingConnection | None = None
 
     def fetch_status(self) -> dict[str, str]:
         """Return the fields of CLUSTER INFO, INFO replication and INFO persistence, or {} if the node does not respond.
@@ -36,59 +34,38 @@ class StatusProbe:
         node replies NOAUTH or NOPERM, the only key is "refusal", with the error text.
         """
         try:
-            if self._socket is None:
-                self._connect()
-                if self._login:
-                    self._execute([b"AUTH", *self._login])
-            replies = [self._execute(query) for query in _QUERIES]
-        except (OSError, hiredis.ProtocolError):
+            replies = self._ensure_connected().execute_all(_QUERIES)
+        except OSError:
             self.close()
             return {}
         for reply in replies:
-            if isinstance(reply, hiredis.ReplyError) and str(reply).startswith(("NOAUTH ", "NOPERM ")):
+            if isinstance(reply, NodeReplyError) and str(reply).startswith(("NOAUTH ", "NOPERM ")):
                 return {"refusal": str(reply)}
-        cluster_info, info, nodes = (reply if isinstance(reply, str) else "" for reply in replies)
-        pairs = (line.partition(":") for line in (cluster_info + info).splitlines() if ":" in line)
-        fields = {name: value for name, _, value in pairs}
+        cluster_info, info, nodes = (reply_to_text(reply) if isinstance(reply, bytes) else "" for reply in replies)
+        fields = parse_info_fields(cluster_info + info)
         own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
         return {**fields, "id": "".join(own_line[:1]), "slots": " ".join(own_line[8:]), "nodes": nodes}
 
     def take_over(self) -> None:
         """Send CLUSTER FAILOVER TAKEOVER on the connection of the last query. The next status shows the outcome."""
         try:
-            self._execute([b"CLUSTER", b"FAILOVER", b"TAKEOVER"])
-        except (OSError, hiredis.ProtocolError):
+            self._ensure_connected().execute_all([["CLUSTER", "FAILOVER", "TAKEOVER"]])
+        except OSError:
             self.close()
 
-    def _connect(self) -> None:
-        """Open the connection to the node, with TLS if configured and a timeout of one second.
-
-        The host must be an IP address: a name lookup on every attempt would take longer than the rest of the probe.
+    def _ensure_connected(self) -> BlockingConnection:
+        """Return the connection, which has a timeout of one second, opening it if necessary.
 
         Raises: OSError if connecting fails.
         """
-        self._socket = socket.socket(socket.AF_INET6 if ":" in self._address[0] else socket.AF_INET)
-        self._socket.settimeout(1.0)
-        self._socket.connect(self._address)
-        if self._tls is not None:
-            self._socket = self._tls.wrap_socket(self._socket)
+        if self._connection is None:
+            self._connection = BlockingConnection(*self._address, tls=self._tls, timeout_s=1.0)
+            with suppress(NodeReplyError):  # The queries show whether the node needs a login.
+                self._connection.log_in(self._login)
+        return self._connection
 
     def close(self) -> None:
         """Close the connection if it is open. The next query reconnects."""
-        if self._socket is not None:
-            self._socket.close()
-            self._socket = None
-
-    def _execute(self, args: list[bytes]) -> object:
-        """Send one request and return its reply: text, or a `hiredis.ReplyError`.
-
-        Raises: OSError if the connection fails; hiredis.ProtocolError if the reply is not RESP.
-        """
-        assert self._socket is not None
-        self._socket.sendall(resp.encode_request(args))
-        reader = hiredis.Reader(encoding="utf-8", errors="replace")
-        while (reply := reader.gets()) is False:
-            if not (data := self._socket.recv(1 << 16)):
-                raise ConnectionResetError("the node closed the connection")
-            reader.feed(data)
-        return reply
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None

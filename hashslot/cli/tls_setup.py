@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hashslot.cli.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
+from hashslot.client.options import TlsOptions
 
 if TYPE_CHECKING:
     import ssl
@@ -76,10 +77,4 @@ def build_client_context(files: Mapping[str, str], key_password: str) -> ssl.SSL
 
     Raises: OSError if a certificate or key cannot be loaded.
     """
-    import ssl
-
-    context = ssl.create_default_context(cafile=files.get("cacert"), capath=files.get("cacertdir"))
-    context.check_hostname = False  # User-supplied certificates may be for other host names.
-    if "cert" in files:
-        context.load_cert_chain(files["cert"], files["key"], lambda: key_password)
-    return context
+    return TlsOptions(files, "authority", key_password).context  # The user's certificates may be for other host names.

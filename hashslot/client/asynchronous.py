@@ -7,12 +7,8 @@ import random
 from collections.abc import Collection, Sequence
 from typing import Any
 
-import hiredis
-
-from hashslot.admin.connection import ConnectOptions
-
-Address = tuple[str, int]
-RequestArgs = Sequence[Any]
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address, NodeReplyError, ReplyReader, Request, build_login, encode_requests
 
 
 class NoReplyError(Exception):
@@ -23,16 +19,6 @@ class NotConnectedError(NoReplyError):
     """The connection could not be opened, so the request was never sent."""
 
 
-class NodeReplyError(Exception):
-    """The node sent an error reply. The message is the node's error text."""
-
-
-def parse_redirect_target(text: str, sender: Address) -> Address:
-    """Return the address at the end of a MOVED or ASK error `text`. An unknown host means the host of `sender`."""
-    host, _, port = text.split()[-1].rpartition(":")
-    return sender[0] if host in ("", "?") else host, int(port)
-
-
 class AsyncConnection:
     """A connection to one node, opened on first use and reopened after a failure. Concurrent callers take turns."""
 
@@ -41,7 +27,7 @@ class AsyncConnection:
         self.address = address
         self._access = access
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
-        self._parser = hiredis.Reader()
+        self._reader = ReplyReader()
         self._lock = asyncio.Lock()
 
     @property
@@ -49,7 +35,7 @@ class AsyncConnection:
         """Whether a request is in progress, so that a new caller would have to wait."""
         return self._lock.locked()
 
-    async def execute(self, requests: Sequence[RequestArgs], timeout_s: float) -> Any:
+    async def execute(self, requests: Sequence[Request], timeout_s: float) -> Any:
         """Send `requests` as a pipeline and return the reply to the last one.
 
         Raises: NodeReplyError if that reply is an error; NoReplyError if the connection fails or `timeout_s` passes.
@@ -59,7 +45,7 @@ class AsyncConnection:
             raise reply
         return reply
 
-    async def execute_all(self, requests: Sequence[RequestArgs], timeout_s: float) -> list[Any]:
+    async def execute_all(self, requests: Sequence[Request], timeout_s: float) -> list[Any]:
         """Send `requests` as a pipeline and return all replies. Error replies are returned as `NodeReplyError` objects.
 
         Raises: NoReplyError if the connection fails or `timeout_s` passes.
@@ -72,7 +58,7 @@ class AsyncConnection:
                         await self._connect()
                     error_class = NoReplyError
                     return await self._exchange(requests)
-            except (OSError, TimeoutError, hiredis.ProtocolError) as error:
+            except OSError as error:
                 self.close()
                 raise error_class(f"{self.address[0]}:{self.address[1]}: {str(error) or 'no reply'}") from None
             except BaseException:
@@ -84,33 +70,21 @@ class AsyncConnection:
 
         Raises: OSError if connecting or authenticating fails.
         """
-        access, context = self._access, None
-        if access.tls is not None:
-            from redis.asyncio.connection import SSLConnection
-
-            context = SSLConnection(**access.tls).ssl_context.get()  # Let redis-py interpret its own TLS options.
-        self._parser = hiredis.Reader()
-        self._streams = await asyncio.open_connection(*self.address, ssl=context)
+        access = self._access
+        self._reader = ReplyReader()
+        self._streams = await asyncio.open_connection(*self.address, ssl=access.tls and access.tls.context)
         if access.credentials:
-            (reply,) = await self._exchange([("AUTH", *access.credentials)])
+            (reply,) = await self._exchange([build_login(access.credentials)])
             if isinstance(reply, NodeReplyError):
-                raise OSError(str(reply))
+                raise reply
 
-    async def _exchange(self, requests: Sequence[RequestArgs]) -> list[Any]:
+    async def _exchange(self, requests: Sequence[Request]) -> list[Any]:
         """Write `requests` to the open connection and read one reply for each."""
         assert self._streams is not None
         reader, writer = self._streams
-        writer.write(b"".join(hiredis.pack_command(tuple(args)) for args in requests))
-        replies: list[Any] = []
-        while len(replies) < len(requests):
-            reply = self._parser.gets()
-            if reply is not False:
-                replies.append(NodeReplyError(str(reply)) if isinstance(reply, hiredis.ReplyError) else reply)
-                continue
-            data = await reader.read(65_536)
-            if not data:
-                raise OSError("the node has closed the connection")
-            self._parser.feed(data)
+        writer.write(encode_requests(requests))
+        while (replies := self._reader.take(len(requests))) is None:
+            self._reader.feed(await reader.read(65_536))
         return replies
 
     def close(self) -> None:

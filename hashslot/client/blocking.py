@@ -1,4 +1,4 @@
-"""Minimal blocking connections that the test API uses to control nodes, without a client library."""
+"""Blocking connections to nodes. Performs I/O: sockets."""
 
 from __future__ import annotations
 
@@ -8,71 +8,91 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-import hiredis
+from hashslot.client.replies import Address, NodeReplyError, ReplyReader, Request, build_login, encode_requests
 
 if TYPE_CHECKING:
     import ssl
 
-Request = Sequence[Any]
-HostPort = tuple[str, int]
-
 _SOCKET_TIMEOUT_S = 30.0
-
-
-class RefusedRequest(OSError):
-    """A node has replied with an error. The connection is still usable."""
 
 
 class BlockingConnection:
     """A blocking RESP connection to one node, authenticated with `password` if one is given."""
 
-    def __init__(self, host: str, port: int, password: str = "", tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        password: str = "",
+        tls: ssl.SSLContext | None = None,
+        *,
+        timeout_s: float = _SOCKET_TIMEOUT_S,
+    ) -> None:
         """Connect to the node at `host`:`port`, with TLS if `tls` is given, and send AUTH if there is a `password`.
 
         Raises: OSError if connecting or authenticating fails.
         """
-        self._socket = socket.create_connection((host, port), _SOCKET_TIMEOUT_S)
-        self._reader = hiredis.Reader()
+        self._socket, self._reader = _open_socket(host, port, timeout_s), ReplyReader()
         try:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
-                self._socket = tls.wrap_socket(self._socket)
-            if password:
-                self.send([["AUTH", password]])
-                self.receive(1)
+                self._socket = tls.wrap_socket(self._socket, server_hostname=host)
+            self.log_in([password] if password else [])
         except OSError:
             self.close()
             raise
+
+    def log_in(self, credentials: Sequence[str]) -> None:
+        """Send AUTH with `credentials`, unless there are none.
+
+        Raises: NodeReplyError if the node refuses them; any other OSError if the connection fails.
+        """
+        if credentials:
+            self.send([build_login(credentials)])
+            self.receive(1)
+
+    def execute_all(self, requests: Sequence[Request]) -> list[Any]:
+        """Send `requests` as a pipeline and return their replies. An error reply is returned as a `NodeReplyError`.
+
+        Raises: OSError if the connection fails.
+        """
+        self.send(requests)
+        return self._read_replies(len(requests))
 
     def send(self, requests: Iterable[Request]) -> None:
         """Send `requests` as a pipeline without waiting for replies.
 
         Raises: OSError if the connection fails.
         """
-        self._socket.sendall(b"".join(hiredis.pack_command(tuple(request)) for request in requests))
+        self._socket.sendall(encode_requests(requests))
 
     def receive(self, count: int) -> list[Any]:
         """Read and return the next `count` replies.
 
-        Raises: RefusedRequest, after reading them all, if one is an error; any other OSError if the connection fails.
+        Raises: NodeReplyError, after reading them all, if one is an error; any other OSError if the connection fails.
         """
-        replies: list[Any] = []
-        while len(replies) < count:
-            reply = self._reader.gets()
-            if reply is not False:
-                replies.append(reply)
-                continue
-            data = self._socket.recv(65536)
-            if not data:
-                raise ConnectionResetError("the node has closed the connection")
-            self._reader.feed(data)
+        replies = self._read_replies(count)
         for reply in replies:
-            if isinstance(reply, Exception):
-                raise RefusedRequest(str(reply))
+            if isinstance(reply, NodeReplyError):
+                raise reply
+        return replies
+
+    def _read_replies(self, count: int) -> list[Any]:
+        """Read and return the next `count` replies, including errors."""
+        while (replies := self._reader.take(count)) is None:
+            self._reader.feed(self._socket.recv(65_536))
         return replies
 
     def close(self) -> None:
+        """Close the connection."""
         self._socket.close()
+
+
+def _open_socket(host: str, port: int, timeout_s: float) -> socket.socket:
+    """Return a socket that is connected to `host`:`port`."""
+    # As text, even an IP address would load the IDNA codec, which takes longer than a local connection.
+    name: Any = host.encode() if host.isascii() else host
+    return socket.create_connection((name, port), timeout_s)
 
 
 class BlockingConnectionPool:
@@ -82,20 +102,20 @@ class BlockingConnectionPool:
         """Create an empty pool whose connections send AUTH if there is a `password`, and take any `client_name`."""
         self._password = password
         self._client_name = client_name
-        self.passwords: dict[HostPort, str] = {}
+        self.passwords: dict[Address, str] = {}
         """The passwords of the nodes that have one of their own."""
         self.tls: ssl.SSLContext | None = None
-        self._connections: dict[HostPort, BlockingConnection] = {}
+        self._connections: dict[Address, BlockingConnection] = {}
         self._lock = threading.RLock()
 
-    def execute(self, addresses: Iterable[HostPort], *requests: Request) -> list[list[Any]]:
+    def execute(self, addresses: Iterable[Address], *requests: Request) -> list[list[Any]]:
         """Send `requests` to all `addresses`, so that the nodes work in parallel, and return one list of replies per node.
 
         Raises: OSError if a connection fails or a reply is an error. The next call reconnects.
         """
         return self.execute_each(dict.fromkeys(addresses, requests))
 
-    def execute_each(self, requests: Mapping[HostPort, Sequence[Request]]) -> list[list[Any]]:
+    def execute_each(self, requests: Mapping[Address, Sequence[Request]]) -> list[list[Any]]:
         """Like `execute`, but with separate requests for each address."""
         with self._lock:
             reused = requests.keys() & self._connections.keys()
@@ -109,29 +129,29 @@ class BlockingConnectionPool:
                 self.drop(requests)
                 raise
         for result in results:
-            if isinstance(result, RefusedRequest):
+            if isinstance(result, NodeReplyError):
                 raise result
         return [result for result in results if isinstance(result, list)]
 
-    def _connect(self, address: HostPort) -> BlockingConnection:
+    def _connect(self, address: Address) -> BlockingConnection:
         """Return the connection to `address`, opening it if necessary."""
         if address not in self._connections:
             connection = BlockingConnection(*address, self.passwords.get(address, self._password), self.tls)
             self._connections[address] = connection
             if self._client_name:
                 connection.send([["CLIENT", "SETNAME", self._client_name]])
-                with suppress(RefusedRequest):  # An ACL may forbid it.
+                with suppress(NodeReplyError):  # An ACL may forbid it.
                     connection.receive(1)
         return self._connections[address]
 
-    def _receive(self, address: HostPort, requests: Sequence[Request], may_retry: bool) -> list[Any] | RefusedRequest:
+    def _receive(self, address: Address, requests: Sequence[Request], may_retry: bool) -> list[Any] | NodeReplyError:
         """Return the replies to `requests`, or the first error among them.
 
         With `may_retry`, they are sent again if the node had closed the connection, as after CLIENT KILL.
         """
         try:
             return self._connections[address].receive(len(requests))
-        except RefusedRequest as error:
+        except NodeReplyError as error:
             return error
         except ConnectionError:
             if not may_retry:
@@ -140,7 +160,7 @@ class BlockingConnectionPool:
         self._connect(address).send(requests)
         return self._receive(address, requests, may_retry=False)
 
-    def drop(self, addresses: Iterable[HostPort]) -> None:
+    def drop(self, addresses: Iterable[Address]) -> None:
         """Close and forget the connections to `addresses`."""
         for address in addresses:
             if connection := self._connections.pop(address, None):

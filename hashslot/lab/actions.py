@@ -12,10 +12,11 @@ import shlex
 import time
 from collections.abc import Awaitable, Callable, Mapping
 
-from hashslot.admin.async_connections import Address, AsyncConnectionPool, NodeReplyError, NoReplyError, RequestArgs
-from hashslot.admin.connection import ConnectOptions
 from hashslot.admin.options import AUTH_VARIABLES, to_command_line_args
 from hashslot.cli.local_cluster import LocalCluster, LocalClusterError
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address, NodeReplyError, Request
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.load import LoadGenerator, parse_load
@@ -183,7 +184,7 @@ class LabActions:
         await self._configure_started_node(self._monitor.get_address(node), self._build_cut_request(node))
         return command
 
-    async def _configure_started_node(self, address: Address, *requests: RequestArgs) -> None:
+    async def _configure_started_node(self, address: Address, *requests: Request) -> None:
         """Wait until the node at `address` responds, set its replication mode, and send it `requests`.
 
         Raises: NoReplyError if it does not respond in time.
@@ -222,7 +223,7 @@ class LabActions:
         self._cut_links.clear()
         return await self._send_to_running_nodes(self._build_cut_request)
 
-    def _build_cut_request(self, node: str) -> RequestArgs:
+    def _build_cut_request(self, node: str) -> Request:
         """Return the REHEARSE request that lists the peers which the node with ID `node` must not reach."""
         unreachable = [
             other
@@ -240,11 +241,11 @@ class LabActions:
         """Return the node settings for the current position of the switch for synchronous replication."""
         return {name: value if self.is_synchronous else "no" for name, value in SYNC_SETTINGS.items()}
 
-    def _build_sync_request(self) -> RequestArgs:
+    def _build_sync_request(self) -> Request:
         """Return the CONFIG SET request that applies the current replication mode."""
         return ("CONFIG", "SET", *(argument for setting in self._get_sync_settings().items() for argument in setting))
 
-    async def _send_to_running_nodes(self, build_request: Callable[[str], RequestArgs]) -> str:
+    async def _send_to_running_nodes(self, build_request: Callable[[str], Request]) -> str:
         """Send `build_request(node_id)`, unless it is empty, to each running node. Return the redis-cli commands.
 
         A node that is down catches up when it is started.

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from hashslot.admin.async_connections import Address
 from hashslot.admin.balancer import BalanceEvent, Balancer
-from hashslot.admin.connection import ConnectOptions
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address
 from hashslot.cluster.admin.observed import HostPort
 from hashslot.cluster.admin.watch_policy import WatchSettings
 

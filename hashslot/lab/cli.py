@@ -20,7 +20,7 @@ from hashslot.admin.options import parse_host_argument, parse_setting_options, w
 from hashslot.testing.options import SYNC_SETTINGS
 
 if TYPE_CHECKING:
-    from hashslot.admin.connection import ConnectOptions
+    from hashslot.client.options import ConnectOptions
     from hashslot.cluster.admin.observed import HostPort
     from hashslot.lab.metrics import Frame
 

@@ -24,13 +24,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.admin.async_connections import (
-    Address,
-    AsyncConnectionPool,
-    NodeReplyError,
-    NoReplyError,
-    parse_redirect_target,
-)
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.replies import Address, NodeReplyError, Redirection, parse_redirection
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 
@@ -308,9 +303,9 @@ class LoadGenerator:
             if not isinstance(reply, NodeReplyError):
                 self._intervals[-1].requests += not request.has_failed
                 self._finish_request(request)
-            elif not str(reply).startswith(("MOVED ", "ASK ")):
+            elif (redirection := parse_redirection(reply, connection.address)) is None:
                 self._record_failure(request)
-            elif self._follow_redirect(request, str(reply), connection.address):
+            elif self._follow_redirect(request, redirection):
                 redirected.append(request)
         self._dispatch(redirected)
 
@@ -336,10 +331,10 @@ class LoadGenerator:
         self._request_slot_map(None)
         self._dispatch(requests)
 
-    def _follow_redirect(self, request: _PendingRequest, error: str, sender: Address) -> bool:
-        """Count and apply the MOVED or ASK `error` from `sender`. Return whether to send `request` again at once."""
-        stats, target = self._intervals[-1], parse_redirect_target(error, sender)
-        if error.startswith("MOVED"):
+    def _follow_redirect(self, request: _PendingRequest, redirection: Redirection) -> bool:
+        """Count and apply a MOVED or ASK error. Return whether to send `request` again at once."""
+        stats, target = self._intervals[-1], redirection.target
+        if not redirection.is_ask:
             self.moved_count += 1
             stats.moved += 1
             self._owners[request.slot] = target

@@ -19,8 +19,8 @@ from itertools import count
 
 from msgspec import Struct
 
-from hashslot.admin.async_connections import Address
-from hashslot.admin.connection import ConnectOptions
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load import KEY_TTL_S, PREFIX

@@ -15,8 +15,8 @@ from contextlib import suppress
 
 from msgspec.structs import asdict
 
-from hashslot.admin.async_connections import Address, AsyncConnectionPool, NodeReplyError, NoReplyError
-from hashslot.admin.remote_cluster import parse_info_fields, reply_to_text
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.replies import Address, NodeReplyError, parse_info_fields, reply_to_text
 from hashslot.cluster.admin.observed import NodesReply, NodesReplyError, parse_nodes_reply
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load import LoadGenerator

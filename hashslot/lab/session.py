@@ -17,9 +17,10 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from hashslot.admin.async_connections import Address, AsyncConnectionPool
-from hashslot.admin.connection import ConnectOptions
 from hashslot.cli.local_cluster import LocalCluster
+from hashslot.client.asynchronous import AsyncConnectionPool
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address
 from hashslot.lab.actions import ActionError, LabActions, explain_key
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.experiments import ExperimentRunner

@@ -1,6 +1,7 @@
-"""Compatibility aliases for the names that moved to `hashslot.testing.connections`."""
+"""Compatibility aliases for the names that moved to `hashslot.client`."""
 
-from hashslot.testing.connections import BlockingConnection, BlockingConnectionPool, Request
+from hashslot.client.blocking import BlockingConnection, BlockingConnectionPool
+from hashslot.client.replies import Request
 
 Link = BlockingConnection
 

@@ -11,10 +11,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from hashslot.admin.connection import AdminError, ConnectOptions, parse_host_port
+from hashslot.admin.connection import AdminError, parse_host_port
 from hashslot.admin.load_sampler import CPU_USEC, KEY_COUNT, merge_slot_metrics, query_slot_metrics
 from hashslot.admin.options import AUTH_VARIABLES
 from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
@@ -85,7 +86,7 @@ def fetch_slot_loads(entry: str) -> SlotLoads:
         access = ConnectOptions(
             unquote(url.username or ""),
             unquote(url.password or "") or access.password,
-            tls={} if url.scheme == "rediss" else None,
+            tls=TlsOptions() if url.scheme == "rediss" else None,
         )
         entry = url.netloc.rpartition("@")[2]
     try:

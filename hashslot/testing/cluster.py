@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hashslot.testing.connections import RefusedRequest
+from hashslot.client.replies import NodeReplyError
 from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.options import SYNC_SETTINGS, resolve_replica_count
 from hashslot.testing.processes import Key, NodeHandle, NodeName
@@ -153,7 +153,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """Promote `replica`, whose primary is unreachable."""
         try:
             self._execute([replica], ["CLUSTER", "FAILOVER", "TAKEOVER"])
-        except RefusedRequest:
+        except NodeReplyError:
             if not self._owns_slots(replica):  # With automatic failover enabled, it may just have been elected.
                 raise
 

@@ -12,9 +12,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
+from hashslot.client.blocking import BlockingConnectionPool
+from hashslot.client.replies import Address, Request, parse_info_fields
 from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME, DIRECTORY_NAME, RehearseDirectory
 from hashslot.node.net.clock import ticks_ns
-from hashslot.testing.connections import BlockingConnectionPool, HostPort, Request
 from hashslot.testing.endpoints import ClientEndpoint
 from hashslot.testing.launcher_process import LauncherChannel, LauncherProcess, NotStarted
 from hashslot.testing.options import REHEARSE_SETTINGS, format_arguments
@@ -59,7 +60,7 @@ class NodeHandle:
         return self.host, self.port
 
 
-NodeName = NodeHandle | int | HostPort | Key
+NodeName = NodeHandle | int | Address | Key
 """A node's handle, index, port, `(host, port)`, "host:port" or ID; or else a key, which stands for its primary."""
 
 
@@ -269,8 +270,7 @@ class NodeProcesses(ClientEndpoint):
 
     def _fetch_info(self, node: NodeHandle, *sections: str) -> dict[str, str]:
         """Return the fields of INFO `sections` on `node`."""
-        lines = self._execute([node], ["INFO", *sections])[0][0].decode(errors="replace").splitlines()
-        return {name: value for name, _, value in (line.partition(":") for line in lines)}
+        return parse_info_fields(self._execute([node], ["INFO", *sections])[0][0])
 
     def _wait_until(self, condition: Callable[[], bool], message: str) -> None:
         """Poll `condition` until it returns True, treating OSError as False.

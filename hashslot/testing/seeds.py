@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from hashslot.client.replies import Request
 from hashslot.node.engine.adjustable_clock import ClockState
-from hashslot.testing.connections import Request
 
 
 @dataclass(slots=True)

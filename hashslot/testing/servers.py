@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from hashslot.testing.connections import RefusedRequest
+from hashslot.client.replies import NodeReplyError
 from hashslot.testing.options import check_setting_names, format_settings
 from hashslot.testing.processes import NodeHandle, NodeName
 from hashslot.testing.state import DataLoader, ResettableServers
@@ -123,7 +123,7 @@ class ManagedServers(ResettableServers):
             raise ValueError(f"{node.host}:{node.port} is not a reachable primary. Pass a key to select its primary.")
         try:
             ((_, count),) = self._execute([node], self._build_cut_request("CLIENTS"), ["REHEARSE", "ROLLBACK"])
-        except RefusedRequest:
+        except NodeReplyError:
             self._execute([node], self._build_cut_request("BUS"))
             raise
         self._record(f"lose the writes to {count} keys on", [node])
@@ -144,7 +144,7 @@ class ManagedServers(ResettableServers):
             self._send_launcher_command("continue", node.number)  # It is still partitioned, and has yet to save.
             self._paused.remove(node.number)
         if node.pid:
-            with suppress(ConnectionError, RefusedRequest):  # It has already exited, or a script keeps it busy.
+            with suppress(ConnectionError, NodeReplyError):  # It has already exited, or a script keeps it busy.
                 self._stop_serving([node])
                 if save:
                     self._wait_until(lambda: self._try_save(node), "the node has not saved its data")
@@ -157,7 +157,7 @@ class ManagedServers(ResettableServers):
         """Make `node` write its RDB file. Return False if a background save has to finish first."""
         try:
             self._execute([node], ["SAVE"])
-        except RefusedRequest as error:
+        except NodeReplyError as error:
             if "in progress" in str(error):
                 return False
             self.history.append(f"node {node.number} could not save its data: {error}")

@@ -9,9 +9,9 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Any, Literal, get_args
 
+from hashslot.client.replies import NodeReplyError, Request
 from hashslot.node.engine.adjustable_clock import LATEST_MS, ClockState, seconds_to_ms
 from hashslot.node.engine.rehearse_dir import RehearseDirectory
-from hashslot.testing.connections import RefusedRequest, Request
 from hashslot.testing.endpoints import close_client
 from hashslot.testing.mocked_time import MockedTime, listen_to_mocked_time, read_mocked_time
 from hashslot.testing.processes import Key, NodeHandle, NodeName, NodeProcesses
@@ -405,7 +405,7 @@ class ResettableServers(NodeProcesses):
         request = ["REHEARSE", "ANSWER", key, times, *arguments, "ID", name, "SHARED"]
         try:
             self._execute(filter(self._serves_data, self._running_nodes), request)
-        except RefusedRequest as error:
+        except NodeReplyError as error:
             raise ValueError(str(error).removeprefix("ERR ")) from None
         texts = [text if isinstance(text, str) else text.decode(errors="replace") for text in (key, *arguments)]
         fault = RequestFault(name, times, request, f"answer {' '.join(texts)}", self._shared_directory)

@@ -21,7 +21,7 @@ from hashslot.testing.options import SYNC_SETTINGS
 from hashslot.verify.fault_names import FAULTS
 
 if TYPE_CHECKING:
-    from hashslot.admin.connection import ConnectOptions
+    from hashslot.client.options import ConnectOptions
     from hashslot.cluster.admin.observed import HostPort
     from hashslot.verify.report import VerifyReport
     from hashslot.verify.run import ShowProgress, VerifyOptions

@@ -10,9 +10,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.admin.async_connections import AsyncConnectionPool, NodeReplyError, NoReplyError
-from hashslot.admin.connection import ConnectOptions
 from hashslot.cli.local_cluster import LocalCluster
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.admin.observed import NodeEntry, NodesReply, parse_nodes_reply
 from hashslot.verify.fault_names import FAULTS
 from hashslot.verify.workload import HASH_TAGS, Workload

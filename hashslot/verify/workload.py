@@ -13,16 +13,9 @@ from contextlib import suppress
 from itertools import count
 from typing import Any
 
-from hashslot.admin.async_connections import (
-    Address,
-    AsyncConnectionPool,
-    NodeReplyError,
-    NoReplyError,
-    NotConnectedError,
-    RequestArgs,
-    parse_redirect_target,
-)
-from hashslot.admin.connection import ConnectOptions
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError, NotConnectedError
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address, NodeReplyError, Request, parse_redirection
 from hashslot.cluster.slots import key_slot
 from hashslot.verify.history import FOREIGN, NIL, Action, Operation, Outcome
 
@@ -42,7 +35,7 @@ _NOT_EXECUTED = frozenset((
 
 
 class RoutingClient:
-    """One client's connections and its own slot map, which it updates only when a request tells it to.
+    """One client's connections and its own slot map, which it updates only from redirects.
 
     A client therefore keeps using a replaced primary for as long as that node answers, which is how stale reads show.
     """
@@ -54,7 +47,7 @@ class RoutingClient:
         self._pool = AsyncConnectionPool(access)
         self._owners: dict[int, Address] = {}
 
-    async def execute(self, request: RequestArgs) -> tuple[Outcome, Any, Address]:
+    async def execute(self, request: Request) -> tuple[Outcome, Any, Address]:
         """Send `request`, whose second argument is its key, following MOVED and ASK but never repeating it otherwise.
 
         Returns the outcome, the reply or the exception, and the node that was tried last.
@@ -68,11 +61,15 @@ class RoutingClient:
             except NoReplyError as error:
                 return Outcome.REFUSED if isinstance(error, NotConnectedError) else Outcome.UNKNOWN, error, target
             except NodeReplyError as error:
-                prefix = str(error).partition(" ")[0]
-                if prefix not in ("MOVED", "ASK") or redirects == _MAX_REDIRECTS:
-                    return Outcome.REFUSED if prefix in _NOT_EXECUTED else Outcome.UNKNOWN, error, target
-                target, redirects = parse_redirect_target(str(error), target), redirects + 1
-                requests = [("ASKING",), request] if prefix == "ASK" else [request]
+                redirection = parse_redirection(error, target)
+                if redirection is None or redirects == _MAX_REDIRECTS:
+                    return (
+                        Outcome.REFUSED if str(error).partition(" ")[0] in _NOT_EXECUTED else Outcome.UNKNOWN,
+                        error,
+                        target,
+                    )
+                target, redirects = redirection.target, redirects + 1
+                requests = [("ASKING",), request] if redirection.is_ask else [request]
             else:
                 self._owners[slot] = target
                 return Outcome.OK, reply, target

@@ -22,8 +22,8 @@ from statistics import median
 import click
 import psutil
 
-from hashslot.admin.async_connections import AsyncConnectionPool
-from hashslot.admin.connection import ConnectOptions
+from hashslot.client.asynchronous import AsyncConnectionPool
+from hashslot.client.options import ConnectOptions
 from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator, parse_load
 from tests.support.tools import ROOT
 from tests.support.up import UpProcess

@@ -7,7 +7,8 @@ import time
 from collections import Counter, defaultdict
 from itertools import accumulate
 
-from hashslot.admin.connection import AdminConnection, AdminError, ConnectOptions, parse_host_port
+from hashslot.admin.connection import AdminConnection, AdminError, parse_host_port
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.observed import parse_nodes_reply
 from tests.support.skewed_loads import find_key_for_each_slot
 

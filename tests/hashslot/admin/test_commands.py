@@ -20,8 +20,9 @@ import pytest
 from redis.cluster import RedisCluster
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminConnection, ConnectOptions
+from hashslot.admin.connection import AdminConnection
 from hashslot.admin.resharding import parse_slot_list
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.layout import PlannedShard
 from hashslot.cluster.admin.moves import MoveError
 from hashslot.cluster.admin.observed import HostPort

@@ -14,8 +14,9 @@ import pytest
 
 from hashslot.admin import rebalance_by_load, resharding
 from hashslot.admin.balancer import Balancer
-from hashslot.admin.connection import AdminConnection, ConnectOptions, parse_host_port
+from hashslot.admin.connection import AdminConnection, parse_host_port
 from hashslot.admin.load_sampler import choose_statistics_setting
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.watch_policy import WatchSettings
 from tests.support.admin_tool import run
 from tests.support.cluster import ProcessCluster

@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from hashslot.admin.async_connections import Address, NodeReplyError, NoReplyError
+from hashslot.client.asynchronous import NoReplyError
+from hashslot.client.replies import Address, NodeReplyError
 from hashslot.cluster.slots import key_slot
 from hashslot.lab import load as load_module
 from hashslot.lab.load import InvalidLoadError, LoadGenerator, LoadSpec, RequestSampler, parse_load

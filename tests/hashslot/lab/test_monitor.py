@@ -8,8 +8,9 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from hashslot.admin.async_connections import Address, AsyncConnectionPool, NodeReplyError, NoReplyError
-from hashslot.admin.connection import ConnectOptions
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address, NodeReplyError
 from hashslot.lab import monitor
 from hashslot.lab.load import LoadGenerator, parse_load
 from hashslot.lab.lost_writes import LostWriteCounter

@@ -7,7 +7,7 @@ import redis
 from redis.sentinel import MasterNotFoundError, Sentinel
 
 from hashslot import SentinelGroup, Server
-from hashslot.testing.connections import RefusedRequest
+from hashslot.client.replies import NodeReplyError
 from tests.hashslot.testing.checks import check_no_write_is_lost
 from tests.support.nodejs import SCRIPTS_DIR
 from tests.support.polling import until
@@ -68,7 +68,7 @@ def test_redis_py_follows_each_switch(group):
 
 
 def test_heal_waits_for_a_replica_that_is_loading_its_full_sync(group, monkeypatch):
-    execute, refusals = group._connections.execute, [RefusedRequest("LOADING Redis is loading the dataset in memory")]
+    execute, refusals = group._connections.execute, [NodeReplyError("LOADING Redis is loading the dataset in memory")]
 
     def refuse_once(addresses, *requests):
         if requests[0][0] == "REPLICAOF" and refusals:

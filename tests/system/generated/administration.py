@@ -16,8 +16,9 @@ from greenlet import getcurrent
 import hashslot.admin
 from hashslot.admin import connection as admin_connection
 from hashslot.admin.cli import cluster as cluster_command
-from hashslot.admin.connection import AdminConnection, AdminError, ConnectOptions, NodeUnreachable
+from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster import replica_migration
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from tests.system.generated.actors import Finding

@@ -60,8 +60,7 @@ def test_payloads_are_compressed_with_lzf_and_checked_with_crcmod(execute):
     assert execute("RESTORE", "{k}copy", 0, payload) == b"OK" and execute("GET", "{k}copy") == b"abc" * 1000
 
 
-@pytest.mark.skipif(redis.VERSION < (4, 1), reason="`hashslot cluster` needs redis-py 4.1")
-def test_admin_commands_run_with_redis_py(cluster):
+def test_admin_commands_run(cluster):
     address = f"{cluster.host}:{cluster.port}"
     assert "No problem found" in run_hashslot("cluster", "check", address)
     assert run_hashslot("cluster", "call", address, "PING").count("PONG") == 3

@@ -1,0 +1,63 @@
+"""How to connect to nodes: the login, TLS and the timeout. Performs I/O: reads certificates."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    import ssl
+
+TLS_FILE_OPTIONS = ("cacert", "cacertdir", "cert", "key")
+"""The names of the options for TLS files, which are those of redis-cli."""
+
+
+@dataclass(frozen=True)
+class TlsOptions:
+    """The client's side of TLS.
+
+    Attributes:
+        files: A path for each of the `TLS_FILE_OPTIONS` that is given.
+        verifies: "host" checks the node's certificate and its host name, also against the system's authorities.
+            "authority" checks only who has signed it, and "nothing" accepts any certificate.
+    """
+
+    files: Mapping[str, str] = field(default_factory=dict)
+    verifies: Literal["host", "authority", "nothing"] = "host"
+    key_password: str = field(default="", repr=False)
+
+    @cached_property
+    def context(self) -> ssl.SSLContext:
+        """The TLS context. Raises: OSError if a certificate or key cannot be loaded."""
+        import ssl
+
+        files = self.files
+        context = ssl.create_default_context(cafile=files.get("cacert"), capath=files.get("cacertdir"))
+        context.check_hostname = self.verifies == "host"
+        if self.verifies == "nothing":
+            context.verify_mode = ssl.CERT_NONE
+        elif self.verifies == "host" and ("cacert" in files or "cacertdir" in files):
+            context.load_default_certs()
+        if "cert" in files:
+            context.load_cert_chain(files["cert"], files.get("key"), lambda: self.key_password)
+        return context
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectOptions:
+    """The credentials and connection options for all nodes. `tls` is None for plain TCP."""
+
+    user: str = ""
+    password: str = field(default="", repr=False)
+    timeout_s: float = 10.0
+    """The timeout for connecting and for each reply."""
+    tls: TlsOptions | None = None
+
+    @property
+    def credentials(self) -> tuple[str, ...]:
+        """The arguments of AUTH, or none for the default user without a password. A `nopass` user accepts an empty one."""
+        if self.user:
+            return self.user, self.password
+        return (self.password,) if self.password else ()

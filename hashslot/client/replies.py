@@ -1,0 +1,82 @@
+"""Encode requests, and parse replies, redirects and INFO. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
+
+import hiredis
+
+Address = tuple[str, int]
+Request = Sequence[Any]
+
+
+class NodeReplyError(OSError):
+    """A node has replied with an error, whose text is the message. The connection is still usable."""
+
+
+def encode_requests(requests: Iterable[Request]) -> bytes:
+    """Return `requests` as one pipeline. Their arguments are bytes, text or numbers."""
+    return b"".join([hiredis.pack_command(tuple(request)) for request in requests])
+
+
+def build_login(credentials: Sequence[str]) -> Request:
+    """Return the AUTH request for `credentials`: a password, or a user and a password. They need not be valid UTF-8."""
+    return ["AUTH", *[credential.encode("utf-8", "surrogateescape") for credential in credentials]]
+
+
+class ReplyReader:
+    """Collects the RESP2 replies of one connection. An error reply becomes a `NodeReplyError` object."""
+
+    def __init__(self) -> None:
+        """Start with no input."""
+        self._parser = hiredis.Reader(replyError=NodeReplyError)
+        self._replies: list[Any] = []
+
+    def feed(self, data: bytes) -> None:
+        """Parse `data`, the result of reading from the socket.
+
+        Raises: ConnectionError if `data` is empty, because the node has closed the connection, or is not RESP.
+        """
+        if not data:
+            raise ConnectionResetError("the node has closed the connection")
+        self._parser.feed(data)
+        try:
+            while (reply := self._parser.gets()) is not False:
+                self._replies.append(reply)
+        except hiredis.ProtocolError as error:
+            raise ConnectionError(f"it does not answer as a Redis server: {error}") from None
+
+    def take(self, count: int) -> list[Any] | None:
+        """Remove and return the next `count` replies, or return None if they have not all arrived."""
+        if len(self._replies) < count:
+            return None
+        replies, self._replies = self._replies[:count], self._replies[count:]
+        return replies
+
+
+class Redirection(NamedTuple):
+    """A MOVED or ASK error. After ASK, the request must follow ASKING, and the slot's owner has not changed."""
+
+    target: Address
+    is_ask: bool
+
+
+def parse_redirection(error: NodeReplyError, sender: Address) -> Redirection | None:
+    """Return where `error` redirects to, or None if it is no redirect. An unknown host means the host of `sender`."""
+    text = str(error)
+    if not text.startswith(("MOVED ", "ASK ")):
+        return None
+    host, _, port = text.split()[-1].rpartition(":")
+    return Redirection((sender[0] if host in ("", "?") else host, int(port)), text.startswith("ASK "))
+
+
+def reply_to_text(reply: Any) -> str:
+    """Convert a reply to a string, decoding bytes as UTF-8 with replacement characters."""
+    return reply.decode("utf-8", "replace") if isinstance(reply, bytes) else str(reply)
+
+
+def parse_info_fields(reply: Any) -> dict[str, str]:
+    """Parse the `name:value` lines of an INFO or CLUSTER INFO reply into a dict."""
+    pairs = (line.partition(":") for line in reply_to_text(reply).splitlines() if ":" in line)
+    return {name: value for name, _, value in pairs}
