@@ -294,14 +294,19 @@ def _check_vote_timeouts(core: ClusterCore, now_ms: int) -> None:
 
 
 def _has_lost_manual_election(core: ClusterCore) -> bool:
-    """Return whether a node of another shard has won the epoch of this manual election, whose votes are overdue.
+    """Return whether this manual election's votes are overdue, and a replica of another shard has won or split them.
 
-    Writes are paused meanwhile, so the next attempt does not wait for the usual delay.
+    Writes are paused meanwhile, so the next attempt does not wait for the usual delay. After a split, the replicas try
+    again one tick apart, in the order of their IDs.
     """
-    election = core.election
-    is_overdue = election.is_manual and core.gossip.caught_up_ms - election.due_ms >= TICK_MS
-    has_attempts_left = 0 < election.attempts < QUICK_ATTEMPTS
-    return is_overdue and has_attempts_left and any(each.config_epoch == election.epoch for each in core.members.values())
+    election, members = core.election, core.members.values()
+    waited_ms = core.gossip.caught_up_ms - election.due_ms
+    if not election.is_manual or waited_ms < TICK_MS or not 0 < election.attempts < QUICK_ATTEMPTS:
+        return False
+    if any(each.config_epoch == election.epoch for each in members):
+        return True
+    rivals_ahead = sum(each.id < core.myself.id and each.vote_requested_ms >= election.due_ms - TICK_MS for each in members)
+    return core.rival_election_epoch >= election.epoch and waited_ms >= TICK_MS * (1 + rivals_ahead)
 
 
 def _has_rivals(core: ClusterCore) -> bool:

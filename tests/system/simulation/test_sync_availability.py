@@ -7,9 +7,11 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import in_sync_set, sync_epochs, sync_waits
+from hashslot.cluster import elections, epochs, in_sync_set, lease, sync_epochs, sync_waits, voting
+from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DropSilentLink
 from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.gossip.members import Member
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
 from hashslot.simulation.network import NetworkFaults
 from tests.system.simulation.fault_nodes import FaultRunNode
@@ -55,6 +57,26 @@ def test_planned_failovers_need_no_answer_from_failed_replicas(shards: int) -> N
         shard.world.run_until(lambda hosts=successors: all(map(is_active, hosts)), 3 * TIMEOUT_MS)
         assert shard.write(successors[0]) and shard.has_all_acknowledged(successors[0])
         shard.world.run(3 * TIMEOUT_MS)
+
+
+def test_manual_failovers_that_split_the_votes_end_before_a_lease_is_lost() -> None:
+    shard = Shard(shards=2)
+    primaries, successors = [shard.primary, *shard.voters], [replicas[0] for replicas in shard.list_replicas()]
+    with patch.object(elections, "_request_votes_when_due"):  # Both primaries agree before either replica asks for votes.
+        for host in successors:
+            shard.fail_over(host)
+        shard.world.run(20)
+    epoch = shard.primary.cluster.current_epoch + 1
+    with (
+        patch.object(epochs, "next_election_epoch", return_value=epoch),
+        patch.object(voting, "_denial_reason", deny_own_replica),
+    ):
+        shard.world.run_until(lambda: all(host.cluster.last_vote_epoch == epoch for host in primaries), TIMEOUT_MS)
+    shard.world.run_until(lambda: all(map(is_active, successors)), TIMEOUT_MS // lease.SUCCESSOR_WAIT_DIVISOR + 100)
+
+
+def deny_own_replica(core: ClusterCore, candidate: Member, *_: object) -> str:
+    return "the other request came first" if candidate.primary is core.myself else ""
 
 
 def test_manual_failover_waits_for_the_removal_of_a_stalled_sibling_and_loses_no_reply() -> None:
