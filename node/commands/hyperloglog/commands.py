@@ -67,9 +67,11 @@ def pfadd(ctx: Context, args: Args) -> Reply:
         ctx.set(key, buffer)
         updated = 1
     sparse_max = ctx.node.config.hll_sparse_max_bytes
+    original = bytes(buffer) if hll.is_sparse(buffer) else None
     try:
         updated += add_all(buffer, args[2:], sparse_max)
     except hll.CorruptedError:
+        buffer[:] = original or buffer  # A failed command is not propagated, so it must not keep its earlier elements.
         raise CommandError(_CORRUPTED) from None
     if not updated:
         return 0

@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from hashslot.node.engine.errors import CommandError
 from hashslot.node.types import hyperloglog as hll
 from tests.support.harness import Harness, record_events
 
@@ -102,3 +103,14 @@ def test_merge_searches_the_opcodes_only_for_registers_that_change(redis: Harnes
     monkeypatch.setattr(hll.SparseWriter, "raise_register", lambda self, index, value: raised.append(index))
     redis.run("PFMERGE", "k", "other")
     assert raised == [hll.hash_element(b"new")[0]]
+
+
+def test_pfadd_that_finds_a_corrupt_value_changes_nothing() -> None:
+    """The command is not propagated, so a change would leave the replicas with another value."""
+    redis = Harness()
+    half = b"HYLL\x01" + bytes(11) + b"\x5f\xff"  # Sparse, with a run of 8,192 empty registers instead of 16,384.
+    redis.run("SET", "h", half)
+    for numbers in (range(20), range(19, -1, -1)):
+        with pytest.raises(CommandError, match="INVALIDOBJ"):
+            redis.run("PFADD", "h", *map(str, numbers))
+    assert redis.run("GET", "h") == half
