@@ -11,6 +11,7 @@ its `maxmemory`, the batches go one at a time, and each is opened only if its ke
 from __future__ import annotations
 
 import threading
+import time
 from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -35,6 +36,7 @@ MAX_WORKERS = 8
 _POLL_S = 0.2
 _TIGHT_MARGIN = 2.0
 """Memory is tight if the target has no room for this many times the estimated size of the keys."""
+_SETSLOT_ATTEMPTS, _SETSLOT_RETRY_S = 10, 0.1
 _BATCH_SAMPLE_KEYS = 1000
 _BUFFER_BYTES = 1 << 20
 """The most memory that is set aside for the target's input buffer, which holds the same keys once more."""
@@ -228,9 +230,18 @@ class _BatchWorker:
 def send_setslot(connection: AdminConnection, slots: Sequence[int], *args: CommandArg) -> None:
     """Run `CLUSTER SETSLOT <slot> <args>` for each of `slots` in one pipeline.
 
+    A node that is checking whether it still owns its slots, as after a jump of the clock, is asked again for a while.
+
     Raises: ErrorReply if the node refuses one.
     """
-    raise_first_error(connection.execute_many(_build_setslot_commands(slots, *args)))
+    for attempts_left in reversed(range(_SETSLOT_ATTEMPTS)):
+        replies = connection.execute_many(_build_setslot_commands(slots, *args))
+        refused = {slot: reply for slot, reply in zip(slots, replies, strict=True) if isinstance(reply, ErrorReply)}
+        if not refused or not attempts_left or not all("may be in progress" in reply.text for reply in refused.values()):
+            raise_first_error(refused.values())
+            return
+        slots = list(refused)
+        time.sleep(_SETSLOT_RETRY_S)
 
 
 def _build_setslot_commands(slots: Sequence[int], *args: CommandArg) -> list[Sequence[CommandArg]]:
@@ -239,7 +250,7 @@ def _build_setslot_commands(slots: Sequence[int], *args: CommandArg) -> list[Seq
 
 
 def announce_owner(cluster: RemoteCluster, slots: Sequence[int], owner: NodeId, informed: set[NodeId]) -> None:
-    """Tell the reachable primaries that `owner` owns `slots`, with CLUSTER SETSLOT NODE.
+    """Notify the reachable primaries that `owner` owns `slots`, with CLUSTER SETSLOT NODE.
 
     Skips the nodes in `informed` and those that already know. Errors are ignored, since gossip will spread the new
     owner anyway.

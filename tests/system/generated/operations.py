@@ -289,7 +289,13 @@ class Operations(Operator):
         return True
 
     def turn_on_sync_mode(self) -> bool:
-        return not self.world.is_synchronous and self._set_everywhere("sync-eligible", "yes")
+        if self.world.is_synchronous:
+            return False
+        self._set_everywhere("sync-eligible", "yes")
+        if len(self.list_primaries()) < 3 and self._list_stopped():  # A majority needs the shard of the stopped node.
+            self.world.actors.sleep(3)
+            self.start_stopped_nodes()
+        return True
 
     def delete_all_keys(self) -> bool:
         world, command = self.world, self.random.choice(("FLUSHALL", "FLUSHDB", "CLUSTER FLUSHSLOT"))
