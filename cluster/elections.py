@@ -306,7 +306,8 @@ def _has_lost_manual_election(core: ClusterCore) -> bool:
     if any(each.config_epoch == election.epoch for each in members):
         return True
     rivals_ahead = sum(each.id < core.myself.id and each.vote_requested_ms >= election.due_ms - TICK_MS for each in members)
-    return core.rival_election_epoch >= election.epoch and waited_ms >= TICK_MS * (1 + rivals_ahead)
+    is_split = election.is_contested and bool(election.voters)  # Without any vote, the voters may only be slow.
+    return is_split and waited_ms >= TICK_MS * (1 + rivals_ahead)
 
 
 def _has_rivals(core: ClusterCore) -> bool:

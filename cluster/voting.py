@@ -76,6 +76,7 @@ def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, lin
     the vote.
     """
     core.rival_election_epoch = max(core.rival_election_epoch, header.current_epoch)
+    core.election.is_contested |= header.current_epoch == core.election.epoch
     candidate.vote_requested_ms = now_ms
     if not core.myself.is_voter:
         _record_request_as_replica(core, candidate, header, now_ms)

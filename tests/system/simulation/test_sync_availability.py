@@ -66,11 +66,10 @@ def test_manual_failovers_that_split_the_votes_end_before_a_lease_is_lost() -> N
         for host in successors:
             shard.fail_over(host)
         shard.world.run(20)
-    epoch = shard.primary.cluster.current_epoch + 1
-    with (
-        patch.object(epochs, "next_election_epoch", return_value=epoch),
-        patch.object(voting, "_denial_reason", deny_own_replica),
-    ):
+    epoch = epochs.next_election_epoch(shard.primary.cluster)
+    with patch.object(voting, "_denial_reason", deny_own_replica):
+        for host in successors:  # Any event makes it ask.
+            host.apply_effects(host.cluster.check_lease(shard.world.now_ms))
         shard.world.run_until(lambda: all(host.cluster.last_vote_epoch == epoch for host in primaries), TIMEOUT_MS)
     shard.world.run_until(lambda: all(map(is_active, successors)), TIMEOUT_MS // lease.SUCCESSOR_WAIT_DIVISOR + 100)
 
