@@ -13,15 +13,13 @@ from typing import Any
 
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import NodeReplyError
+from hashslot.client.replies import NodeReplyError, is_connection_refusal
 from hashslot.cluster.admin.observed import HostPort
 
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
 _MAX_PIPELINE = 1024
 """The most requests in flight to one node. More could fill the socket buffers on both sides."""
 _POLL_S = 0.05
-_CONNECTION_REFUSALS = ("NOAUTH", "ERR max number of clients")
-"""Errors that concern the whole connection, and not the request that they answer."""
 
 _HOST_AND_PORT = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<name>[^\[\]]*?)):(?P<port>[0-9]{1,5})")
 
@@ -138,7 +136,7 @@ class AdminConnection:
         try:
             replies = self._ensure_connected().execute_all(requests)
             for reply in replies:
-                if isinstance(reply, NodeReplyError) and str(reply).startswith(_CONNECTION_REFUSALS):
+                if is_connection_refusal(reply):
                     raise reply
         except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
             self.close()

@@ -8,7 +8,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from hashslot.client.replies import Address, NodeReplyError, ReplyReader, Request, build_login, encode_requests
+from hashslot.client.replies import (
+    Address,
+    NodeReplyError,
+    ReplyReader,
+    Request,
+    build_login,
+    encode_requests,
+    is_connection_refusal,
+)
 
 if TYPE_CHECKING:
     import ssl
@@ -78,9 +86,18 @@ class BlockingConnection:
         return replies
 
     def _read_replies(self, count: int) -> list[Any]:
-        """Read and return the next `count` replies, including errors."""
-        while (replies := self._reader.take(count)) is None:
-            self._reader.feed(self._socket.recv(65_536))
+        """Read and return the next `count` replies, including errors.
+
+        Raises: NodeReplyError if the node has refused the connection with one error, as at `maxclients`, and closed it.
+        """
+        try:
+            while (replies := self._reader.take(count)) is None:
+                self._reader.feed(self._socket.recv(65_536))
+        except ConnectionResetError:
+            (first,) = self._reader.take(1) or [None]
+            if is_connection_refusal(first):
+                raise first from None
+            raise
         return replies
 
     def close(self) -> None:

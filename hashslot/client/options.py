@@ -22,11 +22,12 @@ class TlsOptions:
         files: A path for each of the `TLS_FILE_OPTIONS` that is given.
         verifies: "host" checks the node's certificate and its host name, also against the system's authorities.
             "authority" checks only who has signed it, and "nothing" accepts any certificate.
+        key_password: The password of an encrypted key. With None, OpenSSL prompts for it.
     """
 
     files: Mapping[str, str] = field(default_factory=dict)
     verifies: Literal["host", "authority", "nothing"] = "host"
-    key_password: str = field(default="", repr=False)
+    key_password: str | None = field(default=None, repr=False)
 
     @cached_property
     def context(self) -> ssl.SSLContext:
@@ -41,7 +42,7 @@ class TlsOptions:
         elif self.verifies == "host" and ("cacert" in files or "cacertdir" in files):
             context.load_default_certs()
         if "cert" in files:
-            context.load_cert_chain(files["cert"], files.get("key"), lambda: self.key_password)
+            context.load_cert_chain(files["cert"], files.get("key"), self.key_password)
         return context
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeGuard
 
 import hiredis
 
@@ -13,6 +13,11 @@ Request = Sequence[Any]
 
 class NodeReplyError(OSError):
     """A node has replied with an error, whose text is the message. The connection is still usable."""
+
+
+def is_connection_refusal(reply: object) -> TypeGuard[NodeReplyError]:
+    """Return whether `reply` is an error that concerns the whole connection, and not the request that it answers."""
+    return isinstance(reply, NodeReplyError) and str(reply).startswith(("NOAUTH", "DENIED", "ERR max number of clients"))
 
 
 def encode_requests(requests: Iterable[Request]) -> bytes:

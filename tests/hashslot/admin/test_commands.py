@@ -20,7 +20,7 @@ import pytest
 from redis.cluster import RedisCluster
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminConnection
+from hashslot.admin.connection import AdminConnection, NodeUnreachable
 from hashslot.admin.resharding import parse_slot_list
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.layout import PlannedShard
@@ -337,6 +337,21 @@ def test_added_node_receives_the_function_libraries(mixed: NamedPrimaries) -> No
     mixed.assert_healthy()
 
 
+def test_node_that_refuses_the_connection_is_reported_with_its_reason() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+
+        def refuse() -> None:
+            with listening.accept()[0] as client:
+                client.recv(4096)
+                client.sendall(b"-ERR max number of clients reached\r\n")
+
+        thread = threading.Thread(target=refuse)
+        thread.start()
+        with pytest.raises(NodeUnreachable, match="max number of clients reached"):
+            AdminConnection(HostPort(*listening.getsockname()), ConnectOptions()).execute_many([["PING"], ["PING"]])
+        thread.join(10)
+
+
 def test_loading_error_is_retried() -> None:
     """A node that has lost its last slot becomes a replica of the new owner, and may be loading when it is queried."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
@@ -344,8 +359,7 @@ def test_loading_error_is_retried() -> None:
         def answer() -> None:
             with listening.accept()[0] as client:
                 for reply in (b"-LOADING Redis is loading\r\n", b"-LOADING Redis is loading\r\n", b":7\r\n"):
-                    while not (asked := client.recv(4096)).endswith(b"DBSIZE\r\n"):
-                        client.sendall(b"+OK\r\n" * asked.count(b"SETINFO"))
+                    assert client.recv(4096).endswith(b"DBSIZE\r\n")
                     client.sendall(reply)
 
         thread = threading.Thread(target=answer)
