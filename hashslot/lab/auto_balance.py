@@ -25,7 +25,7 @@ class BalancerSwitch:
     """
 
     def __init__(self, access: ConnectOptions, add_event: Callable[[str, str], None]) -> None:
-        """Create the switch in the off position. `add_event` receives the kind and text of each timeline event."""
+        """Start with no balancer running. It will log in with `access`, and report its work to `add_event(kind, text)`."""
         self._access = access
         self._add_event = add_event
         self._balancer: Balancer | None = None

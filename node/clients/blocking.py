@@ -148,7 +148,7 @@ class BlockedClients:
             self._io.call_later(max(0, time_ms - self._context.now_ms) + 1, self.check_timeouts)
 
     def _schedule_next_tick(self) -> None:
-        """Schedule `tick` for the earliest deadline or retry time of all blocked requests."""
+        """Set the timer for the next blocked request that times out, or that asked to run again (XREADGROUP CLAIM)."""
         times = [ms for waiter in self._by_client.values() for ms in (waiter.deadline_ms, waiter.retry_ms) if ms is not None]
         self.next_due_ms = LLONG_MAX
         self._schedule_tick(min(times, default=LLONG_MAX))

@@ -641,8 +641,8 @@ class SlotMigrations:
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
         """Return whether the request of `client` must wait because it may write to a slot that a migration has paused.
 
-        In a synchronous shard, reads wait too while the slot changes hands. A True result also arranges for the waiting
-        clients to be resumed when a pause ends.
+        With synchronous replication, reads wait too, from when the target may take the slot until its owner is known.
+        A True result also arranges for the waiting clients to be resumed when a pause ends.
         """
         if not self.paused_slots or client.is_primary or client.is_replica:
             return False

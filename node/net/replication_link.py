@@ -184,7 +184,10 @@ class _PrimaryConnection(asyncio.Protocol):
             self._schedule_stall_check()
 
     def _catch_up_if_stalled(self) -> None:
-        """If this process has just stalled, hold all output and read the stream without waiting for it to be applied."""
+        """If this process has just not run for a while, send the primary nothing until the piled-up stream has been read.
+
+        The host of a killed primary would answer an acknowledgement with a reset, and discard that stream.
+        """
         if self._held_output is None and time.monotonic() > self._stall_check_due_s + _STALL_S:
             self._link.replica_side.on_stalled(round((time.monotonic() - self._stall_check_due_s) * 1000))
             self._held_output, self._has_new_input = [], True

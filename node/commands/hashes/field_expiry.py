@@ -1,6 +1,6 @@
 """Hash field expiry commands of Redis 7.4 and 8 (https://redis.io/docs/data-types/hashes/).
 
-Expired fields are deleted at the start of each event-loop iteration (`Node.expire_fields`), so commands do not have to
+Expired fields are deleted at the start of each event-loop iteration (`ActiveExpiry`), so commands do not have to
 delete them. Changes are propagated as HPEXPIREAT, HPERSIST and HDEL. Where Valkey 9 differs from Redis (error texts,
 HSETEX NX), we follow Redis.
 """

@@ -55,11 +55,11 @@ def set_clock(ctx: Context, state: ClockState) -> None:
         before_ms = ctx.now_ms
         injector.clock.set_state(state)
         node.baselines.clean_marker = ()  # Expiry does not count as a change.
-        node.io.clock_ms()
-        _adjust_stored_times(node, node.now_ms - before_ms)
-        node.key_access.tick()
-        if node.now_ms > before_ms:
-            with ctx.save_selection():
+        with ctx.save_selection():
+            node.io.clock_ms()
+            _adjust_stored_times(node, node.now_ms - before_ms)
+            node.key_access.tick()
+            if node.now_ms > before_ms:
                 _expire_all_due(node)
                 node.blocking.check_timeouts()
     if state.real_timeouts:

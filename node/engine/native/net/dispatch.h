@@ -30,7 +30,7 @@ bool dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv
  * propagates join the current transaction. */
 PyObject *enter_python(Call *call);
 
-/* Reload the state that Python code may have changed, such as the client's database and `Node.propagation_targets`. */
+/* Reload the state that Python code may have changed, such as the client's database and `Propagator.targets`. */
 void leave_python(Call *call);
 
 /* End the handler of a script that continues in Python, which resolves `deferred`, a `Deferred`, with the reply. Call this
