@@ -68,8 +68,9 @@ def test_manual_failovers_that_split_the_votes_end_before_a_lease_is_lost() -> N
         shard.world.run(20)
     epoch = epochs.next_election_epoch(shard.primary.cluster)
     with patch.object(voting, "_denial_reason", deny_own_replica):
-        for host in successors:  # Any event makes it ask.
-            host.apply_effects(host.cluster.check_lease(shard.world.now_ms))
+        requests = [host.cluster.check_lease(shard.world.now_ms) for host in successors]  # Any event makes it ask.
+        for host, effects in zip(successors, requests, strict=True):
+            host.apply_effects(effects)
         shard.world.run_until(lambda: all(host.cluster.last_vote_epoch == epoch for host in primaries), TIMEOUT_MS)
     shard.world.run_until(lambda: all(map(is_active, successors)), TIMEOUT_MS // lease.SUCCESSOR_WAIT_DIVISOR + 100)
 
