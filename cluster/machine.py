@@ -463,8 +463,11 @@ class ClusterMachine(ClusterCore):
 
     def publish(self, channel: bytes, message: bytes, sharded: bool) -> list[Effect]:
         """Forward a local PUBLISH to all other nodes, or only to this shard if `sharded`. Return the effects."""
-        shard_primary = self.shard_primary(self.myself)
-        receivers = [shard_primary, *shard_primary.replicas] if sharded else self.gossip.members.all_members
+        receivers = self.gossip.members.all_members
+        if sharded:
+            # Just after a failover, a replica may still be listed under the old primary. Redis 7.0 has no shard IDs.
+            primary, shard_id = self.shard_primary(self.myself), self.myself.shard_id
+            receivers = [each for each in receivers if each.shard_id == shard_id or primary in (each, each.primary)]
         full: Publish | None = None
         light = LightPublish(channel, message, sharded)
         for member in receivers:

@@ -201,6 +201,8 @@ def test_published_messages_go_to_all_nodes_or_only_the_shard() -> None:
     assert sent.keys() == set(links.values())
     (only,) = cluster.publish(b"c", b"m", True)
     assert isinstance(only, SendMessage) and only.link == links[D], "shard channels stay in the shard"
+    cluster.members[C].shard_id = cluster.myself.shard_id  # As if its new primary were not known yet.
+    assert {effect.link for effect in cluster.publish(b"c", b"m", True)} == {links[C], links[D]}
     delivered = effects_of_type(OutboundPeer(cluster, B).send(Publish(header(B, 2), b"c", b"m", True)), DeliverPublish)
     assert delivered == [DeliverPublish(b"c", b"m", True)]
 
