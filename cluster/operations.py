@@ -228,6 +228,12 @@ class ClusterOperations:
         if self._core.myself.is_replica and not from_primary:
             raise ClusterError("ERR Please use SETSLOT only with masters.")
 
+    def is_move_finished(self, request: SetSlotRequest) -> bool:
+        """Return whether `request` would open a slot for a move that, by this node's slot map, has already happened."""
+        core = self._core
+        is_own = core.slot_owner(request.slot) is core.shard_primary(core.myself)
+        return request.action is (SlotAction.IMPORTING if is_own else SlotAction.MIGRATING)
+
     def validate_setslot(
         self, request: SetSlotRequest, has_keys_in_slot: bool, *, from_primary: bool = False
     ) -> Member | None:

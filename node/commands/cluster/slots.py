@@ -154,6 +154,8 @@ def setslot(ctx: Context, args: Args) -> Reply:
         slot = parse_slot(args[2])
         check_no_atomic_migration(ctx, slot)
         order, options_index = _parse_setslot_action(slot, args)
+        if from_primary and operations.is_move_finished(order):
+            return OK  # After a restart, nodes.conf can be newer than the data from which the stream continues.
         operations.validate_setslot(order, _has_keys_in_slot(ctx, slot), from_primary=from_primary)
     except ClusterError as error:
         raise CommandError(str(error)) from None

@@ -16,7 +16,7 @@ from tests.system.generated.plan import FAULTS, LISTENERS, PLANNED_OPERATIONS, P
 from tests.system.generated.requests import TEMPLATES
 from tests.system.generated.runner import Runner, describe_failure, reduce_plan
 
-SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127, 800037, 800076, 3000111, 5000086, 6000135, 6000167)
+SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127, 800037, 800076, 3000111, 5000086, 6000135, 6000167, 6400146)
 PROCESS_SEEDS = (7,)
 
 _WITHOUT_TEMPLATE = {
