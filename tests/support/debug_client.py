@@ -20,7 +20,7 @@ class DebugClient:
         self._commands: deque[bytes] = deque()
         self.output = b""
         self.apart = False
-        redis.node.script_debugging.sessions = self
+        redis.node.script_debugging.attach_host(self)
 
     def start_session(self, client: Client, session: DebugSession, reply: Deferred, *, forked: bool) -> None:
         self.apart = forked
