@@ -55,9 +55,12 @@ def test_debugging_is_rejected_on_a_system_without_fork(redis: Harness, monkeypa
 
 
 def test_forked_session_does_not_propagate(redis: Harness) -> None:
-    redis.node.replication.is_feeding = True
-    DebugClient(redis).run_session([["c"], ["c"]], "EVAL", SCRIPT, 0)
-    assert not redis.node.replication.is_feeding
+    replication, script = redis.node.replication, "redis.call('set', 'k', 'v')"
+    replication.open_backlog()
+    DebugClient(redis).run_session([["c"]], "EVAL", script, 0)
+    assert redis.run("GET", "k") == b"v" and replication.offset == 0
+    DebugClient(redis).run_session([["c"]], "EVAL", script, 0, mode="sync")
+    assert replication.offset > 0
 
 
 def test_help_lists_every_command(redis: Harness) -> None:
