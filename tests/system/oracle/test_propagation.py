@@ -109,7 +109,9 @@ _SLACK_MS = 1500
 def stream(request: pytest.FixtureRequest) -> Iterator[ReplicationStreamReader]:
     server: ServerProcess = request.getfixturevalue("servers").get_server("redis")
     stream = ReplicationStreamReader(server)
+    stream.capture(b"DEBUG", b"SET-ACTIVE-EXPIRE", b"0")  # Otherwise a key's DEL may come before the command that reads it.
     yield stream
+    stream.capture(b"DEBUG", b"SET-ACTIVE-EXPIRE", b"1")
     stream.close()
 
 
