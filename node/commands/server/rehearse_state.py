@@ -156,19 +156,19 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
     data, saved_ms = baselines.checkpoint or (baselines.data, baselines.data_ms)
     if not saved_ms or not _handles_data(ctx):
         raise CommandError("ERR This node has no checkpoint as a primary. Send REHEARSE CHECKPOINT before the writes.")
-    position, changed = (ctx.database, ctx.slot), _find_changed_keys(ctx, data, saved_ms)
-    for database, key in changed:
-        ctx.select_slot(database, database.get_slot(key))
-        if key in database.get_mapping(key):
-            ctx.discard(key)
-        node.propagator.propagate(database, [b"DEL", key])
-        if saved := data.keys.get(database.index, {}).get(key):
-            slot, value, ttl_ms = saved
-            expiry_ms = None if ttl_ms is None else saved_ms + ttl_ms
-            _store_copy(database, key, slot, value, expiry_ms)
-            payload = dump(value, build_save_options(node))
-            node.propagator.propagate(database, [b"RESTORE", key, b"%d" % (expiry_ms or 0), payload, b"ABSTTL"])
-    ctx.select_slot(*position)
+    with ctx.save_selection():
+        changed = _find_changed_keys(ctx, data, saved_ms)
+        for database, key in changed:
+            ctx.select_slot(database, database.get_slot(key))
+            if key in database.get_mapping(key):
+                ctx.discard(key)
+            node.propagator.propagate(database, [b"DEL", key])
+            if saved := data.keys.get(database.index, {}).get(key):
+                slot, value, ttl_ms = saved
+                expiry_ms = None if ttl_ms is None else saved_ms + ttl_ms
+                _store_copy(database, key, slot, value, expiry_ms)
+                payload = dump(value, build_save_options(node))
+                node.propagator.propagate(database, [b"RESTORE", key, b"%d" % (expiry_ms or 0), payload, b"ABSTTL"])
     node.expiry.update_next_field_expiry()
     node.rdb_saver.count_changes(len(changed))
     return len(changed)
