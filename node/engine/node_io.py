@@ -1,4 +1,4 @@
-"""What a node needs from the process around it. `net/server.py` implements it, and tests replace it with a fake."""
+"""A node's interface to the network, timers, clocks and threads. `net/server.py` implements it, and tests fake it."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ class ReplicaLinkState(Enum):
 
 
 class LinkEvent(Enum):
-    """What can happen to the link."""
+    """An event that changes the state of the link."""
 
     ATTEMPT = "an attempt to connect begins"
     OPEN = "the connection opens"

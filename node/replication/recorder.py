@@ -1,4 +1,4 @@
-"""What replication needs from the AOF, which is built on top of it."""
+"""The interface through which the AOF receives the replication stream."""
 
 from __future__ import annotations
 
