@@ -68,6 +68,19 @@ def plan_topology(addresses: Sequence[Address], replicas: int, random: RandomSou
     return planned
 
 
+def plan_zones(nodes: int, replicas: int, zones: int) -> list[str]:
+    """Return the availability zone of each node that `plan_topology` plans: "zone-1" to "zone-`zones`".
+
+    The primaries take the zones in turn, and each replica takes the zone after that of the previous node of its shard.
+
+    Raises: TopologyError if `zones` is less than 1.
+    """
+    if zones < 1:
+        raise TopologyError("the number of zones must be at least 1")
+    primaries = max(1, nodes // (replicas + 1))
+    return [f"zone-{sum(divmod(index, primaries)) % zones + 1}" for index in range(nodes)]
+
+
 def build_saved_state(planned: Sequence[PlannedNode], myself: NodeId) -> SavedState:
     """Return the nodes.conf state with which the node `myself` starts in the `planned` cluster."""
     nodes = tuple(_build_saved_node(node, myself) for node in planned)

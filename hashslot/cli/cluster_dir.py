@@ -36,7 +36,8 @@ class ClusterManifest(Struct, frozen=True):
     """The contents of cluster.json.
 
     `options` are the command-line options for all nodes, `members` are the nodes of the first start, and `tls` is
-    whether the cluster uses TLS.
+    whether the cluster uses TLS. `zones` is the number of availability zones or 0, and `node_zones` holds each node's
+    zone by its port.
     """
 
     nodes: int
@@ -46,6 +47,8 @@ class ClusterManifest(Struct, frozen=True):
     options: tuple[str, ...] = ()
     members: tuple[dict[str, Any], ...] = ()
     tls: bool = False
+    zones: int = 0
+    node_zones: dict[int, str] = {}
 
 
 class StoredMember(Struct, frozen=True):
@@ -96,7 +99,7 @@ def read_manifest(directory: Path) -> ClusterManifest | None:
         options = tuple(map(str, data.get("options", ())))  # Absent in files written before 0.1.0.
         tls = bool(data.get("tls"))
         fields = {**data, "options": options, "members": members, "tls": tls}
-        return convert(fields, ClusterManifest, strict=False)
+        return convert(fields, ClusterManifest, strict=False, str_keys=True)
     except KeyError as error:
         raise CorruptManifestError(f"{error} is missing") from error
     except (ValueError, TypeError, OverflowError, ValidationError) as error:
@@ -118,6 +121,7 @@ def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
         "options": manifest.options,
         "members": manifest.members,
         "tls": manifest.tls,
+        **({"zones": manifest.zones, "node_zones": manifest.node_zones} if manifest.zones else {}),
     }
     write_atomically(directory / MANIFEST_FILE, json.dumps(data, indent=2).encode() + b"\n", 0o600)
 

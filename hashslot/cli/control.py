@@ -100,7 +100,13 @@ def _describe_cluster(launcher: Launcher) -> dict[str, Any]:
     """Return the fields that every reply has: the nodes, their logs, the directory, the TLS files and the time."""
     return {
         "nodes": [
-            {"id": child.id, "host": child.address.ip, "port": child.address.port, "pid": child.pid}
+            {
+                "id": child.id,
+                "host": child.address.ip,
+                "port": child.address.port,
+                "pid": child.pid,
+                "zone": launcher.get_zone(child),
+            }
             for child in launcher.children
         ],
         "logs": [child.log_path for child in launcher.children],
@@ -122,19 +128,22 @@ def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
         yield json.loads(line)
 
 
-def execute_command(launcher: Launcher, do: str, node: int = 0, options: Sequence[str] = ()) -> dict[str, Any]:
+def execute_command(
+    launcher: Launcher, do: str, node: int = 0, options: Sequence[str] = (), zone: str = ""
+) -> dict[str, Any]:
     """Execute the control command `do` on the node with index `node`, and return the fields of the JSON reply.
 
-    The commands are "add", "kill", "start" (with the additional arguments `options`), "stop" (SIGSTOP), "continue",
-    "status" (notice nodes that have exited), "keep" (copy every node's RDB file to kept.rdb) and "renew" (restart all
-    nodes from those copies). The reply also has "command", the command line of a node that was added or started.
+    The commands are "add" (in the availability `zone`), "kill", "start" (with the additional arguments `options`), "stop"
+    (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep" (copy every node's RDB file to kept.rdb) and
+    "renew" (restart all nodes from those copies). The reply also has "command", the command line of a node that was
+    added or started.
 
     Raises: LaunchError if the command is unknown or fails.
     """
     child = launcher.children[node]
     command = ""
     if do == "add":
-        command = format_node_command(launcher.build_node_arguments(launcher.add_node()))
+        command = format_node_command(launcher.build_node_arguments(launcher.add_node(zone)))
     elif do == "kill":
         launcher.kill_node(child)
     elif do == "start":

@@ -32,7 +32,7 @@ from hashslot.cli.cluster_dir import ClusterManifest, StoredMember
 from hashslot.cli.readiness import ReadinessCheck, StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.cli.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
+from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.node.engine.choice import preload_engine
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
@@ -84,6 +84,8 @@ class LaunchOptions(Struct):
     directory: Path | None = None
     tls: bool | None = None
     """Use TLS for all connections, with generated certificates."""
+    zones: int | None = None
+    """The number of availability zones over which the nodes of each shard are spread."""
     restart: bool = False
     with_parent: bool = False
     """Stop when the process that started the launcher exits."""
@@ -152,13 +154,17 @@ class Launcher(NodeSupervisor):
         requested = self._requested
         if requested.nodes is not None and requested.nodes < 1:
             raise LaunchError("A cluster needs at least one node. Use --nodes 1 or more.")
+        if requested.zones is not None and requested.zones < 1:
+            raise LaunchError("The number of zones must be at least 1.")
         stored = self._open_directory()
         if stored is None:
             nodes = 6 if requested.nodes is None else requested.nodes
             replicas = (1 if nodes >= 6 else 0) if requested.replicas is None else requested.replicas
             port = 7000 if requested.port is None else requested.port
             bind = requested.bind or "127.0.0.1"
-            self._manifest = ClusterManifest(nodes, replicas, port, bind, tuple(requested.options), tls=bool(requested.tls))
+            self._manifest = ClusterManifest(
+                nodes, replicas, port, bind, tuple(requested.options), tls=bool(requested.tls), zones=requested.zones or 0
+            )
         else:
             self._manifest = self._merge_manifest(stored)
         self.settings = self._parse_node_options()
@@ -187,6 +193,11 @@ class Launcher(NodeSupervisor):
         """
         requested = self._requested
         pairs = ((requested.replicas, stored.replicas), (requested.port, stored.port), (requested.bind, stored.bind))
+        if requested.zones not in (None, stored.zones):
+            remedy = f"with --zones {stored.zones}" if stored.zones else "without --zones"
+            raise LaunchError(
+                f"{self.directory} holds a cluster with other zones. Start it {remedy}, or choose another --dir."
+            )
         differs = any(new_value is not None and new_value != old_value for new_value, old_value in pairs)
         if differs or (requested.nodes is not None and requested.nodes < stored.nodes):
             stored_flags = f"--nodes {stored.nodes} --replicas {stored.replicas} --port {stored.port} --bind {stored.bind}"
@@ -295,7 +306,20 @@ class Launcher(NodeSupervisor):
             for node in planned
         )  # fmt: skip
         self._manifest = replace(manifest, members=members)
+        self._assign_zones(self.children)
         return []
+
+    def _assign_zones(self, children: Sequence[ChildNode]) -> None:
+        """Spread the new `children`, whose primaries come first, over the cluster's availability zones, if it has any."""
+        manifest = self._manifest
+        if manifest.zones:
+            zones = plan_zones(len(children), manifest.replicas, manifest.zones)
+            assigned = {child.address.port: zone for child, zone in zip(children, zones, strict=True)}
+            self._manifest = replace(manifest, node_zones=manifest.node_zones | assigned)
+
+    def get_zone(self, child: ChildNode) -> str:
+        """Return the availability zone of `child`, or "" if it has none."""
+        return self._manifest.node_zones.get(child.address.port, "")
 
     def _write_topology(self) -> None:
         """Overwrite each node's nodes.conf with the roles and slots that were planned when the cluster was created."""
@@ -328,6 +352,7 @@ class Launcher(NodeSupervisor):
                 ChildNode(address, self.directory / str(address.port), is_joining=True)
                 for address in self._allocate_addresses(first, extra_count)
             ]
+            self._assign_zones(self.children[-extra_count:])
         return notices
 
     def _allocate_addresses(self, first: int, count: int) -> list[Address]:
@@ -387,8 +412,8 @@ class Launcher(NodeSupervisor):
         if not child.pid:
             self._spawn(child, options)
 
-    def add_node(self) -> ChildNode:
-        """Start and return one more node, which is not yet a member of the cluster.
+    def add_node(self, zone: str = "") -> ChildNode:
+        """Start and return one more node in the availability `zone`. It is not yet a member of the cluster.
 
         Raises: LaunchError if its ports are unavailable.
         """
@@ -399,6 +424,8 @@ class Launcher(NodeSupervisor):
         child = ChildNode(address, self.directory / str(address.port))
         child.directory.mkdir(exist_ok=True)
         self.children.append(child)
+        if zone:
+            self._manifest = replace(self._manifest, node_zones=self._manifest.node_zones | {address.port: zone})
         self._spawn(child)
         return child
 
@@ -430,6 +457,8 @@ class Launcher(NodeSupervisor):
             }
         if child.address.bus_port != child.address.port + BUS_PORT_OFFSET:
             options["cluster-port"] = str(child.address.bus_port)
+        if zone := self.get_zone(child):
+            options["availability-zone"] = zone
         if self.settings.enable_rehearse_command:
             options["rehearse-dir"] = str(self.directory / REHEARSE_DIR)
         if self.settings.requirepass and not self.settings.masterauth:

@@ -31,6 +31,7 @@ class LocalNode(Struct, frozen=True):
     host: str
     port: int
     pid: int
+    zone: str = ""
 
 
 class LocalCluster:

@@ -107,6 +107,7 @@ def main() -> None:
     type=int,
     help="Port of the first node, or 0 for free ports. The cluster bus uses port + 10000.  [default: 7000]",
 )
+@click.option("--zones", type=int, help="Spread the nodes of each shard over this many availability zones.")
 @click.option("--dir", "directory", type=click.Path(path_type=Path), help="Persist the cluster in this directory.")
 @click.option("--bind", help="Address to listen on.  [default: 127.0.0.1]")
 @click.option("--tls/--no-tls", default=None, help="Use TLS for all connections, with generated certificates.")

@@ -42,6 +42,7 @@ class NodeHandle:
         host: The address that clients connect to.
         port: The client port.
         pid: The process ID, or 0 while the node is killed.
+        zone: The availability zone, such as "zone-1", or "" in a cluster without zones.
 
     Example:
         primary = cluster.node("orders")
@@ -53,6 +54,7 @@ class NodeHandle:
     host: str
     port: int
     pid: int
+    zone: str = ""
 
     @property
     def address(self) -> tuple[str, int]:
