@@ -66,6 +66,17 @@ class Flag(IntFlag):
     PROTECTED = 1 << 20
 
 
+_IMPLIED_CATEGORIES = (
+    (int(Flag.WRITE), "write"),
+    (int(Flag.READONLY), "read"),
+    (int(Flag.ADMIN), "admin"),
+    (int(Flag.ADMIN), "dangerous"),
+    (int(Flag.PUBSUB), "pubsub"),
+    (int(Flag.FAST), "fast"),
+    (int(Flag.BLOCKING), "blocking"),
+)
+"""The ACL categories that follow from a command's flags."""
+
 _UNFLAGGED_READS = frozenset(
     ("function|list", "function|dump", "function|stats", "cluster|countkeysinslot", "cluster|getkeysinslot")
 )
@@ -263,19 +274,11 @@ class Command:
     def get_categories(self) -> list[str]:
         """Return the declared ACL categories and those implied by the flags, each with "@" as in COMMAND INFO."""
         names = list(self.acl)
-        implied = (
-            (Flag.WRITE, "write"),
-            (Flag.READONLY, "read"),
-            (Flag.ADMIN, "admin"),
-            (Flag.ADMIN, "dangerous"),
-            (Flag.PUBSUB, "pubsub"),
-            (Flag.FAST, "fast"),
-            (Flag.BLOCKING, "blocking"),
-        )
-        names += [name for flag, name in implied if self.flags & flag and name not in names]
+        flags = int(self.flags)  # IntFlag arithmetic is slow.
+        names += [name for flag, name in _IMPLIED_CATEGORIES if flags & flag and name not in names]
         if "scripting" in names and "read" in names:
             names.remove("read")  # As in Redis, @read does not permit running scripts.
-        if not self.flags & Flag.FAST:
+        if not flags & int(Flag.FAST):
             names.append("slow")
         return ["@" + name for name in names]
 

@@ -25,6 +25,7 @@ from hashslot.node.clients.transactions import TransactionManager
 from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
 from hashslot.node.commands.connection.client import format_client_line
 from hashslot.node.commands.redaction import redact_passwords
+from hashslot.node.commands.server.introspection import encode_command_reply
 from hashslot.node.engine import resp
 from hashslot.node.engine.baseline import Baselines
 from hashslot.node.engine.choice import NATIVE
@@ -78,6 +79,13 @@ def _build_command_table(config: Config) -> CommandTable:
     """Return the command table for `config`, with `rename-command` applied and REHEARSE added if it is enabled."""
     table = CommandTable([*GROUPS, *TEST_ONLY_GROUPS]) if config.enable_rehearse_command else COMMANDS
     return table.with_renames(config.renamed_commands)
+
+
+def warm_command_reply(config: Config) -> None:
+    """Encode the reply to COMMAND for nodes with `config`, so that the nodes that this process forks need not."""
+    table = _build_command_table(config)
+    for protocol in (2, 3):
+        encode_command_reply(table, protocol)
 
 
 class Node:

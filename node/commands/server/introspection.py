@@ -1,8 +1,12 @@
-"""The COMMAND command, which reports the metadata declared beside each handler."""
+"""The COMMAND command, which reports the metadata declared beside each handler.
+
+Every new cluster client sends COMMAND, so each command's entry is encoded only once per process. Metadata never changes.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import cache
 from typing import TYPE_CHECKING
 
 from hashslot.node.commands.help import add_help
@@ -10,7 +14,7 @@ from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.key_flags import find_keys_and_flags
 from hashslot.node.engine.registry import Args, Command, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import OrderedSet, Reply
+from hashslot.node.engine.resp import EncodedReply, OrderedSet, Reply, encode2, encode3
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from hashslot.node.text.glob import compile_glob
 
@@ -20,7 +24,7 @@ if TYPE_CHECKING:
 group = CommandGroup("server")
 
 _HIDDEN_FLAGS = Flag.PROTECTED | Flag.MAY_REPLICATE
-_FLAG_NAMES = [(flag, (flag.name or "").lower()) for flag in Flag if flag & ~_HIDDEN_FLAGS]
+_FLAG_NAMES = [(int(flag), (flag.name or "").lower()) for flag in Flag if flag & ~_HIDDEN_FLAGS]
 
 
 # COMMAND INFO ---------------------------------------------------------------------------------------------------------
@@ -28,7 +32,8 @@ _FLAG_NAMES = [(flag, (flag.name or "").lower()) for flag in Flag if flag & ~_HI
 
 def list_flag_names(command: Command) -> list[str]:
     """Return the command's flags as COMMAND INFO names them."""
-    return [name for flag, name in _FLAG_NAMES if command.flags & flag]
+    flags = int(command.flags)  # IntFlag arithmetic is slow.
+    return [name for flag, name in _FLAG_NAMES if flags & flag]
 
 
 def compute_legacy_key_range(command: Command) -> tuple[int, int, int]:
@@ -89,6 +94,18 @@ def describe_command(command: Command) -> list[object]:
     ]
 
 
+@cache
+def _encode_info_entry(command: Command, protocol: int) -> bytes:
+    """Return the COMMAND INFO entry for `command` in RESP version `protocol`."""
+    return (encode3 if protocol == 3 else encode2)(describe_command(command))
+
+
+def encode_command_reply(commands: Iterable[Command], protocol: int) -> EncodedReply:
+    """Return the array of the COMMAND INFO entries of `commands` in RESP version `protocol`."""
+    entries = [_encode_info_entry(entry, protocol) for entry in commands]
+    return EncodedReply(b"".join([b"*%d\r\n" % len(entries), *entries]))
+
+
 @group.command(
     "COMMAND",
     arity=-1,
@@ -101,7 +118,7 @@ def describe_command(command: Command) -> list[object]:
 )
 def command(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND without a subcommand: reply with the COMMAND INFO entry of every command."""
-    return [describe_command(entry) for entry in ctx.node.commands]
+    return encode_command_reply(ctx.node.commands, ctx.client.resp)
 
 
 @group.command(
@@ -133,7 +150,7 @@ def command_count(ctx: Context, args: Args) -> Reply:
 def command_info(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND INFO: reply with the arity, flags and key specs of the named commands (nil if unknown), or of all."""
     if len(args) == 2:
-        return [describe_command(entry) for entry in ctx.node.commands]
+        return encode_command_reply(ctx.node.commands, ctx.client.resp)
     commands = [ctx.node.commands.find_by_full_name(name) for name in args[2:]]
     return [None if entry is None else describe_command(entry) for entry in commands]
 
@@ -163,6 +180,13 @@ def build_command_docs(command: Command) -> dict[bytes, object]:
             subcommand.name.encode(): build_command_docs(subcommand) for subcommand in command.subcommands.values()
         }
     return docs
+
+
+@cache
+def _encode_docs_entry(command: Command, protocol: int) -> bytes:
+    """Return the name of `command` and its COMMAND DOCS entry in RESP version `protocol`."""
+    encode = encode3 if protocol == 3 else encode2
+    return encode(command.name.encode()) + encode(build_command_docs(command))
 
 
 def _iter_key_spec_indexes(command: Command) -> Iterator[int]:
@@ -210,12 +234,12 @@ def _build_argument_docs(arguments: Iterable[Argument], specs: Iterator[int]) ->
 )
 def command_docs(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND DOCS: reply with the documentation of the named commands, or of all. Unknown names are skipped."""
-    table = ctx.node.commands
-    selected = (
-        list(table)
-        if len(args) == 2
-        else [entry for name in args[2:] if (entry := table.find_by_full_name(name)) is not None]
-    )
+    table, protocol = ctx.node.commands, ctx.client.resp
+    if len(args) == 2:
+        entries = [_encode_docs_entry(entry, protocol) for entry in table]
+        header = b"%%%d\r\n" % len(entries) if protocol == 3 else b"*%d\r\n" % (2 * len(entries))
+        return EncodedReply(b"".join([header, *entries]))
+    selected = [entry for name in args[2:] if (entry := table.find_by_full_name(name)) is not None]
     return {entry.name.encode(): build_command_docs(entry) for entry in selected}
 
 

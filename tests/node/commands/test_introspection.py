@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from hashslot.node.commands.server import introspection
 from hashslot.node.engine.registry import Command
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.runtime.node import COMMANDS, warm_command_reply
 from hashslot.node.text.command_syntax import Argument, parse_syntax
-from tests.support.harness import Harness
+from tests.support.harness import Harness, decode_reply
 
 LOOSE = {"hotkeys|start": -2, "cluster|migrateslots": -4}
 """Valkey's arities that are lower than the syntax requires. The handler reports missing arguments with its own error."""
@@ -48,8 +49,8 @@ def test_every_command_is_listed_described_and_documented() -> None:
     redis = Harness()
     names = [command.name.encode() for command in COMMANDS]
     assert redis.run("COMMAND", "COUNT") == len(names)
-    assert [info[0] for info in redis.run("COMMAND")] == names
-    assert list(redis.run("COMMAND", "DOCS")) == names
+    assert [info[0] for info in decode_reply(redis.run("COMMAND"))] == names
+    assert decode_reply(redis.run("COMMAND", "DOCS"))[::2] == names
     assert len(redis.run("COMMAND", "LIST")) == len(EVERY)
     for protocol in (2, 3):
         for request in (("COMMAND",), ("COMMAND", "DOCS"), ("COMMAND", "INFO")):
@@ -102,3 +103,28 @@ def test_syntax_lines_parse_to_argument_trees(line: str, expected: list[tuple[st
 def test_unclosed_brackets_in_syntax_are_rejected(line: str) -> None:
     with pytest.raises(ValueError, match="X"):
         parse_syntax(line)
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_cached_replies_equal_those_for_named_commands_also_in_multi(protocol: int) -> None:
+    redis = Harness()
+    redis.run("HELLO", protocol)
+    names = [command.name for command in COMMANDS]
+    info, docs = (redis.wire("COMMAND", subcommand, *names, protocol=protocol) for subcommand in ("INFO", "DOCS"))
+    for request in (["MULTI"], ["COMMAND"], ["COMMAND", "INFO"], ["COMMAND", "DOCS"]):
+        redis.run(*request)
+    assert redis.wire("EXEC", protocol=protocol) == b"*3\r\n" + info + info + docs
+
+
+def test_a_script_gets_the_cached_reply_in_its_own_protocol() -> None:
+    redis = Harness()
+    redis.run("HELLO", 3)
+    assert redis.run("EVAL", "return #redis.call('COMMAND', 'DOCS')", 0) == 2 * len(COMMANDS.by_name)
+    assert redis.run("EVAL", "redis.setresp(3) return redis.call('COMMAND', 'DOCS').map.get.map.since", 0) == b"1.0.0"
+
+
+def test_a_new_node_describes_no_command_after_the_reply_has_been_warmed(monkeypatch: pytest.MonkeyPatch) -> None:
+    settings = {"enable-rehearse-command": "yes"}
+    warm_command_reply(Harness(settings=settings).node.config)
+    monkeypatch.delattr(introspection, "describe_command")
+    assert b"rehearse" in Harness(settings=settings).wire("COMMAND")
