@@ -65,6 +65,7 @@ _OLD_MEMBERS = {
         "answered": "on_write_reply",
         "bring_back": "revive_nodes",
         "created": "create_cluster_by_meet",
+        "cut": "partition",
         "disturb": "set_network_faults",
         "host_at": "find_host",
         "longest_ms": "longest_outage_ms",

@@ -6,15 +6,17 @@ It is exported as `hashslot.simulate.Cluster`.
 from __future__ import annotations
 
 from bisect import bisect
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from itertools import accumulate
 from random import Random
 from typing import Any
 
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.settings import MachineSettings
-from hashslot.cluster.topology import TopologyError
+from hashslot.cluster.topology import TopologyError, plan_zones
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.hosts import SimulatedHost
@@ -40,6 +42,8 @@ DEFAULTS: dict[str, Any] = {
     "replicas": 1,
     "node_timeout": 2000,
     "latency": 1,
+    "zones": 1,
+    "zone_latency": 1,
     "loss": 0.0,
     "disk": 0,
     "writes": 50,
@@ -58,11 +62,11 @@ class SimulatedCluster(World):
     """A converged cluster on a simulated clock and network, with clients that write continuously.
 
     Hosts p1, p2, ... start as primaries and r1, r2, ... as replicas: r1 replicates p1, r2 replicates p2, and so on
-    round-robin. Methods that take `who` accept a host name, a comma-separated or iterable list of names, or "all". A
-    fault with `lasts` is undone after that duration.
+    round-robin. Methods that take `who` accept a host name, a zone such as "zone-1", a comma-separated or iterable list
+    of those, or "all". A fault with `lasts` is undone after that duration.
 
     Durations are milliseconds or strings with a unit, such as "2s", and are rounded to whole milliseconds.
-    `latency` and `disk` are rounded at random each time they apply, so that their mean is exact.
+    The latencies and `disk` are rounded at random each time they apply, so that their mean is exact.
 
     Args:
         seed: The same seed gives the same run.
@@ -70,6 +74,8 @@ class SimulatedCluster(World):
         replicas: The number of replicas per primary.
         node_timeout: The value of `cluster-node-timeout`.
         latency: The mean one-way delay. Each message takes between 0.5 and 1.5 times as long.
+        zones: The number of availability zones. The hosts of each shard are spread over them, as by `hashslot up`.
+        zone_latency: The one-way delay that a message between two zones takes in addition.
         loss: The fraction of messages whose packets are lost and retransmitted by TCP.
         disk: How long a node blocks while it fsyncs nodes.conf.
         writes: The writes per second that clients send to each shard.
@@ -94,6 +100,8 @@ class SimulatedCluster(World):
         replicas: int = 1,
         node_timeout: Any = 2000,
         latency: Any = 1,
+        zones: int = 1,
+        zone_latency: Any = 1,
         loss: Any = 0.0,
         disk: Any = 0,
         writes: int = 50,
@@ -103,11 +111,7 @@ class SimulatedCluster(World):
     ) -> None:
         """Build a simulated cluster of `nodes` hosts, run it until it has converged, and start its clients' writes.
 
-        `seed` makes the run reproducible, and `replicas` is the number per primary. `latency`, `loss` and `disk` set
-        the network delay, packet loss and fsync time. Clients send `writes` writes per second to each shard, and WAIT
-        for `wait` replicas. `sync` turns on synchronous replication. If `tells` is true, a timeline of events is recorded.
-
-        Raises: ScenarioError if a parameter is invalid.
+        Raises: ScenarioError if a parameter is invalid. The class's docstring describes them.
         """
         super().__init__(seed, timeout_ms=parse_duration_ms(node_timeout, "node timeout"))
         if self.timeout_ms < 100:
@@ -126,12 +130,10 @@ class SimulatedCluster(World):
         self.network.tcp = True
         self._baseline_faults = _build_network_faults(latency, loss)
         self.set_network_faults(self._baseline_faults)
-        try:
-            self.start_planned_cluster(nodes, replicas)
-        except TopologyError as error:
-            raise ScenarioError(str(error)) from None
-        self.run_until(self.has_converged, 20 * self.timeout_ms + 60_000, "cluster convergence")
-        self.run(max(1000, self.timeout_ms))
+        self.network.zone_delay_ms = parse_exact_duration_ms(zone_latency, "zone latency")
+        self.zones: dict[str, list[SimulatedHost]] = {}
+        """The hosts of each availability zone."""
+        self._start_hosts(nodes, replicas, zones)
         self._started_ms = self.now_ms
         self.recorder: TimelineRecorder | None = TimelineRecorder(self, writes) if tells else None
         self._client_random = Random(f"{seed} clients")
@@ -143,8 +145,36 @@ class SimulatedCluster(World):
         self._longest_gap_ms = [0] * self.primary_count
         self.acknowledged: list[int] = []
         self.unknown = self.refused = 0
+        self._client_latency_ms = parse_exact_duration_ms(latency, "latency")
+        self._slow_ms: dict[str, int] = {}
+        """The additional one-way delay of each slow host."""
+        self._client_partitions: list[set[str]] = []
+        """The names of the hosts in each current partition that includes their clients."""
+        self._write_latencies_ms = Counter[float]()
+        """How many acknowledged writes had each latency."""
         if writes:
             self._send_client_write()
+
+    def _start_hosts(self, nodes: int, replicas: int, zones: int) -> None:
+        """Start `nodes` hosts in `zones` zones with `replicas` replicas per primary, and run until they have converged.
+
+        Raises: ScenarioError if no such cluster can be built, or if it does not converge.
+        """
+        try:
+            self.start_planned_cluster(nodes, replicas)
+            planned_zones = plan_zones(nodes, replicas, zones)
+        except TopologyError as error:
+            raise ScenarioError(str(error)) from None
+        for host, zone in zip(self.hosts, planned_zones, strict=True):
+            self.zones.setdefault(zone, []).append(host)
+            if zones > 1:
+                self.network.zones[host.name] = zone
+        deadline_ms = self.now_ms + 20 * self.timeout_ms + 60_000
+        while not self.has_converged():
+            if self.now_ms > deadline_ms:
+                raise ScenarioError("The cluster does not come up. Lower the latency or the loss, or raise node-timeout.")
+            self.run(50)
+        self.run(max(1000, self.timeout_ms))
 
     def new_host(self, name: str, ip: str, settings: MachineSettings) -> SimulatedHost:
         """Create a simulated host at `ip` with `settings`, add it to `hosts`, and return it.
@@ -192,15 +222,19 @@ class SimulatedCluster(World):
     # Fault injection --------------------------------------------------------------------------------------------------
 
     def find_hosts(self, who: str | Iterable[str]) -> list[SimulatedHost]:
-        """Return the hosts that `who` names: a name such as "p1", a comma-separated or iterable list, or "all".
+        """Return the hosts that `who` names: "p1", "zone-1", a comma-separated or iterable list of such, or "all".
 
         Raises: ScenarioError for an unknown name.
         """
         names = split_values(who) if isinstance(who, str) else list(who)
         if names == ["all"]:
             return list(self.hosts)
-        hosts = {host.name: host for host in self.hosts}
-        return [hosts[resolve_name(name, list(hosts), "host")] for name in names]
+        groups = {host.name: [host] for host in self.hosts}
+        groups |= {zone.replace("-", "_"): hosts for zone, hosts in self.zones.items()}
+        zones = [name for name in names if name.lower().startswith("zone") and len(self.zones) == 1]
+        if zones:
+            raise ScenarioError(f"There is no {zones[0]}, because the cluster has no zones. Set zones, such as zones=3.")
+        return list(dict.fromkeys(host for name in names for host in groups[resolve_name(name, list(groups), "host")]))
 
     def kill(self, who: str | Iterable[str], lasts: Any = None) -> None:
         """Kill the nodes named in `who` (such as "p1"), as `kill -9` does, and restart them after the duration `lasts`.
@@ -218,8 +252,13 @@ class SimulatedCluster(World):
         hosts = [host for host in self.find_hosts(who) if host.running]
         self._inject_fault("loses power", hosts, SimulatedHost.power_off, lasts, "is started", _start_if_down)
 
+    def restart(self, who: str | Iterable[str]) -> None:
+        """Restart the nodes named in `who` from their nodes.conf, without data. Those that run are killed first."""
+        self.kill(who)
+        self.start(who)
+
     def start(self, who: str | Iterable[str]) -> None:
-        """Restart the stopped nodes named in `who` (such as "p1") from their nodes.conf, without data."""
+        """Restart those of the nodes named in `who` that are stopped, and leave the others alone."""
         self._inject_fault("is started", [host for host in self.find_hosts(who) if not host.running], _start_if_down)
 
     def pause(self, who: str | Iterable[str], lasts: Any = None) -> None:
@@ -230,22 +269,38 @@ class SimulatedCluster(World):
         hosts = [host for host in self.find_hosts(who) if host.running and host.paused_events is None]
         self._inject_fault("is paused", hosts, SimulatedHost.pause, lasts, "is resumed", _resume_if_paused)
 
-    def cut(self, who: str | Iterable[str], lasts: Any = None) -> None:
+    def partition(self, who: str | Iterable[str], lasts: Any = None, *, clients: bool = False) -> None:
         """Partition the hosts named in `who` (such as "p1") from all others, for the duration `lasts` or until `heal`.
 
-        Clients can still reach both sides.
+        The named hosts still reach each other. With `clients`, their clients are partitioned from them too.
         """
         hosts = self.find_hosts(who)
         names = {host.name for host in hosts}
         before = set(self.network.partitioned_pairs)
         self.network.partition(names, [host.name for host in self.hosts if host.name not in names])
         added_pairs = self.network.partitioned_pairs - before
+        without_clients = names if clients else set()
+        self._client_partitions.append(without_clients)
 
         def heal_partition(_: SimulatedHost) -> None:
-            """Reconnect the pairs of hosts that this `cut` call separated, leaving earlier partitions in place."""
+            """Reconnect the pairs of hosts that this call separated, leaving earlier partitions in place."""
             self.network.partitioned_pairs -= added_pairs
+            without_clients.clear()
 
-        self._inject_fault("is partitioned", hosts, None, lasts, "is reconnected", heal_partition)
+        description = "is partitioned from nodes and clients" if clients else "is partitioned"
+        self._inject_fault(description, hosts, None, lasts, "is reconnected", heal_partition)
+
+    def lag(self, who: str | Iterable[str], lasts: Any = None) -> None:
+        """Make the replicas named in `who` apply nothing from their primaries, for the duration `lasts` or until `heal`.
+
+        They remain members of the cluster, and their links stay up. Primaries among the named hosts are skipped.
+
+        Raises: ScenarioError if none of the hosts is a running replica.
+        """
+        hosts = [host for host in self.find_hosts(who) if host.running and host.cluster.myself.is_replica]
+        if not hosts:
+            raise ScenarioError(f"Only a running replica can lag, and {who!r} names none at {self.time_ms} ms. Try 'r1'.")
+        self._inject_fault("is lagging", hosts, SimulatedHost.begin_lag, lasts, "is catching up", SimulatedHost.end_lag)
 
     def slow(self, who: str | Iterable[str], by: Any = SLOW_MS, lasts: Any = None) -> None:
         """Delay all messages to and from the hosts named in `who` by the additional duration `by`.
@@ -256,12 +311,14 @@ class SimulatedCluster(World):
         pairs = {(host.name, other.name) for host in hosts for other in self.hosts if host is not other}
         pairs |= {(receiver, sender) for sender, receiver in pairs}
 
-        def remove_delay(_: SimulatedHost) -> None:
-            """Remove the extra network delay between the pairs of hosts that this `slow` call affected."""
+        def remove_delay(host: SimulatedHost) -> None:
+            """Remove the extra network delay of `host`, and between the pairs of hosts that this `slow` call affected."""
+            self._slow_ms.pop(host.name, None)
             for pair in pairs:
                 self.network.extra_delay_ms.pop(pair, None)
 
         self.network.extra_delay_ms.update(dict.fromkeys(pairs, by_ms))
+        self._slow_ms |= {host.name: by_ms for host in hosts}
         self._inject_fault(f"has {by_ms} ms of extra latency", hosts, None, lasts, "has normal latency", remove_delay)
 
     def lose(self, share: Any, lasts: Any = None) -> None:
@@ -288,10 +345,13 @@ class SimulatedCluster(World):
             self._record_event(host.name, "starts a manual failover")
 
     def heal(self) -> None:
-        """End all network faults, resume all paused hosts and restart all stopped ones."""
+        """End all network faults and lags, resume all paused hosts and restart all stopped ones."""
         self.network.heal()
         self.set_network_faults(self._baseline_faults)
+        self._slow_ms.clear()
+        self._client_partitions.clear()
         for host in self.hosts:
+            host.end_lag()
             if host.paused_events is not None:
                 host.resume()
             elif not host.running:
@@ -347,7 +407,7 @@ class SimulatedCluster(World):
     def _send_client_write(self) -> None:
         """Simulate a client's write to a random slot, taking the shards round-robin, and schedule the next write.
 
-        The write counts as refused if no host accepts it. Clients can reach every host, and know at once which hosts
+        The write counts as refused if no host that clients can reach accepts it. Clients know at once which hosts
         serve a slot.
         """
         shard, self._writes_sent = self._writes_sent % self.primary_count, self._writes_sent + 1
@@ -355,10 +415,19 @@ class SimulatedCluster(World):
         slot = first + random_below(self._client_random, end - first)
         value = self._writes_sent * SLOT_COUNT + slot
         serving = [host for host in self.hosts if host.running and host.cluster.served_slots[slot]]
+        serving = [host for host in serving if self._can_clients_reach(host)]
         if len(serving) > 1:
             self._client_random.shuffle(serving)
         self.refused += not any(host.handle_client_write(value) for host in serving)
-        self.clock.call_at(self._started_ms + self._writes_sent * 1000 // self._writes_per_second, self._send_client_write)
+        self.clock.call_at(self._get_send_time_ms(self._writes_sent + 1), self._send_client_write)
+
+    def _get_send_time_ms(self, number: int) -> int:
+        """Return the time at which the clients send their write with this `number`, counted from 1."""
+        return self._started_ms + (number - 1) * 1000 // self._writes_per_second
+
+    def _can_clients_reach(self, host: SimulatedHost) -> bool:
+        """Return whether `host` is in no partition that includes its clients."""
+        return not any(host.name in names for names in self._client_partitions)
 
     def on_write_reply(self, host: SimulatedHost, value: int, kept: bool) -> None:
         """Handle `host`'s answer to the simulated client write identified by `value`.
@@ -374,7 +443,17 @@ class SimulatedCluster(World):
             self._acknowledge(host, value)
 
     def _acknowledge(self, host: SimulatedHost, value: int) -> None:
-        """Record that `host` has acknowledged the client write `value`, and update its shard's longest write outage."""
+        """Record that `host` has acknowledged the client write `value`, and update the metrics.
+
+        If the reply cannot reach the client, the write counts as unknown instead. The latency is that of a client in
+        the zone of `host`: one round trip, and the time until `host` replies.
+        """
+        if not self._can_clients_reach(host):
+            self.unknown += 1
+            return
+        if self._writes_per_second:
+            round_trip_ms = 2 * (self._client_latency_ms + self._slow_ms.get(host.name, 0))
+            self._write_latencies_ms[self.now_ms - self._get_send_time_ms(value // SLOT_COUNT) + round_trip_ms] += 1
         shard = self._find_shard(value)
         self._longest_gap_ms[shard] = self.longest_outage_ms(shard)
         self._last_ack_ms[shard] = self.now_ms
@@ -417,8 +496,8 @@ class SimulatedCluster(World):
     def figures(self) -> dict[str, float]:
         """Return the run's metrics by name, or an empty dict if clients do not write (`writes=0`).
 
-        The keys are `without_owner_ms` (the longest write outage of any shard) and the numbers of `acknowledged`,
-        `lost`, `unknown` and `refused` writes.
+        The keys are `without_owner_ms` (the longest write outage of any shard), the numbers of `acknowledged`,
+        `lost`, `unknown` and `refused` writes, and `write_p50_ms` and `write_p99_ms` if any write was acknowledged.
         """
         if not self._writes_per_second:
             return {}
@@ -428,7 +507,19 @@ class SimulatedCluster(World):
             "lost": self.count_lost_writes(),
             "unknown": self.unknown,
             "refused": self.refused,
+            **{
+                f"write_p{percent}_ms": _find_percentile(self._write_latencies_ms, percent)
+                for percent in (50, 99)
+                if self._write_latencies_ms
+            },
         }
+
+
+def _find_percentile(counts: Counter[float], percent: int) -> float:
+    """Return the smallest of the values in `counts` that at least `percent` percent of their occurrences do not exceed."""
+    values, rank = sorted(counts), counts.total() * percent / 100
+    totals = accumulate(counts[value] for value in values)
+    return round(next(value for value, total in zip(values, totals, strict=True) if total >= rank), 3)
 
 
 def _parse_loss_rate(given: Any) -> float:

@@ -14,6 +14,7 @@ from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.network import ConnectionEnd, SimConnection, round_randomly
+from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.serving import ServingNode
 
 if TYPE_CHECKING:
@@ -93,8 +94,8 @@ class SimReplicationLink:
 
         The message has no content: `action` is called when the other host receives it.
         """
-        network = self.primary.world.network
-        network.transmit_reliably(self._connection, source, lambda target: target.host.receive(action))
+        receive = self.replica.receive_stream if source is self._connection.a else self.primary.receive
+        self.primary.world.network.transmit_reliably(self._connection, source, lambda _: receive(action))
 
     def _apply_log(self, until: int) -> None:
         """Apply to the replica those of the primary's first `until` writes that it lacks.
@@ -122,6 +123,8 @@ class SimulatedHost(ServingNode):
         self.stream: SimReplicationLink | None = None
         self.followers: list[SimReplicationLink] = []
         self._deferred_actions: list[Callable[[], None]] = []
+        self._unread_stream: list[Callable[[], None]] | None = None
+        """The messages from its primary that wait while it lags. None if it does not lag."""
         self._busy_until_ms = 0
         """The time until which the process is blocked on its disk."""
 
@@ -171,8 +174,8 @@ class SimulatedHost(ServingNode):
             self.world.network.busy_until_ms[self.name] = self._busy_until_ms
 
     def kill(self) -> None:
-        """Kill the process, dropping its queued input. Its peers see the connections close."""
-        self.queued, self.held, self._deferred_actions = [], [], []
+        """Kill the process, dropping its queued input and ending its lag. Its peers see the connections close."""
+        self.queued, self.held, self._deferred_actions, self._unread_stream = [], [], [], None
         super().kill()
 
     def power_off(self) -> None:
@@ -193,6 +196,21 @@ class SimulatedHost(ServingNode):
             action()
         queued, self.queued = self.queued, []
         self.retry_writes(queued)
+
+    @property
+    def is_lagging(self) -> bool:
+        """Whether this replica has stopped applying its primary's replication stream."""
+        return self._unread_stream is not None
+
+    def begin_lag(self) -> None:
+        """Stop applying the primary's replication stream. The link stays up."""
+        self._unread_stream = self._unread_stream or []
+
+    def end_lag(self) -> None:
+        """Apply the part of the replication stream that has arrived since `begin_lag`, and keep up from then on."""
+        unread, self._unread_stream = self._unread_stream or [], None
+        for action in unread:
+            self.receive(action)
 
     # Data ---------------------------------------------------------------------------------------------------------
 
@@ -260,15 +278,26 @@ class SimulatedHost(ServingNode):
         else:
             action()
 
+    def receive_stream(self, action: Callable[[], None]) -> None:
+        """Deliver a message from this replica's primary as `receive` does, or keep it for later if the replica lags."""
+        if self._unread_stream is None:
+            self.receive(action)
+        else:
+            self._unread_stream.append(action)
+
+    def _draw_ack_delay_ms(self, primary: SimNode) -> int:
+        """Return a random delay for an acknowledgement to `primary`, including that of slow hosts and of zones."""
+        return super()._draw_ack_delay_ms(primary) + self.world.network.draw_extra_delay_ms(self.name, primary.name)
+
     def replicate(self) -> bool:
         """Connect this simulated replica to its primary if necessary, and return whether the replication link is up.
 
-        A new link starts with a copy of all the primary's data.
+        A new link starts with a copy of all the primary's data, so a lagging replica opens none.
         """
         node, ip = self.following
         link = self.stream
         if link is None or not link.is_up or link.primary.id != node or link.primary.ip != ip or self._must_reconnect(link):
-            if not super().replicate():
+            if self.is_lagging or not super().replicate():
                 return False
             primary = self.world.find_host(ip)
             assert isinstance(primary, SimulatedHost)

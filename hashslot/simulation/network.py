@@ -122,6 +122,8 @@ class SimNetwork:
         partitioned_pairs: Unordered pairs of host names that cannot reach each other.
         one_way_blocks: (sender, receiver) pairs for which nothing arrives in that direction.
         extra_delay_ms: The additional delay for each (sender, receiver) pair.
+        zones: The availability zone of each host, or nothing if there is only one zone.
+        zone_delay_ms: The additional delay of a message between two zones.
         faultless: A fast mode that applies only the delay in `faults`, and ignores other faults and partitions.
     """
 
@@ -136,6 +138,8 @@ class SimNetwork:
     extra_delay_ms: dict[tuple[str, str], int] = field(default_factory=dict)
     busy_until_ms: dict[str, int] = field(default_factory=dict)
     """For each host that is blocked on its disk, the time before which its messages do not leave."""
+    zones: dict[str, str] = field(default_factory=dict)
+    zone_delay_ms: float = 0.0
 
     def partition(self, *groups: Iterable[str]) -> None:
         """Partition the network so that hosts in different `groups` cannot reach each other."""
@@ -169,6 +173,13 @@ class SimNetwork:
         delay_ms = min_ms + random_below(self.random, max_ms + 1 - min_ms)
         fraction_ms = self.faults.delay_fraction_ms
         return delay_ms + round_randomly(self.random, fraction_ms) if fraction_ms else delay_ms
+
+    def draw_extra_delay_ms(self, sender: str, receiver: str) -> int:
+        """Return the additional delay of a message from the host `sender` to `receiver`, from slow hosts and from zones."""
+        extra_ms = self.extra_delay_ms.get((sender, receiver), 0)
+        if self.zones and self.zones[sender] != self.zones[receiver]:
+            extra_ms += round_randomly(self.random, self.zone_delay_ms)
+        return extra_ms
 
     def draw_retransmit_delay_ms(self, timeout_ms: int) -> int:
         """Return a random extra delay for a message that TCP has to retransmit, drawn from the simulated loss rate.
@@ -234,8 +245,8 @@ class SimNetwork:
         if target.in_flight is None:
             target.in_flight = deque()
         extra_ms = self.draw_retransmit_delay_ms(RETRANSMIT_MS[1])
-        if self.extra_delay_ms:
-            extra_ms += self.extra_delay_ms.get((source.host.name, target.host.name), 0)
+        if self.extra_delay_ms or self.zones:
+            extra_ms += self.draw_extra_delay_ms(source.host.name, target.host.name)
         if self.busy_until_ms:
             extra_ms += max(0, self.busy_until_ms.get(source.host.name, 0) - now_ms)
         ready_ms = now_ms + self.draw_delay_ms() + extra_ms

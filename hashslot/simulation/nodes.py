@@ -331,7 +331,11 @@ class SimNode:
             if is_same and primary.paused_events is None and self.world.network.can_connect(self.name, primary.name):
                 primary.on_sync_ack(link, offset)
 
-        self.world.clock.call_later(self.world.network.draw_delay_ms(), on_arrival)
+        self.world.clock.call_later(self._draw_ack_delay_ms(primary), on_arrival)
+
+    def _draw_ack_delay_ms(self, primary: SimNode) -> int:
+        """Return a random delay for an acknowledgement from this replica to `primary`, in synchronous mode."""
+        return self.world.network.draw_delay_ms()
 
     def on_sync_ack(self, link: int, offset: int | None) -> None:
         """Record that the replica on `link` has acknowledged `offset` or, if that is None, has disconnected."""

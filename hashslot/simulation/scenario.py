@@ -25,15 +25,11 @@ from hashslot.simulation.values import ScenarioError, coerce_parameter, format_n
 
 READY = ("failover", "gossip", "hot-key", "placement", "lost-writes", "what-if")
 _EXAMPLE = 'def scenario(cluster):\n    cluster.kill("p1")\n    cluster.run("5s")'
-_FAULT_ACTIONS = ("kill", "power_off", "start", "pause", "cut", "slow", "lose", "failover")
-_FAULT_SYNONYMS = {
-    "partition": "cut",
-    "isolate": "cut",
-    "crash": "kill",
-    "restart": "start",
-    "loss": "lose",
-    "delay": "slow",
-}
+FAULT_KEYS = ("kill", "power_off", "restart", "pause", "partition", "lag", "slow", "lose", "failover", "heal")
+"""The faults of a TOML scenario. Each is the name of a method of `SimulatedCluster`."""
+_RELEASED_FAULT_KEYS = ("cut", "start")
+_FAULT_OPTIONS = ("lasts", "by", "clients")
+_FAULT_SYNONYMS = {"isolate": "partition", "crash": "kill", "loss": "lose", "delay": "slow"}
 """Likely guesses for a fault's key, with the key to suggest instead."""
 _TOP_LEVEL_KEYS = ("question", "lasts", "faults", "chart")
 
@@ -281,19 +277,26 @@ def _parse_fault(table: Any, number: int) -> tuple[int, Callable[[SimulatedClust
     """
     if not isinstance(table, dict):
         raise ScenarioError(f'Fault {number} is {table!r}, not a table. Write [[faults]], then at = "2s" and kill = "p1".')
-    keys = [*_FAULT_ACTIONS, "at", "lasts", "by"]
+    released = [key for key in map(str.lower, table) if key in _RELEASED_FAULT_KEYS]
+    keys = [*FAULT_KEYS, *released, "at", *_FAULT_OPTIONS]
     try:
         fields = {resolve_name(key, keys, "key", _FAULT_SYNONYMS): value for key, value in table.items()}
     except ScenarioError as error:
         raise ScenarioError(f"Fault {number}: {error}") from None
-    actions = [name for name in fields if name in _FAULT_ACTIONS]
+    actions = [name for name in fields if name in (*FAULT_KEYS, *released)]
     if len(actions) != 1:
-        choices = ", ".join(map(format_name, _FAULT_ACTIONS))
+        choices = ", ".join(map(format_name, FAULT_KEYS))
         raise ScenarioError(f"Fault {number} has {len(actions) or 'no'} actions. Give it exactly one of: {choices}.")
-    options = {name: fields[name] for name in ("lasts", "by") if name in fields}
+    options = {name: fields[name] for name in _FAULT_OPTIONS if name in fields}
+    if not isinstance(options.get("clients", False), bool):
+        raise ScenarioError(f"Fault {number}: clients must be true or false, without quotes.")
     who = fields[actions[0]]
-    if actions[0] != "lose" and not _are_strings(who if isinstance(who, list) else [who]):
+    if actions[0] == "heal":
+        if who is not True and who != "all":
+            raise ScenarioError(f'Fault {number}: heal ends all faults. Write heal = "all", or give one fault `lasts`.')
+    elif actions[0] != "lose" and not _are_strings(who if isinstance(who, list) else [who]):
         raise ScenarioError(f'Fault {number}: {actions[0]} = {who!r} is not a host name. Use "p1" or "p1, r1".')
+    arguments = [] if actions[0] == "heal" else [who]
 
     def begin(cluster: SimulatedCluster) -> None:
         """Inject the fault of one `[[faults]]` table into `cluster`, such as killing or partitioning the hosts it names.
@@ -303,7 +306,7 @@ def _parse_fault(table: Any, number: int) -> tuple[int, Callable[[SimulatedClust
         Raises: ScenarioError if that method does not accept the options.
         """
         try:
-            getattr(cluster, actions[0])(who, **options)
+            getattr(cluster, actions[0])(*arguments, **options)
         except TypeError:
             raise ScenarioError(
                 f"Fault {number}: {actions[0]} does not accept {' with '.join(map(repr, options))}."

@@ -12,8 +12,8 @@ ParameterValue = int | float | str
 
 _UNITS = {"": 1, "ms": 1, "s": 1000, "min": 60_000, "h": 3_600_000, "%": 0.01}
 _NUMBER = re.compile(r"([+-]?(?:\d[\d_]*)?(?:\.\d+)?(?:e[+-]?\d+)?)\s*(ms|s|min|h|%|)", re.IGNORECASE)
-_DURATIONS = ("node_timeout", "latency", "disk")
-_COUNTS = ("nodes", "replicas", "writes", "wait", "sync", "count", "keys", "clients", "parts")
+_DURATIONS = ("node_timeout", "latency", "zone_latency", "disk")
+_COUNTS = ("nodes", "replicas", "zones", "writes", "wait", "sync", "count", "keys", "clients", "parts")
 """The built-in parameters that are durations even without a unit, and those that never are."""
 
 
@@ -105,6 +105,7 @@ def resolve_name(name: str, names: Sequence[str], kind: str, synonyms: Mapping[s
 LABELS = {
     "node_timeout": "node timeout, ms",
     "latency": "one-way latency, ms",
+    "zone_latency": "added one-way latency between zones, ms",
     "loss": "packet loss rate",
     "disk": "fsync time of nodes.conf, ms",
     "nodes": "nodes",
@@ -118,6 +119,8 @@ LABELS = {
     "busiest_percent": "load of the busiest node, % of total",
     "lost": "acknowledged writes lost",
     "without_owner_ms": "longest write outage, ms",
+    "write_p50_ms": "median write latency, ms",
+    "write_p99_ms": "p99 write latency, ms",
     "moved_by_new_node_percent": "keys moved by adding a node, %",
     "moved_by_lost_node_percent": "keys moved by removing a node, %",
 }
@@ -133,6 +136,9 @@ _COLUMN_HEADINGS = {
     "sent_kb": "kB/s",
     "messages": "messages/s",
     "without_owner_ms": "write outage, ms",
+    "zone_latency": "zone latency, ms",
+    "write_p50_ms": "write p50, ms",
+    "write_p99_ms": "write p99, ms",
 }
 _SUFFIXES = {"ms": "ms", "s": "s", "kb": "kB", "percent": "%"}
 

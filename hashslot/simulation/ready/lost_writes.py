@@ -12,7 +12,7 @@ from hashslot.simulation.network import random_below
 from hashslot.simulation.values import ScenarioError
 
 CHART = {"y": "lost", "x": "fault", "by": "wait"}
-FAULTS = ("kill", "power-off", "pause", "cut", "cut with replica")
+FAULTS = ("kill", "power-off", "pause", "partition", "partition with replica")
 
 
 def scenario(
@@ -34,10 +34,10 @@ def scenario(
         cluster.power_off("p1")
     elif fault == "pause":
         cluster.pause("p1", lasts=3 * timeout_ms)
-    elif fault == "cut":
-        cluster.cut("p1", lasts=3 * timeout_ms)
-    elif fault == "cut with replica":
-        cluster.cut("p1, r1", lasts=3 * timeout_ms)
+    elif fault in ("partition", "cut"):  # "cut" is the name in earlier versions.
+        cluster.partition("p1", lasts=3 * timeout_ms)
+    elif fault in ("partition with replica", "cut with replica"):
+        cluster.partition("p1, r1", lasts=3 * timeout_ms)
     elif fault == "all killed":
         cluster.kill("p1, r1")
     else:

@@ -100,10 +100,10 @@ def test_a_dead_primary_is_replaced_soon_after_the_node_timeout() -> None:
 
 
 def test_wait_prevents_lost_writes_on_a_partitioned_primary() -> None:
-    report = run_report("lost-writes", fault=["kill", "cut"], node_timeout="1s")
+    report = run_report("lost-writes", fault=["kill", "partition"], node_timeout="1s")
     lost = {(run.parameters["fault"], run.parameters["wait"]): run.figures["lost"] for run in report.runs}
-    assert lost["cut", 0] > 0
-    assert not lost["kill", 0] and not lost["kill", 1] and not lost["cut", 1]
+    assert lost["partition", 0] > 0
+    assert not lost["kill", 0] and not lost["kill", 1] and not lost["partition", 1]
 
 
 def test_without_a_replica_everything_is_lost() -> None:
@@ -170,7 +170,7 @@ def test_timeline_has_partitions_silences_and_lost_writes() -> None:
 @pytest.mark.parametrize(("hosts", "expected"), [("p1, p2, r1, r2", "p3 r3"), ("p1, p2, p3", "p1 p2 p3 r1 r2 r3")])
 def test_all_but_the_largest_group_count_as_partitioned(hosts: str, expected: str) -> None:
     cluster = SimulatedCluster(node_timeout=300)
-    cluster.cut(hosts)
+    cluster.partition(hosts)
     cluster.run(10)
     cluster.heal()
     cluster.run(10)
@@ -290,6 +290,8 @@ def test_python_file_and_function_scenarios_run(tmp_path: Path) -> None:
         (["failover", "nodes=1"], "ask for at least 2 nodes"),
         (["failover", "node-timeout=5"], "too short"),
         (["failover", "loss=100%"], "such as 1% or 0.01"),
+        (["failover", "zones=0"], "zones must be at least 1"),
+        (["failover", "fault=fire"], "Choose from: kill, power-off, partition, kill-zone"),
         (["failover", "nodes=5000"], "Set nodes from 0 to 1000"),
         (["failover", "writes=-1"], "Set writes from 0"),
         (["failover", "replicas=-1"], "Set replicas from 0"),
@@ -314,7 +316,12 @@ def test_invalid_arguments_give_a_helpful_error(words: list[str], expected: str)
     ("text", "expected"),
     [
         ("nodes = ?", "line 1"),
-        ("[[faults]]\npartition = 'p1'", "Fault 1: Unknown key 'partition'. Did you mean 'cut'?"),
+        ("[[faults]]\nisolate = 'p1'", "Fault 1: Unknown key 'isolate'. Did you mean 'partition'?"),
+        ("[[faults]]\npartition = 'p1'\nclients = 'no'", "clients must be true or false"),
+        ("[[faults]]\nheal = 'p1'", 'Write heal = "all"'),
+        ("[[faults]]\nlag = 'p1'", "Only a running replica can lag"),
+        ("[[faults]]\nkill = 'zone-1'", "Set zones, such as zones=3"),
+        ("zones = 2\n[[faults]]\nkill = 'zone-3'", "Unknown host 'zone-3'"),
         ("nodez = 3", "Did you mean 'nodes'?"),
         ("[[faults]]\nat = 1", "Fault 1 has no actions"),
         ("[[faults]]\nkill = 'p9'", "Unknown host 'p9'"),
