@@ -18,7 +18,7 @@ import click
 
 from hashslot.admin.options import INTERRUPTED_STATUS, parse_host_argument, parse_setting_options, with_connection_options
 from hashslot.testing.options import SYNC_SETTINGS
-from hashslot.verify.fault_names import FAULTS
+from hashslot.verify.fault_names import FAULTS, RELEASED_NAMES
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
@@ -107,7 +107,9 @@ def _parse_faults(text: str | None) -> list[str]:
 
     Raises: click.UsageError if a name is unknown.
     """
-    names = [name.strip() for name in ("all" if text is None else text).lower().split(",")]
+    names = [name.strip() for name in ("all" if text is None else text).lower().replace("_", "-").split(",")]
+    current_names = {old: new for new, old in RELEASED_NAMES.items()}
+    names = [current_names.get(name, name) for name in names]
     if names == ["all"]:
         return [name for name in FAULTS if name != "pause" or os.name == "posix"]
     if names == ["none"]:

@@ -3,11 +3,14 @@
 FAULTS = {
     "kill": "kill a primary, and restart it",
     "pause": "suspend a primary, and resume it",
-    "partition": "cut a primary off from all other nodes",
+    "partition": "partition a primary from all other nodes, but not from clients",
     "failover": "promote a replica with CLUSTER FAILOVER",
-    "migrate": "move a slot to another primary",
+    "move-slot": "move a slot to another primary",
     "kill-all": "kill every node, and restart them all",
-    "lagging-replica": "cut a primary off from its replicas, then kill it",
+    "lagging-replica": "partition a primary from its replicas, then kill it",
     "stale-restart": "kill the replicas, later the primary; restart the replicas first",
 }
 """Each fault's name for `--faults`, and what it does."""
+
+RELEASED_NAMES = {"move-slot": "migrate"}
+"""The former name of each renamed fault. `--faults` accepts it, and the JSON output still has it as "fault"."""

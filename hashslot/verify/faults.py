@@ -22,6 +22,8 @@ _REQUEST_TIMEOUT_S = 2.0
 _POLL_INTERVAL_S = 0.1
 _QUIET_S = 0.5
 """Clients run undisturbed for this long before each fault."""
+_SIGNAL_NAMES = {"stop": "pause", "continue": "resume", "start": "restart"}
+"""The timeline's names for the launcher's commands."""
 
 
 class FaultEvent(Struct, frozen=True):
@@ -58,7 +60,7 @@ class FaultRunner:
             "pause": self._pause_primary,
             "partition": self._partition_primary,
             "failover": self._fail_over,
-            "migrate": self._migrate_slot,
+            "move-slot": self._move_slot,
             "kill-all": self._kill_all,
             "lagging-replica": self._kill_primary_of_lagging_replicas,
             "stale-restart": self._restart_stale_replicas_first,
@@ -112,12 +114,12 @@ class FaultRunner:
             await self._try_execute(replica.port, "CLUSTER", "FAILOVER")
             await self._wait(0.5, 0.5)
 
-    async def _migrate_slot(self, shard: _Shard) -> None:
+    async def _move_slot(self, shard: _Shard) -> None:
         """Migrate the shard's chosen slot to another primary with CLUSTER MIGRATESLOTS."""
         targets = [node for node in _sort_by_port(shard.view.nodes.values()) if node.slots and node.id != shard.primary.id]
         if targets:
             target = self._source.choice(targets)
-            self._log(f"migrate slot {shard.slot} from {shard.primary.port} to {target.port}")
+            self._log(f"move slot {shard.slot} from {shard.primary.port} to {target.port}")
             request = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", shard.slot, shard.slot, "NODE", target.id)
             await self._try_execute(shard.primary.port, *request)
             await self._wait(0.5, 0.5)
@@ -150,7 +152,7 @@ class FaultRunner:
     async def _signal(self, command: str, nodes: Sequence[NodeEntry]) -> None:
         """Apply the launcher's `command` ("kill", "start", "stop" or "continue") to `nodes`, and log it."""
         if nodes:
-            self._log(f"{ {'stop': 'pause', 'continue': 'resume'}.get(command, command) } {_format_ports(nodes)}")
+            self._log(f"{_SIGNAL_NAMES.get(command, command)} {_format_ports(nodes)}")
         for node in nodes:
             await self._cluster.send_command(command, node.port)
 

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec import Struct
 
 from hashslot.verify.checker import Anomaly, Violation
+from hashslot.verify.fault_names import RELEASED_NAMES
 from hashslot.verify.faults import FaultEvent
 from hashslot.verify.history import Action, Operation, Outcome
 
@@ -51,9 +52,7 @@ class VerifyReport(Struct, frozen=True):
             "operations": {outcome.value: outcomes[outcome] for outcome in Outcome},
             "violations": {anomaly.value: anomalies[anomaly] for anomaly in Anomaly},
             "examples": [_violation_to_json(violation) for violation in examples],
-            "timeline": [
-                {"at_s": round(event.at_s, 3), "fault": event.fault, "text": event.text} for event in self.timeline
-            ],
+            "timeline": [_event_to_json(event) for event in self.timeline],
             "unverified_keys": list(self.unverified_keys),
             "leftover_keys": self.leftover_count,
         }
@@ -141,6 +140,12 @@ def _format_operation(operation: Operation) -> str:
         shown = [f"({hidden} more)"] * (hidden > 0) + [str(value) for value in operation.elements[-_LIST_TAIL:]]
         text = f"LRANGE -> [{', '.join(shown)}]"
     return f"{operation.start_s:9.3f} to {operation.end_s:.3f} s  {operation.node}  {text}"
+
+
+def _event_to_json(event: FaultEvent) -> dict[str, Any]:
+    """Return a line of the timeline as JSON data, with the fault's current "name" and its released name as "fault"."""
+    released_name = RELEASED_NAMES.get(event.fault, event.fault)
+    return {"at_s": round(event.at_s, 3), "name": event.fault, "fault": released_name, "text": event.text}
 
 
 def _violation_to_json(violation: Violation) -> dict[str, Any]:

@@ -45,6 +45,7 @@ def test_manual_failover_and_migration_lose_nothing():
     report = json.loads(output)
     assert (status, report["ok"], report["examples"]) == (0, True, [])
     assert {event["fault"] for event in report["timeline"]} == {"failover", "migrate", ""}
+    assert {event["name"] for event in report["timeline"]} == {"failover", "move-slot", ""}
     assert report["operations"]["ok"] > 100
 
 
