@@ -6,12 +6,13 @@ An error affects clients or the next failover. A warning usually resolves itself
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 
 from msgspec import Struct
 
 from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
+from hashslot.cluster.admin.zones import ShardZones, find_zone_risks, list_shard_zones
 from hashslot.cluster.slots import SlotRange, format_range, slots_to_ranges
 from hashslot.cluster.wait_advice import explain_wait
 from hashslot.gossip.ids import NodeId
@@ -71,6 +72,7 @@ def find_problems(observed: ObservedCluster, keys: KeyCounts | None = None) -> l
         *_check_replicas(observed),
         *_check_waiting_shards(observed),
         *_check_in_sync_sets(observed),
+        *_check_zones(observed),
         *(_check_stray_keys(observed, keys) if keys is not None else ()),
     ]
     return sorted(found, key=lambda problem: problem.severity is not Severity.ERROR)
@@ -236,6 +238,34 @@ def _check_in_sync_sets(observed: ObservedCluster) -> Iterator[Problem]:
     if any("foreign-voters" in primary.sync_warnings for primary in primaries):
         text = "synchronous replication guarantees nothing while Redis, Valkey or older hashslot nodes own slots"
         yield Problem("foreign-voters", text, "move their slots to current hashslot nodes", Severity.WARNING)
+
+
+def _check_zones(observed: ObservedCluster) -> list[Problem]:
+    """Return a warning for each way in which the loss of one availability zone would stop the cluster."""
+    primaries = [observed.members[node] for node, slots in observed.slots.items() if slots]
+    return find_zone_problems(primaries, [list_shard_zones(observed, primary) for primary in primaries])
+
+
+def find_zone_problems(primaries: Sequence[ObservedNode], shards: Sequence[ShardZones]) -> list[Problem]:
+    """Return warnings for the zones whose loss would take a shard or the majority of `primaries`, which own the slots.
+
+    `shards` has the zones of the nodes of each primary's shard.
+    """
+    problems = []
+    for risk in find_zone_risks(shards):
+        if lost := [primaries[index] for index in risk.lost_shards]:
+            names = ", ".join(primary.name for primary in lost)
+            text = f"losing the zone {risk.zone} would lose the shard{'s' * (len(lost) > 1)} of {names}"
+            advice = "add a replica in another zone with `add-node --replica-of`"
+            problems.append(Problem("zone-shard", text, advice, Severity.WARNING, nodes=tuple(node.id for node in lost)))
+        if lost := [primaries[index] for index in risk.lost_primaries]:
+            text = (
+                f"losing the zone {risk.zone} would lose {len(lost)} of {len(primaries)} primaries, "
+                "which leaves no majority to elect replicas"
+            )
+            advice = "spread the primaries over three or more zones; `failover` promotes a replica in another zone"
+            problems.append(Problem("zone-majority", text, advice, Severity.WARNING, nodes=tuple(node.id for node in lost)))
+    return problems
 
 
 # Slots --------------------------------------------------------------------------------------------------------------

@@ -1,13 +1,13 @@
-"""Lay out a new cluster over running nodes so that losing one host takes down neither a whole shard nor most primaries.
+"""Lay out a new cluster so that losing one availability zone or host takes down neither a whole shard nor most primaries.
 
-The nodes of one host are spread over different shards as far as possible. Each shard's primary is then chosen to
-minimize the number of primaries on the busiest host.
+The nodes of one zone, and of one host, are spread over different shards as far as possible. Each shard's primary is then
+chosen to minimize the number of primaries in the busiest zone, and after that on the busiest host.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
@@ -28,10 +28,20 @@ class PlannedShard(Struct, frozen=True):
     replicas: tuple[HostPort, ...]
 
 
-def plan_layout(nodes: Sequence[HostPort], replicas: int, *, allow_few: bool = False) -> list[PlannedShard]:
+class _Place(Struct, frozen=True):
+    """A host in an availability zone."""
+
+    zone: str
+    host: str
+
+
+def plan_layout(
+    nodes: Sequence[HostPort], replicas: int, *, allow_few: bool = False, zones: Mapping[HostPort, str] | None = None
+) -> list[PlannedShard]:
     """Divide `nodes` into shards with `replicas` replicas each. Leftover nodes become additional replicas.
 
-    If `allow_few` is true, fewer than three primaries are accepted.
+    If `allow_few` is true, fewer than three primaries are accepted. `zones` has the nodes' availability zones. The nodes
+    without one are treated as one more zone.
 
     Raises: TopologyError if there are too few nodes, a node is listed twice, or `replicas` is negative.
     """
@@ -49,8 +59,9 @@ def plan_layout(nodes: Sequence[HostPort], replicas: int, *, allow_few: bool = F
             f"{len(nodes)} nodes with {replicas} replicas each make {primaries} primaries{reason}: "
             f"give at least {minimum * (replicas + 1)} nodes{hint}"
         )
-    groups = _group_into_shards(nodes, primaries)
-    chosen = _choose_primaries(groups)
+    places = {node: _Place((zones or {}).get(node, ""), node.name) for node in nodes}
+    groups = _group_into_shards(places, primaries)
+    chosen = _choose_primaries(groups, places)
     position = {node: index for index, node in enumerate(nodes)}
     shards = sorted(zip(chosen, groups, strict=True), key=lambda shard: position[shard[0]])
     return [
@@ -64,58 +75,91 @@ def _slot_range_for_shard(index: int, count: int) -> SlotRange:
     return round(index * SLOT_COUNT / count), round((index + 1) * SLOT_COUNT / count) - 1
 
 
-def _group_into_shards(nodes: Sequence[HostPort], count: int) -> list[list[HostPort]]:
-    """Divide `nodes` into `count` shards, separating the nodes of one host where possible.
+def _group_into_shards(places: Mapping[HostPort, _Place], count: int) -> list[list[HostPort]]:
+    """Divide the nodes in `places` into `count` shards, separating the nodes of one zone or host where possible.
 
-    Nodes are ordered by host and assigned round-robin, so a shard gets two nodes of one host only if that host has more
-    nodes than there are shards.
+    Nodes are ordered by zone and host and assigned round-robin, so a shard gets two nodes of one zone or host only if that
+    has more nodes than there are shards.
     """
-    hosts: dict[str, list[HostPort]] = {}
-    for node in nodes:
-        hosts.setdefault(node.name, []).append(node)
-    by_host = [node for group in sorted(hosts.values(), key=len, reverse=True) for node in group]
-    return [by_host[index::count] for index in range(count)]
+    zones: dict[str, dict[str, list[HostPort]]] = {}
+    for node, place in places.items():
+        zones.setdefault(place.zone, {}).setdefault(place.host, []).append(node)
+    by_zone = [[node for host in sorted(zone.values(), key=len, reverse=True) for node in host] for zone in zones.values()]
+    ordered = [node for zone in sorted(by_zone, key=len, reverse=True) for node in zone]
+    return [ordered[index::count] for index in range(count)]
 
 
-def _choose_primaries(groups: list[list[HostPort]]) -> list[HostPort]:
-    """Choose one primary from each group, minimizing the largest number of primaries on one host."""
-    for max_per_host in range(1, len(groups) + 1):
-        if chosen := _match_primaries_to_hosts(groups, max_per_host):
-            return chosen
-    raise AssertionError("a matching always exists when one host may have all primaries")
+def _choose_primaries(groups: list[list[HostPort]], places: Mapping[HostPort, _Place]) -> list[HostPort]:
+    """Choose one primary from each group, minimizing the largest number in one zone, and then on one host."""
+    count = len(groups)
+    even_share = -(-count // len({place.zone for place in places.values()}))
+    max_per_zone = next(
+        limit for limit in range(even_share, count + 1) if _PrimaryMatcher(groups, places, limit, count).match()
+    )
+    matches = (_PrimaryMatcher(groups, places, max_per_zone, limit).match() for limit in range(1, count + 1))
+    return next(filter(None, matches))
 
 
-def _match_primaries_to_hosts(groups: list[list[HostPort]], max_per_host: int) -> list[HostPort] | None:
-    """Choose one node from each group with at most `max_per_host` on any host, or return None if that is impossible.
+class _PrimaryMatcher:
+    """Chooses one node from each group, with limits per zone and per host.
 
-    This is a bipartite matching, found with augmenting paths.
+    This is a maximum flow from the groups through the hosts to the zones, found with augmenting paths.
     """
-    groups_by_host: dict[str, list[int]] = {}
-    chosen: dict[int, HostPort] = {}
 
-    def assign(index: int, visited: set[str]) -> bool:
-        """Choose a primary from the shard `groups[index]`, without putting more than `max_per_host` primaries on any host.
+    def __init__(
+        self, groups: list[list[HostPort]], places: Mapping[HostPort, _Place], max_per_zone: int, max_per_host: int
+    ) -> None:
+        """Prepare to choose from `groups`, whose nodes are at `places`."""
+        self._groups, self._places = groups, places
+        self._max_per_zone, self._max_per_host = max_per_zone, max_per_host
+        self._chosen: dict[int, HostPort] = {}
+        self._groups_by_host: dict[_Place, list[int]] = {place: [] for place in places.values()}
+        """The indexes of the groups whose chosen node is on each host."""
+        self._visited: set[_Place | str] = set()
+        """The hosts and zones that the current search has tried."""
 
-        Returns whether that was possible, and stores the node in the enclosing function's result, `chosen`. Other
-        shards' primaries are moved to other hosts if that makes room. `visited` collects the hosts already tried.
-        """
-        for node in groups[index]:
-            if node.name in visited:
+    def match(self) -> list[HostPort] | None:
+        """Return the node chosen from each group, or None if the limits make that impossible."""
+        for index in range(len(self._groups)):
+            self._visited.clear()
+            if not self._assign(index):
+                return None
+        return [self._chosen[index] for index in range(len(self._groups))]
+
+    def _assign(self, index: int) -> bool:
+        """Choose a node of the group `index`, changing other choices if that makes room. Return whether that worked."""
+        for node in self._groups[index]:
+            place = self._places[node]
+            if place in self._visited:
                 continue
-            visited.add(node.name)
-            on_host = groups_by_host.setdefault(node.name, [])
-            if len(on_host) < max_per_host:
+            self._visited.add(place)
+            on_host = self._groups_by_host[place]
+            if (len(on_host) < self._max_per_host and self._make_room_in_zone(place.zone)) or self._move_one_away(place):
                 on_host.append(index)
-                chosen[index] = node
+                self._chosen[index] = node
                 return True
-            for other in list(on_host):
-                if assign(other, visited):
-                    on_host.remove(other)
-                    on_host.append(index)
-                    chosen[index] = node
+        return False
+
+    def _make_room_in_zone(self, zone: str) -> bool:
+        """Return whether `zone` can take one more primary, after moving another one out of it if necessary."""
+        if zone in self._visited:
+            return False
+        self._visited.add(zone)
+        hosts = [place for place in self._groups_by_host if place.zone == zone]
+        if sum(len(self._groups_by_host[place]) for place in hosts) < self._max_per_zone:
+            return True
+        for place in hosts:
+            if place not in self._visited and self._groups_by_host[place]:
+                self._visited.add(place)
+                if self._move_one_away(place):
                     return True
         return False
 
-    if all(assign(index, set()) for index in range(len(groups))):
-        return [chosen[index] for index in range(len(groups))]
-    return None
+    def _move_one_away(self, place: _Place) -> bool:
+        """Choose another node for one of the groups whose chosen node is at `place`. Return whether that worked."""
+        on_host = self._groups_by_host[place]
+        for index in list(on_host):
+            if self._assign(index):
+                on_host.remove(index)
+                return True
+        return False

@@ -177,6 +177,8 @@ class ObservedNode(Struct, frozen=True):
     """Its `sync_warnings` in INFO replication."""
     sync_waiting_for: tuple[NodeId, ...] = ()
     """The nodes that it waits for, from INFO replication."""
+    zone: str = ""
+    """Its `availability_zone` in INFO server. "" if it has none, or could not be queried."""
 
     @property
     def id(self) -> NodeId:

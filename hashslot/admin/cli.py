@@ -92,8 +92,8 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
     """Check the cluster for problems.
 
     Queries every node and reports slots without exactly one owner, disagreements about owners, slots left open by
-    resharding, nodes that are down or do not know each other, broken replication links and epoch conflicts. Exits with
-    status 1 if it finds an error.
+    resharding, nodes that are down or do not know each other, broken replication links, epoch conflicts, and availability
+    zones that the cluster could not survive losing. Exits with status 1 if it finds an error.
 
     \b
       hashslot cluster check 127.0.0.1:7000
@@ -438,7 +438,8 @@ def create(
     """Create a cluster from running, empty nodes.
 
     The nodes must run with `cluster-enabled yes` and must not belong to a cluster. Fewer than three primaries require
-    --allow-few. Nodes on the same host go to different shards where possible, and primaries are spread over the hosts.
+    --allow-few. Nodes in the same availability zone or on the same host go to different shards where possible, and
+    primaries are spread over the zones and hosts.
 
     \b
       hashslot cluster create 10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000
@@ -449,7 +450,8 @@ def create(
 
     creator = ClusterCreator(nodes, replicas, connect_options, allow_few=allow_few)
     try:
-        display.print_layout(creator.shards)
+        display.print_layout(creator.shards, creator.zones)
+        display.print_problems(creator.find_zone_problems())
         if confirm_plan(yes, dry_run, f"Create a cluster of these {len(nodes)} nodes?"):
             observed = creator.run()
             display.print_nodes(observed)
@@ -460,7 +462,11 @@ def create(
 
 @admin_command(cluster, "add-node")
 @click.option("--replica-of", metavar="NODE", help="Add it as a replica of this primary.")
-@click.option("--replica", is_flag=True, help="Add it as a replica of the primary with the fewest replicas.")
+@click.option(
+    "--replica",
+    is_flag=True,
+    help="Add it as a replica of a shard that lies in one other zone, or else has the fewest replicas.",
+)
 @PLAN_OPTIONS
 @click.argument("new", metavar="HOST:PORT", callback=parse_host_argument)
 @CLUSTER_ARGUMENT

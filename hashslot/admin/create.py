@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
 from hashslot.client.options import ConnectOptions
+from hashslot.cluster.admin.checks import Problem, find_zone_problems
 from hashslot.cluster.admin.layout import PlannedShard, plan_layout
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.slots import expand_ranges
@@ -34,14 +35,21 @@ class ClusterCreator:
         Raises: AdminError if there are too few nodes, or one is unreachable or already in use.
         """
         try:
-            self.shards: list[PlannedShard] = plan_layout(nodes, replicas, allow_few=allow_few)
+            plan_layout(nodes, replicas, allow_few=allow_few)  # Refuses the arguments before any node is queried.
         except TopologyError as error:
             raise AdminError(str(error)) from None
         self._nodes = list(nodes)
         self._connections = {node: AdminConnection(node, connect_options) for node in nodes}
         self._connect_options = connect_options
         self._members = self._query_nodes()
+        self.zones = {node: member.zone for node, member in self._members.items()}
+        self.shards: list[PlannedShard] = plan_layout(nodes, replicas, allow_few=allow_few, zones=self.zones)
         self._check_nodes_are_unused()
+
+    def find_zone_problems(self) -> list[Problem]:
+        """Return the warnings about availability zones that `check` would give for the planned cluster."""
+        zones = [[self.zones[node] for node in (shard.primary, *shard.replicas)] for shard in self.shards]
+        return find_zone_problems([self._members[shard.primary] for shard in self.shards], zones)
 
     def close(self) -> None:
         """Close the connections to all nodes."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import Any, Self
 
@@ -16,7 +16,7 @@ from hashslot.cluster.admin.checks import KeyCounts, Problem, Severity, format_s
 from hashslot.cluster.admin.layout import PlannedShard
 from hashslot.cluster.admin.load_plan import LoadPlan
 from hashslot.cluster.admin.moves import Move
-from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
+from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.admin.repairs import RepairPlan
 from hashslot.cluster.slots import format_range, slots_to_ranges
 
@@ -82,7 +82,9 @@ def _format_node_state(observed: ObservedCluster, member: ObservedNode) -> str:
 
 def print_nodes(observed: ObservedCluster) -> None:
     """Print a table with one row per node, with replicas below their primary."""
-    table = _make_table("node", "id", "role", "slots", "keys", "epoch", "server", "state", right=("slots", "keys", "epoch"))
+    has_zones = any(member.zone for member in observed.members.values())
+    columns = ("node", "id", "role", *["zone"] * has_zones, "slots", "keys", "epoch", "server", "state")
+    table = _make_table(*columns, right=("slots", "keys", "epoch"))
     for member in _order_by_shard(observed):
         role = "primary" if member.is_primary else "replica"
         slots = f"{len(observed.slots.get(member.id, ())):,}" if member.is_primary else ""
@@ -94,6 +96,7 @@ def print_nodes(observed: ObservedCluster) -> None:
             name,
             member.id[:8],
             role,
+            *[member.zone] * has_zones,
             slots,
             keys,
             epoch,
@@ -147,6 +150,7 @@ def cluster_to_json(observed: ObservedCluster) -> dict[str, Any]:
                 "host": member.host.name,
                 "port": member.host.port,
                 "nodename": member.nodename,
+                "zone": member.zone,
                 "role": "primary" if member.is_primary else "replica",
                 "primary": member.entry.primary,
                 "slots": [list(slots) for slots in observed.slot_ranges(member.id)] if member.is_primary else [],
@@ -183,11 +187,15 @@ def problem_to_json(problem: Problem) -> dict[str, Any]:
 # Plans --------------------------------------------------------------------------------------------------------------
 
 
-def print_layout(shards: Sequence[PlannedShard]) -> None:
-    """Print the shards that `create` would set up."""
+def print_layout(shards: Sequence[PlannedShard], zones: Mapping[HostPort, str] | None = None) -> None:
+    """Print the shards that `create` would set up, with the availability zone of each node in `zones`."""
     table = _make_table("slots", "primary", "replicas")
     for shard in shards:
-        _add_row(table, format_range(shard.slots), str(shard.primary), ", ".join(map(str, shard.replicas)))
+        primary, *replicas = (
+            f"{node} ({zones[node]})" if zones and zones.get(node) else str(node)
+            for node in (shard.primary, *shard.replicas)
+        )
+        _add_row(table, format_range(shard.slots), primary, ", ".join(replicas))
     make_console().print(table)
 
 

@@ -8,6 +8,7 @@ from hashslot.admin.connection import AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.cluster.admin.zones import rank_shard_for_replica
 from hashslot.gossip.ids import NodeId
 
 EMPTY_TIMEOUT_S = 5.0
@@ -46,28 +47,36 @@ def format_owned_slots(member: ObservedNode) -> str:
     return format_slots(slot for start, end in member.entry.slots for slot in range(start, end + 1))
 
 
-def choose_primary_for_replica(observed: ObservedCluster, exclude: NodeId | None = None) -> ObservedNode:
-    """Return the reachable slot-owning primary with the fewest replicas, other than `exclude`.
+def choose_primary_for_replica(observed: ObservedCluster, zone: str, exclude: NodeId | None = None) -> ObservedNode:
+    """Return the reachable slot-owning primary, other than `exclude`, that most needs a replica in `zone`.
+
+    Without zones, that is the one with the fewest replicas.
 
     Raises: AdminError if there is none.
     """
     candidates = [other for other in observed.primaries if other.is_reachable and other.entry.slots and other.id != exclude]
     if not candidates:
         raise AdminError("no reachable primary owns slots, so there is none to replicate")
-    return min(candidates, key=lambda other: (len(observed.replicas_of(other.id)), other.host.name, other.host.port))
+    all_zones = {other.zone for other in candidates}
+    return min(
+        candidates,
+        key=lambda other: rank_shard_for_replica(
+            [other.zone, *(replica.zone for replica in observed.replicas_of(other.id))], zone, all_zones
+        ),
+    )
 
 
-def choose_replacement_primary(observed: ObservedCluster, leaving: ObservedNode) -> ObservedNode:
-    """Return a new primary for the replicas of the node `leaving`, which is being removed.
+def choose_replacement_primary(observed: ObservedCluster, leaving: ObservedNode, zone: str) -> ObservedNode:
+    """Return a new primary for a replica in `zone` of the node `leaving`, which is being removed.
 
     If `leaving` has itself become a replica of a reachable node, the result is that node. Otherwise it is the primary
-    with the fewest replicas.
+    that most needs the replica.
 
     Raises: AdminError if there is no suitable primary.
     """
     primary = observed.members.get(leaving.entry.primary) if leaving.entry.primary else None
     return (
-        primary if primary is not None and primary.is_reachable else choose_primary_for_replica(observed, exclude=leaving.id)
+        primary if primary is not None and primary.is_reachable else choose_primary_for_replica(observed, zone, leaving.id)
     )
 
 
@@ -162,7 +171,7 @@ def remove_member(cluster: RemoteCluster, member: ObservedNode) -> list[str]:
         )
     for replica in cluster.observed.replicas_of(member.id):
         if replica.is_reachable:
-            primary = choose_replacement_primary(cluster.observed, member)
+            primary = choose_replacement_primary(cluster.observed, member, replica.zone)
             make_replica(cluster, replica.id, primary)
             lines.append(f"{replica.name} now replicates {primary.name}.")
     forget_everywhere(cluster, member.id)

@@ -10,6 +10,7 @@ from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.moves import plan_evacuation
 from hashslot.cluster.admin.observed import HostPort
+from hashslot.cluster.admin.zones import list_shard_zones
 
 
 def run_add_node(
@@ -24,8 +25,8 @@ def run_add_node(
 ) -> None:
     """Run `add-node`: add the empty node `new` to the cluster at `seed`, by default as a primary without slots.
 
-    With `replica_of`, the new node replicates the named primary; with `replica`, the primary that has the fewest
-    replicas. Prints the plan and asks for confirmation first: `yes` skips the question, and `dry_run` stops after
+    With `replica_of`, the new node replicates the named primary; with `replica`, the primary that most needs a
+    replica in its zone. Prints the plan and asks for confirmation first: `yes` skips the question, and `dry_run` stops after
     printing.
 
     Raises: AdminError if the node is in use or the cluster is not healthy.
@@ -35,11 +36,15 @@ def run_add_node(
         primary = None
         if replica_of:
             primary = resharding.find_primary(cluster.observed, replica_of)
-        elif replica:
-            primary = membership.choose_primary_for_replica(cluster.observed)
         member = membership.require_empty_node(cluster, new)
+        if replica:
+            primary = membership.choose_primary_for_replica(cluster.observed, member.zone)
         role = f"as a replica of {primary.name}" if primary else "as a primary without slots"
-        display.print_line(f"{new} ({member.server}) joins the cluster {role}.")
+        display.print_line(
+            f"{new} ({member.server}{f', in {member.zone}' if member.zone else ''}) joins the cluster {role}."
+        )
+        if primary and member.zone and set(list_shard_zones(cluster.observed, primary)) == {member.zone}:
+            display.print_line(f"Warning: that shard has no node outside {member.zone}, and would be lost with the zone.")
         if not confirm_plan(yes, dry_run):
             return
         membership.add_member(cluster, member, primary)
@@ -65,7 +70,7 @@ def run_del_node(
         if owned:
             resharding.require_healthy(cluster)
         for replica in cluster.observed.replicas_of(member.id):
-            primary = membership.choose_replacement_primary(cluster.observed, member)
+            primary = membership.choose_replacement_primary(cluster.observed, member, replica.zone)
             display.print_line(
                 f"Its replica {replica.name} moves to {primary.name}, or to the primary with the fewest replicas by then."
             )

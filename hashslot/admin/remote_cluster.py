@@ -75,6 +75,7 @@ def query_node(connection: AdminConnection) -> ObservedNode:
         link_status=_replication_link_status(replication_info),
         nodename=reply_to_text(nodename_reply[1]),
         server=_server_name_and_version(version),
+        zone=version.get("availability_zone", ""),
         sync_state=replication_info.get("sync_state", "").replace("off", ""),
         sync_waiting_for=tuple(map(NodeId, replication_info.get("sync_waiting_for", "").split())),
         sync_warnings=tuple(replication_info.get("sync_warnings", "").split()),

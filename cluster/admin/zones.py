@@ -1,0 +1,56 @@
+"""Decide what the loss of an availability zone would cost a cluster, and which shard needs a replica in a given zone.
+
+A shard is described by the zones of its nodes, the primary's first. "" is the zone of a node that reports none. Such a node
+is assumed to survive the loss of any zone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from msgspec import Struct
+
+from hashslot.cluster.admin.observed import ObservedCluster, ObservedNode
+
+ShardZones = Sequence[str]
+
+
+class ZoneRisk(Struct, frozen=True):
+    """What would be lost with `zone`. Shards are given by their index."""
+
+    zone: str
+    lost_shards: tuple[int, ...]
+    """The shards that have no node elsewhere."""
+    lost_primaries: tuple[int, ...]
+    """The shards whose primary is in the zone, if the other primaries are not a majority. Otherwise empty."""
+
+
+def list_shard_zones(observed: ObservedCluster, primary: ObservedNode) -> list[str]:
+    """Return the zones of `primary` and of its reachable replicas."""
+    return [primary.zone, *(replica.zone for replica in observed.replicas_of(primary.id) if replica.is_reachable)]
+
+
+def find_zone_risks(shards: Sequence[ShardZones]) -> list[ZoneRisk]:
+    """Return the zones whose loss would take a whole shard, or leave too few primaries to elect a replica."""
+    risks = []
+    for zone in sorted({shard[0] for shard in shards} - {""}):
+        primaries = tuple(index for index, shard in enumerate(shards) if shard[0] == zone)
+        lost_shards = tuple(index for index in primaries if set(shards[index]) == {zone})
+        keeps_majority = 2 * len(primaries) < len(shards)
+        if lost_shards or not keeps_majority:
+            risks.append(ZoneRisk(zone, lost_shards, () if keeps_majority else primaries))
+    return risks
+
+
+def rank_shard_for_replica(shard: ShardZones, zone: str, all_zones: Collection[str]) -> tuple[int, ...]:
+    """Return a sort key that is lowest for the shard that most needs a new replica in `zone`.
+
+    A shard that lies in a single other zone comes first, then the one with the fewest nodes, then the one with the
+    fewest in `zone`. Ties go to the primary in the next of `all_zones`, cyclically: if each zone chose the first other
+    one, the last replica could be left with the primary of its own zone.
+    """
+    if not zone:
+        return (len(shard),)
+    is_rescued = len(set(shard)) == 1 and shard[0] not in ("", zone)
+    order = sorted({*all_zones, zone, shard[0]})
+    return not is_rescued, len(shard), shard.count(zone), (order.index(shard[0]) - order.index(zone) - 1) % len(order)
