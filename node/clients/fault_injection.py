@@ -1,10 +1,11 @@
-"""Fault injection for users' tests (the REHEARSE command): faults for matching requests, and simulated partitions.
+"""Fault injection for users' tests (the REHEARSE command): faults for matching requests, and for the network.
 
 This costs nothing when unused: requests are matched against faults only while `SlowPathFlags.FAULT_INJECTION` is set.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -124,6 +125,12 @@ class FaultInjector:
         """For each client ID with a delayed request, whether the delay has elapsed."""
         self.unreachable: frozenset[NodeId] = frozenset()
         """The members on the other side of the simulated partition."""
+        self.latency_ms = 0
+        """How long input from other nodes is delayed."""
+        self._delays_clients = False
+        """Whether `latency_ms` also applies to clients."""
+        self.is_lagging = False
+        """Whether this node receives nothing from its primary."""
         self.monitored: MonitoredService | None = None
         """Set if this node serves as a Sentinel endpoint."""
 
@@ -160,15 +167,18 @@ class FaultInjector:
         self._update_slow_path_flag()
 
     def clear_faults(self) -> None:
-        """Remove all queued faults. Requests that are already delayed stay delayed."""
+        """Remove all queued faults, the latency and the lag. Requests that a queued fault has delayed stay delayed."""
+        if self.latency_ms or self.is_lagging:
+            self.set_lagging(False)
+            self.set_latency(0, delays_clients=False)
         self._faults.clear()
         self.named_faults.clear()
         self._delayed = {number: over for number, over in self._delayed.items() if number in self._node.clients}
         self._update_slow_path_flag()
 
     def _update_slow_path_flag(self) -> None:
-        """Keep requests on the slow path while any fault is queued or any request is delayed."""
-        self._node.flags.set(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed))
+        """Keep requests on the slow path while any fault is queued, any request is delayed or the node is slow."""
+        self._node.flags.set(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed or self.latency_ms))
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
         """Apply the first queued fault that matches the request `args`: an error, a delay or a disconnect.
@@ -243,7 +253,28 @@ class FaultInjector:
             self._update_slow_path_flag()
         self._node.io.resume_clients()
 
-    # Simulated partitions ---------------------------------------------------------------------------------------------
+    # The network ------------------------------------------------------------------------------------------------------
+
+    def set_latency(self, latency_ms: int, *, delays_clients: bool) -> None:
+        """Delay all input from other nodes, and from clients if `delays_clients`, by `latency_ms`. 0 ends the delay."""
+        self.latency_ms, self._delays_clients = latency_ms, delays_clients
+        self._update_slow_path_flag()
+        self._node.io.apply_network_faults()
+
+    def set_lagging(self, is_lagging: bool) -> None:
+        """Hold back everything that this node's primary sends, or deliver it."""
+        self.is_lagging = is_lagging
+        self._node.io.apply_network_faults()
+
+    def get_input_delay_ms(self, client: Client) -> int:
+        """Return how long the input of `client` is delayed."""
+        is_affected = client.is_replica or (self._delays_clients and client.name != CONTROL_CLIENT_NAME)
+        return self.latency_ms if is_affected else 0
+
+    @property
+    def stream_delay_ms(self) -> float:
+        """How long the input from this node's primary is delayed; infinite while it lags."""
+        return math.inf if self.is_lagging else self.latency_ms
 
     def set_partition(self, members: frozenset[NodeId], admitted: Client | None) -> None:
         """Simulate a network partition between this node and the nodes in `members`. An empty set ends the partition.
@@ -252,7 +283,7 @@ class FaultInjector:
         """
         self.unreachable = members
         self._node.pause.pause_all_except(admitted)
-        self._node.io.apply_partition()
+        self._node.io.apply_network_faults()
 
     def is_partitioned_from(self, ip: str, port: int) -> bool:
         """Return whether the member at this client or bus address is on the other side of the simulated partition."""

@@ -47,8 +47,8 @@ class NodeIO(Protocol):
     def send_migrate_batch(self, batch: Any) -> None:
         """Send the keys of one MIGRATE command (a `MigrateBatch`) to the target server."""
 
-    def apply_partition(self) -> None:
-        """Close or reopen bus and replication links after a test has changed which nodes are unreachable.
+    def apply_network_faults(self) -> None:
+        """Update all connections after a test has changed the partition, the latency or the lag.
 
         See `node/clients/fault_injection.py`.
         """

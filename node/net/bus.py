@@ -26,6 +26,7 @@ from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.gate import LeaseGuard
 from hashslot.node.net.bus_protection import enforce_bus_protection
 from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
+from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.hostname_resolver import HostnameResolver
 from hashslot.node.net.sockets import open_listeners
 from hashslot.node.net.transports import TransportFactory, get_bus_port, get_replication_port
@@ -104,6 +105,8 @@ class _BusConnection(asyncio.Protocol):
         self._bus = bus
         self._buffer = bytearray()
         self._pending_writes: list[bytes] = []
+        self.delayed_input: DelayedInput | None = None
+        """Set once a test has made this node slow."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Report the new connection to the cluster state machine, and send the data queued while connecting."""
@@ -121,9 +124,20 @@ class _BusConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Report the closed connection to the bus, which forgets it and informs the cluster state machine."""
         self.transport = None
+        if self.delayed_input is not None:
+            self.delayed_input.take()
+            self.delayed_input = None
         self._bus.on_link_lost(self)
 
     def data_received(self, data: bytes) -> None:
+        """Handle a chunk of input now or, if a test has made this node slow, after its latency."""
+        if (latency_ms := self._bus.latency_ms) or self.delayed_input:
+            self.delayed_input = self.delayed_input or DelayedInput(asyncio.get_running_loop(), self._on_input)
+            self.delayed_input.add(data, latency_ms)
+        else:
+            self._on_input(data)
+
+    def _on_input(self, data: bytes) -> None:
         """Decode each complete cluster bus message in the input received so far, and pass it to `ClusterBus.on_message`.
 
         An incomplete message stays buffered. A malformed one closes the connection.
@@ -402,9 +416,16 @@ class ClusterBus:
             return
         self.step(events.MessageReceived(link.id, message))
 
-    def apply_partition(self) -> None:
-        """Close the bus connections to the nodes that a test has made unreachable (`node/clients/fault_injection.py`)."""
+    @property
+    def latency_ms(self) -> int:
+        """How long a test delays this node's input."""
+        return self._node.fault_injection.latency_ms
+
+    def apply_network_faults(self) -> None:
+        """Close the links to the nodes that a test has made unreachable, and release input that is no longer delayed."""
         for link in list(self._links.values()):
+            if link.delayed_input and not self.latency_ms:
+                link.delayed_input.release()
             member = self._cluster.member_of_link(link.id)
             if member is not None and member.id in self._node.fault_injection.unreachable:
                 link.abort()

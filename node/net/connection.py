@@ -25,6 +25,7 @@ from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.engine.registry import Args
 from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
 from hashslot.node.net.clock import ticks_ns
+from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
 
 if TYPE_CHECKING:
@@ -48,6 +49,7 @@ class Connection(asyncio.Protocol):
     __slots__ = (
         "_congested",
         "_delay_natively",
+        "_delayed_input",
         "_delayed_output",
         "_guard",
         "_held_output",
@@ -95,6 +97,8 @@ class Connection(asyncio.Protocol):
 
         The native engine sends everything at the end of the iteration.
         """
+        self._delayed_input: DelayedInput | None = None
+        """Set once a test has made this node slow."""
         self._congested = False
         self.transport: asyncio.Transport
         """Public, for code that takes over the connection."""
@@ -142,6 +146,9 @@ class Connection(asyncio.Protocol):
         self._pending_requests.clear()
         self._ordered_replies.clear()
         self._delayed_output = self._delayed_output and []
+        if self._delayed_input is not None:
+            self._delayed_input.take()
+            self._delayed_input = None
 
     def pause_writing(self) -> None:
         """Start checking the output buffer limit, because the client is not reading its replies fast enough."""
@@ -154,6 +161,25 @@ class Connection(asyncio.Protocol):
         self.client.output_bytes = self.transport.get_write_buffer_size()
 
     def data_received(self, data: bytes) -> None:
+        """Handle a chunk of input now or, if a test has made this node slow, after its latency."""
+        injector = self._node.fault_injection
+        if (injector.latency_ms and injector.get_input_delay_ms(self.client)) or self._delayed_input:
+            self._delayed_input = self._delayed_input or DelayedInput(self._server.loop, self._on_delayed_input)
+            self._delayed_input.add(data, injector.get_input_delay_ms(self.client))
+        else:
+            self._on_input(data)
+
+    def release_delayed_input(self) -> None:
+        """Handle the input that a latency has held back, if this client no longer has one."""
+        if self._delayed_input and not self._node.fault_injection.get_input_delay_ms(self.client):
+            self._delayed_input.release()
+
+    def _on_delayed_input(self, data: bytes) -> None:
+        """Handle a chunk of input whose delay has passed, unless the connection is closing."""
+        if not self.client.closing:
+            self._on_input(data)
+
+    def _on_input(self, data: bytes) -> None:
         """Parse a chunk of input, and run the requests that it completes."""
         began_ns = ticks_ns()
         node = self._node
@@ -197,7 +223,7 @@ class Connection(asyncio.Protocol):
         has_backlog = (
             self._ordered_replies or self._pending_requests or self.client.blocked_on or self._delayed_output is not None
         )
-        parser_is_busy = parser.limited or parser.pending_bytes or parser.error is not None
+        parser_is_busy = parser.limited or parser.pending_bytes or parser.error is not None or self._delayed_input
         return not (
             client.slow_path_flags & ~client.native_safe_flags
             or client.closing

@@ -15,6 +15,7 @@ import socket
 import time
 from typing import TYPE_CHECKING, cast
 
+from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.sockets import enable_keepalive
 from hashslot.node.net.transports import TransportFactory
 from hashslot.node.net.unread import UnreadInput
@@ -55,6 +56,8 @@ class ReplicaLink:
         self._closed = False
         self.transport: asyncio.Transport | None = None
         """The current connection, if any."""
+        self.delayed_input: DelayedInput | None = None
+        """The input of that connection which a test holds back."""
 
     def start(self) -> None:
         """Schedule the first connection attempt."""
@@ -96,14 +99,16 @@ class ReplicaLink:
             log.info("Error condition on socket for SYNC: %s", str(error) or "timeout")
             self.on_disconnected()
 
-    def apply_partition(self) -> None:
-        """Update this replica's link to its primary after a test has started or ended a simulated network partition.
+    def apply_network_faults(self) -> None:
+        """Update this replica's link to its primary after a test has changed the partition, the latency or the lag.
 
         An open connection is aborted if the primary is now unreachable. A pending reconnect is tried at once.
         """
         if self.transport is not None:
             if self.node.fault_injection.is_partitioned_from(self._host, self._port):
                 self.transport.abort()
+            elif self.delayed_input and not self.node.fault_injection.is_lagging:
+                self.delayed_input.release()
         elif self._timer is not None:
             self._timer.cancel()
             self._connect()
@@ -138,6 +143,7 @@ class _PrimaryConnection(asyncio.Protocol):
         """Why the connection was lost, stored until the remaining data is applied."""
         self._held_output: list[bytes] | None = None
         """What will be sent once this replica has caught up after a stall. None at all other times."""
+        self._delayed_input = DelayedInput(link.loop, self._on_input)
         self._has_new_input = False
         self._stall_check_due_s = 0.0
         self._timer: asyncio.TimerHandle
@@ -148,7 +154,7 @@ class _PrimaryConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Set the socket's TCP options, and start the replication handshake with the primary."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
-        self._link.transport = self._transport
+        self._link.transport, self._link.delayed_input = self._transport, self._delayed_input
         sock = self._transport.get_extra_info("socket")
         if sock is not None:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -156,7 +162,11 @@ class _PrimaryConnection(asyncio.Protocol):
         self._unread = UnreadInput(transport)
         self._schedule_stall_check()
         self._refresh_time()
-        self._link.replica_side.on_connected(self._send, self._close, self._unread.read)
+        self._link.replica_side.on_connected(self._send, self._close, self._read_rest)
+
+    def _read_rest(self) -> bytes:
+        """Return the input that has arrived but has not been handled. While a test makes this replica lag, none has."""
+        return b"" if self._link.node.fault_injection.is_lagging else self._delayed_input.take() + self._unread.read()
 
     def _refresh_time(self) -> None:
         """Update the node's cached wall-clock time."""
@@ -226,8 +236,16 @@ class _PrimaryConnection(asyncio.Protocol):
         self._ended = True
         self._timer.cancel()
         self._unread.close()
+        self._delayed_input.take()
 
     def data_received(self, data: bytes) -> None:
+        """Apply `data` now or, if a test has made this replica slow or lagging, later."""
+        if (delay_ms := self._link.node.fault_injection.stream_delay_ms) or self._delayed_input:
+            self._delayed_input.add(data, delay_ms)
+        else:
+            self._on_input(data)
+
+    def _on_input(self, data: bytes) -> None:
         """Apply `data`, the next bytes of the handshake, full sync or replication stream from the primary.
 
         If that would block clients for too long, pause reading and apply the rest in later event-loop iterations.
@@ -282,8 +300,8 @@ class _PrimaryConnection(asyncio.Protocol):
             return
         self._catch_up_if_stalled()
         self._disconnect_reason = str(exc) if exc else "closed by the primary"
-        if rest := self._unread.read():
-            self.data_received(rest)
+        if rest := self._read_rest():
+            self._on_input(rest)
         if not self._applying and not self._ended:
             self._report_disconnect()
 

@@ -372,12 +372,14 @@ class NodeServer:
         """Send the keys of one MIGRATE command to its target."""
         self._migrate_pool.send_batch(batch)
 
-    def apply_partition(self) -> None:
-        """Close or reopen bus and replication links after a test has changed which nodes are unreachable."""
+    def apply_network_faults(self) -> None:
+        """Update all connections after a test has changed the partition, the latency or the lag."""
+        for connection in self.connections.values():
+            connection.release_delayed_input()
         if self.bus is not None:
-            self.bus.apply_partition()
+            self.bus.apply_network_faults()
         if self._link is not None:
-            self._link.apply_partition()
+            self._link.apply_network_faults()
 
     def list_bus_links(self) -> list[LinkView]:
         """Return the open cluster bus links to known nodes, for CLUSTER LINKS. Empty on a standalone server."""

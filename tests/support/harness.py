@@ -74,8 +74,8 @@ class RecordingIO:
     def send_migrate_batch(self, batch: MigrateBatch) -> None:
         self.calls.append(("send_migrate_batch", batch))
 
-    def apply_partition(self) -> None:
-        self.calls.append(("apply_partition",))
+    def apply_network_faults(self) -> None:
+        self.calls.append(("apply_network_faults",))
 
     def list_bus_links(self) -> list[LinkView]:
         return []

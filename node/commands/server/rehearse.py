@@ -88,9 +88,18 @@ def parse_fault(args: Args) -> InjectedFault:
             raise CommandError(SYNTAX)
     if len(fault.name) > _NAME_BYTES_MAX:
         raise CommandError(f"ERR the ID must have at most {_NAME_BYTES_MAX} bytes")
-    if not 0 <= fault.delay_ms <= _DELAY_MS_MAX:
-        raise CommandError("ERR the delay must be between 0 and one day")
+    _check_delay(fault.delay_ms)
     return fault
+
+
+def _check_delay(delay_ms: int) -> int:
+    """Return `delay_ms`.
+
+    Raises: CommandError if it is out of range.
+    """
+    if not 0 <= delay_ms <= _DELAY_MS_MAX:
+        raise CommandError("ERR the delay must be between 0 and one day")
+    return delay_ms
 
 
 def _rehearse_answer(ctx: Context, args: Args) -> Reply:
@@ -121,6 +130,22 @@ def _rehearse_cut(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX)
     members = frozenset(NodeId(node_id.decode("latin-1")) for node_id in args[3:])
     ctx.node.fault_injection.set_partition(members, ctx.client if scope == b"CLIENTS" else None)
+    return OK
+
+
+def _rehearse_slow(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE SLOW ms [PEERS]`: delay all that this node receives, or with PEERS only what other nodes send."""
+    if len(args) > 3 and args[3].upper() != b"PEERS":
+        raise CommandError(SYNTAX)
+    ctx.node.fault_injection.set_latency(_check_delay(parse_integer(args[2])), delays_clients=len(args) == 3)
+    return OK
+
+
+def _rehearse_lag(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE LAG 1 | 0`: hold back all that this node's primary sends, or deliver it. The link stays up."""
+    if args[2] not in (b"0", b"1"):
+        raise CommandError(SYNTAX)
+    ctx.node.fault_injection.set_lagging(args[2] == b"1")
     return OK
 
 
@@ -172,6 +197,8 @@ _HELP = {
     "KEEP": "Makes the current keys and functions the data that RESET restores.",
     "RESET": "Restores the data, scripts, settings, users and clock, clears faults, and closes clients that hold state.",
     "CUT BUS | CLIENTS [node-id ...]": "Partitions this node from these nodes, and with CLIENTS from all other clients.",
+    "SLOW ms [PEERS]": "Delays all that this node receives, or with PEERS only what other nodes send. 0 ends it.",
+    "LAG 1 | 0": "Holds back all that this replica's primary sends, or delivers it.",
 }
 _ANY = 1 << 30
 _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
@@ -185,11 +212,13 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"FIRED": (3, 3, _rehearse_fired),
     b"HELP": (2, 2, _rehearse_help),
     b"KEEP": (2, 2, rehearse_state.rehearse_keep),
+    b"LAG": (3, 3, _rehearse_lag),
     b"MONITOR": (9, _ANY, sentinel.rehearse_monitor),
     b"PIN": (2, 2, rehearse_state.rehearse_pin),
     b"RESET": (2, _ANY, rehearse_state.rehearse_reset),
     b"ROLLBACK": (2, 2, rehearse_state.rehearse_rollback),
     b"SETCLOCK": (5, 5, rehearse_set_clock),
+    b"SLOW": (3, 4, _rehearse_slow),
     b"TELL": (2, 2, _rehearse_tell),
     b"UNPIN": (2, 2, rehearse_state.rehearse_unpin),
 }

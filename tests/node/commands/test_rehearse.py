@@ -116,7 +116,7 @@ def test_disconnect_during_a_delay_leaves_no_state(redis: Harness) -> None:
 def test_partitioned_node_serves_only_the_client_that_partitioned_it() -> None:
     redis = make_node_with_peer()
     redis.run("REHEARSE", "CUT", "CLIENTS", OTHER)
-    assert ("apply_partition",) in redis.io.calls
+    assert ("apply_network_faults",) in redis.io.calls
     rehearsal = redis.node.fault_injection
     assert rehearsal.is_partitioned_from("127.0.0.1", 7001) and rehearsal.is_partitioned_from("127.0.0.1", 17001)
     assert not rehearsal.is_partitioned_from("127.0.0.1", 7002)

@@ -48,7 +48,7 @@ def test_replica_link_to_an_invalid_hostname_is_retried() -> None:
     lost: list[str] = []
 
     async def connect() -> None:
-        rehearsal = SimpleNamespace(is_partitioned_from=lambda host, port: False)
+        rehearsal = SimpleNamespace(is_partitioned_from=lambda host, port: False, is_lagging=False, stream_delay_ms=0)
         config = SimpleNamespace(repl_timeout=1, tls_replication=False, cluster_enabled=False)
         node = SimpleNamespace(config=config, fault_injection=rehearsal)
         link = SimpleNamespace(

@@ -1,0 +1,54 @@
+"""Holds back a connection's input, for the faults `slow` and `lag` (`node/clients/fault_injection.py`). I/O: timers."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Callable
+
+
+class DelayedInput:
+    """The bytes that have reached a socket, but that count as still on their way. It is true while there are any."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, deliver: Callable[[bytes], None]) -> None:
+        """Start empty. `deliver` receives each chunk when its delay has passed."""
+        self._loop, self._deliver = loop, deliver
+        self._chunks: deque[tuple[float, bytes]] = deque()
+        """The loop's time at which each chunk is due, and the chunk."""
+        self._timer: asyncio.Handle | None = None
+
+    def __bool__(self) -> bool:
+        """Return whether any input is held."""
+        return bool(self._chunks)
+
+    def add(self, data: bytes, delay_ms: float) -> None:
+        """Deliver `data` after `delay_ms`, and after all earlier input. With infinity, it waits for `release`."""
+        self._chunks.append((self._loop.time() + delay_ms / 1000, data))
+        if len(self._chunks) == 1:
+            self._schedule()
+
+    def release(self) -> None:
+        """Deliver all held input, starting in the next event-loop iteration."""
+        self._chunks = deque((0.0, data) for _, data in self._chunks)
+        self._schedule()
+
+    def take(self) -> bytes:
+        """Return all held input instead of delivering it."""
+        chunks, self._chunks = self._chunks, deque()
+        self._schedule()
+        return b"".join(data for _, data in chunks)
+
+    def _schedule(self) -> None:
+        """Set the timer for the first chunk, if it is ever due."""
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._chunks and (due_s := self._chunks[0][0]) < math.inf:
+            # One extra ms, because uvloop's clock counts whole ms.
+            self._timer = self._loop.call_later(due_s - self._loop.time() + 0.001, self._deliver_first)
+
+    def _deliver_first(self) -> None:
+        """Deliver the first chunk, and schedule the next."""
+        _, data = self._chunks.popleft()
+        self._schedule()
+        self._deliver(data)
