@@ -85,6 +85,18 @@ class BlockingConnection:
                 raise reply
         return replies
 
+    def receive_pushed(self, timeout_s: float) -> list[Any]:
+        """Return the replies that have arrived unasked, as after MONITOR, waiting up to `timeout_s` for more.
+
+        Raises: OSError if the connection fails.
+        """
+        usual_timeout_s = self._socket.gettimeout()
+        self._socket.settimeout(timeout_s)
+        with suppress(TimeoutError):
+            self._reader.feed(self._socket.recv(1 << 18))
+        self._socket.settimeout(usual_timeout_s)
+        return self._reader.take_all()
+
     def _read_replies(self, count: int) -> list[Any]:
         """Read and return the next `count` replies, including errors.
 

@@ -59,6 +59,11 @@ class ReplyReader:
         replies, self._replies = self._replies[:count], self._replies[count:]
         return replies
 
+    def take_all(self) -> list[Any]:
+        """Remove and return all replies that have arrived."""
+        replies, self._replies = self._replies, []
+        return replies
+
 
 class Redirection(NamedTuple):
     """A MOVED or ASK error. After ASK, the request must follow ASKING, and the slot's owner has not changed."""

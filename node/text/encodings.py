@@ -36,14 +36,22 @@ def explain_invisible_character(line: str | bytes, *, allowed: str = " \t\r\n") 
     return ""
 
 
-def _convert_to_utf8(data: bytes) -> bytes:
-    """Convert UTF-16 or UTF-32 `data` to UTF-8 and drop the byte-order mark. Return other data unchanged."""
+def detect_encoding(start: bytes) -> tuple[str, int]:
+    """Return the encoding of the text that begins with `start`, and the length of its byte-order mark.
+
+    Text that is not recognized as UTF-16 or UTF-32 counts as "utf-8".
+    """
     for mark, name in _BYTE_ORDER_MARKS:
-        if data.startswith(mark):
-            text = data[len(mark) :]
-            return text if name == "utf-8" else text.decode(name, "replace").encode()
+        if start.startswith(mark):
+            return name, len(mark)
     # Without a byte-order mark, UTF-16 is recognized by its line endings.
     for ends, name in (((b"\n\0", b"\r\0"), "utf-16-le"), ((b"\0\n", b"\0\r"), "utf-16-be")):
-        if data[:2].count(0) == 1 and data[name.endswith("le")] == 0 and any(end in data for end in ends):
-            return data.decode(name, "replace").encode()
-    return data
+        if start[:2].count(0) == 1 and any(end in start for end in ends) and start[name.endswith("le")] == 0:
+            return name, 0
+    return "utf-8", 0
+
+
+def _convert_to_utf8(data: bytes) -> bytes:
+    """Convert UTF-16 or UTF-32 `data` to UTF-8 and drop the byte-order mark. Return other data unchanged."""
+    name, mark_bytes = detect_encoding(data)
+    return data[mark_bytes:] if name == "utf-8" else data[mark_bytes:].decode(name, "replace").encode()

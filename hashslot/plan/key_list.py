@@ -1,0 +1,184 @@
+"""Parse a list of keys. No I/O.
+
+    user:1              one request per line
+    "user:\\xff"         the same, quoted as by redis-cli, with or without its numbering
+    user:1,250          a key and its requests, separated by a comma, semicolon, tab or space
+        250 user:1      the output of `uniq -c`
+    key,type,size       a table whose header names a `key` column, and perhaps columns of counts and sizes
+
+Any text can be a key. So the first lines decide the form, every later line must have it, and text that looks like
+something else is refused. The header `key` settles any doubt.
+"""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from hashslot.plan.monitor_log import is_monitor_log, split_quoted
+from hashslot.plan.operations import find_command
+from hashslot.plan.records import KeyCount, PlanError, StoredKey, format_key
+
+_KEY_COLUMNS = ("key", "keys", "key name", "keyname")
+_COUNT_COLUMNS = ("count", "counts", "requests", "hits", "calls", "accesses", "frequency", "freq", "weight", "n")
+_SIZE_COLUMNS = ("size", "bytes", "memory", "size in bytes")
+_DELIMITERS = ("\t", ",", ";", "|", " ")
+_QUOTED = re.compile(rb' *(?:\d+\) )?"(.*")\s*')
+_COUNT_FIRST = re.compile(rb" *(\d+) (.+)")
+_CONTROL_BYTES = bytes(set(range(32)) - set(b"\t"))
+_USE_HEADER = "If each line is a key, add a first line that says: key"
+
+_LineParser = Callable[[bytes], Sequence[KeyCount | StoredKey]]
+"""Returns the records on a line. Raises ValueError, with what it expected, if the line has another form."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeyListForm:
+    """The form of a key list: its `description`, the parser of its lines, and its `header` line if it has one."""
+
+    description: str
+    parse: _LineParser
+    header: bytes | None = None
+
+
+def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
+    """Return the form of the key list whose first lines are `sample`. At least one is not blank.
+
+    Raises: PlanError if they look like something else, or are ambiguous.
+    """
+    lines = [line for line in sample if line.strip()]
+    if form := _detect_header(lines):
+        return form
+    first = f"line {sample.index(lines[0]) + 1}"
+    text = b"".join(lines)
+    if len(text) > 64 and len(text.translate(None, _CONTROL_BYTES)) < 0.95 * len(text):
+        raise PlanError(f"{first} is binary data of no known format. List binary keys with `redis-cli --no-raw --scan`.")
+    if _holds_for_most(lines, lambda line: b" " in line and find_command(line.replace(b'"', b"").split() or [b""])):
+        raise PlanError(f"{first} is a command without MONITOR's time and client. Record with `redis-cli monitor > FILE`.")
+    for delimiter in _DELIMITERS:
+        ends_in_number = re.compile(rb"""\S *%b *"?[-+]?\d[\d.,' ]*"?[\s,;]*$""" % re.escape(delimiter.encode()))
+        if _holds_for_most(lines, ends_in_number.search):
+            return _detect_counts(lines, delimiter, first)
+    if _holds_for_most(lines, _QUOTED.fullmatch):
+        return KeyListForm("key list", _parse_quoted)
+    if _holds_for_most(lines, lambda line: len(line.split()) > 3):
+        raise PlanError(f"{first} is neither a line of MONITOR nor a key: {format_key(lines[0], 40)}\n{_USE_HEADER}")
+    if _holds_for_most(lines, _COUNT_FIRST.fullmatch):
+        return KeyListForm("key list with counts", _parse_count_first)
+    if _holds_for_most(lines, re.compile(rb"\t|^\d+[,;]|[,;]\d+[,;]").search):
+        raise PlanError(f"{first} starts a table without a header. Add one, such as: key,count\n{_USE_HEADER}")
+    return KeyListForm("key list", _parse_bare)
+
+
+def parse_key_list(lines: Iterable[bytes], form: KeyListForm) -> Iterator[KeyCount | StoredKey]:
+    """Yield the records on `lines`, skipping blank lines and the header.
+
+    Raises: PlanError if a line does not have the `form`.
+    """
+    header = form.header
+    for number, line in enumerate(lines, 1):
+        if line == header:
+            header = header if form.parse is not _parse_bare else None  # Tables that were joined repeat their header.
+        elif line.strip():
+            try:
+                yield from form.parse(line)
+            except (ValueError, csv.Error) as error:
+                raise PlanError(f"line {number:,} does not fit a {form.description}: {format_key(line)}\n{error}") from None
+
+
+def _holds_for_most(lines: Sequence[bytes], test: Callable[[bytes], object]) -> bool:
+    """Return whether `test` is true for more than half of `lines`."""
+    return 2 * sum(bool(test(line)) for line in lines) > len(lines)
+
+
+def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
+    """Return the form that the first of `lines` declares, or None if it is no header with a column of keys."""
+    for delimiter in _DELIMITERS:
+        names = [name.strip(' "').lower().replace("_", " ") for name in lines[0].decode("latin-1").split(delimiter)]
+        key, count, size = (
+            next((index for index, name in enumerate(names) if name in known), None)
+            for known in (_KEY_COLUMNS, _COUNT_COLUMNS, _SIZE_COLUMNS)
+        )
+        if key is None or (delimiter == " " and count is None and size is None):
+            continue
+        if len(names) == 1:
+            is_quoted = _holds_for_most(lines, _QUOTED.fullmatch)
+            return KeyListForm("key list", _parse_quoted if is_quoted else _parse_bare, lines[0])
+        if count is None and size is None:
+            raise PlanError(f"its header, {format_key(lines[0])}, names no column `count` or `size`. Rename the column.")
+        description = "key list with " + ("sizes" if count is None else "counts")
+        return KeyListForm(description, _Columns(delimiter, len(names), key, count, size).parse, lines[0])
+    return None
+
+
+def _detect_counts(lines: Sequence[bytes], delimiter: str, first: str) -> KeyListForm:
+    """Return the form of `lines`, most of which end in `delimiter` and a number. `first` names the first of them.
+
+    Raises: PlanError if the numbers may as well be part of the keys.
+    """
+    keys = [line.rpartition(delimiter.encode())[0] for line in lines]
+    if delimiter in " |" and len(set(keys)) < len(keys):
+        raise PlanError(f"{first} may be a key, or a key and its count. For counts, write key,count. {_USE_HEADER}")
+    has_header = re.fullmatch(rb"[^%b]+%b[^\d]+" % ((re.escape(delimiter.encode()),) * 2), lines[0])
+    return KeyListForm("key list with counts", _Columns(delimiter, 2, 0, 1, None).parse, lines[0] if has_header else None)
+
+
+def _parse_bare(line: bytes) -> list[KeyCount]:
+    """Return one request for the key that `line` is."""
+    if b'] "' in line and is_monitor_log([line]):
+        raise ValueError("It is a line of MONITOR. Give the log as a source of its own.")
+    return [KeyCount(line, 1)]
+
+
+def _parse_quoted(line: bytes) -> list[KeyCount]:
+    """Return one request for the quoted key on `line`."""
+    match = _QUOTED.fullmatch(line)
+    if match is None or len(keys := split_quoted(match[1])) != 1:
+        raise ValueError("Expected one key in double quotes, as on the other lines.")
+    return [KeyCount(keys[0], 1)]
+
+
+def _parse_count_first(line: bytes) -> list[KeyCount]:
+    """Return the key and its count on a `line` of `uniq -c`."""
+    if (match := _COUNT_FIRST.fullmatch(line)) is None:
+        raise ValueError(f"Expected a count and a key, as on the other lines. {_USE_HEADER}")
+    key = _parse_quoted(match[2])[0].key if _QUOTED.fullmatch(match[2]) else match[2]
+    return [KeyCount(key, int(match[1]))]
+
+
+@dataclass(frozen=True, slots=True)
+class _Columns:
+    """A table with `width` columns, and the indexes of those with the `key`, its `count` and its `size`."""
+
+    delimiter: str
+    width: int
+    key: int
+    count: int | None
+    size: int | None
+
+    def parse(self, line: bytes) -> list[KeyCount | StoredKey]:
+        """Return the records on `line`, which is quoted as in CSV."""
+        text = line.decode("latin-1")
+        cells = next(csv.reader([text], delimiter=self.delimiter, skipinitialspace=True, strict=True))
+        if not any(cells):
+            return []
+        if len(cells) < self.width or any(cells[self.width :]):
+            raise ValueError(
+                f"Expected {self.width} columns. Put a key that contains {self.delimiter!r} in double quotes. {_USE_HEADER}"
+            )
+        key = cells[self.key].encode("latin-1").strip()
+        records: list[KeyCount | StoredKey] = []
+        if self.count is not None:
+            records.append(KeyCount(key, _parse_whole_number(cells[self.count])))
+        if self.size is not None:
+            records.append(StoredKey(0, key, _parse_whole_number(cells[self.size])))
+        return records
+
+
+def _parse_whole_number(cell: str) -> int:
+    """Return the number in `cell`. Raises: ValueError unless it is only digits, because 1.234 has two readings."""
+    if not re.fullmatch(r"\s*[0-9]{1,18}(\.0)?\s*", cell):
+        raise ValueError("Expected a whole number without separators, such as 1234.")
+    return int(cell.partition(".")[0])

@@ -1,0 +1,176 @@
+"""Read the workload of a running server or cluster, without changing it. Performs I/O: sockets and temporary files.
+
+MONITOR's output goes to a temporary file per primary and is parsed afterwards, because a server buffers whatever a slow
+monitor has not read. The keys are measured after that, so that those commands are not in the log.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from functools import partial
+from itertools import accumulate, pairwise
+from threading import Event
+from typing import IO
+from urllib.parse import unquote, urlsplit
+
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, parse_host_port
+from hashslot.admin.load_sampler import KEY_COUNT, MEMORY_BYTES
+from hashslot.admin.memory_usage import count_slot_keys, measure_keys
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.client.blocking import BlockingConnection
+from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.client.replies import NodeReplyError, parse_info_fields
+from hashslot.cluster.admin.observed import HostPort
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.plan.files import BLOCK_BYTES, split_lines
+from hashslot.plan.monitor_log import parse_monitor_log
+from hashslot.plan.records import PlanError, SlotStatistics, SourceRecord, StoredKey
+
+_POLL_S = 0.1
+_SCAN_COUNT = 500
+_MIN_SCAN_S = 2.0
+
+
+def parse_server_address(text: str, options: ConnectOptions) -> tuple[HostPort, ConnectOptions]:
+    """Return the server that `text` names, and `options` with its login and TLS: HOST:PORT, or a redis:// or rediss:// URL.
+
+    Raises: PlanError if it is invalid.
+    """
+    try:
+        if "://" not in text:
+            return parse_host_port(text), options
+        url = urlsplit(text)
+        if url.scheme not in ("redis", "rediss"):
+            raise ValueError(f"{url.scheme}:// is not supported")
+        host = HostPort(url.hostname or "127.0.0.1", url.port or 6379)
+    except ValueError as error:
+        raise PlanError(f"Invalid address: {error}. Use HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT.") from None
+    user, password = unquote(url.username or "") or options.user, unquote(url.password or "") or options.password
+    tls = options.tls or (TlsOptions() if url.scheme == "rediss" else None)
+    return host, replace(options, user=user, password=password, tls=tls)
+
+
+def is_cluster_node(host: HostPort, options: ConnectOptions) -> bool:
+    """Return whether the server at `host` is in cluster mode.
+
+    Raises: AdminError if it does not answer.
+    """
+    with closing(AdminConnection(host, options)) as connection:
+        return parse_info_fields(connection.execute("INFO", "cluster")).get("cluster_enabled") == "1"
+
+
+def read_server(
+    host: HostPort, options: ConnectOptions, monitor_s: float, notes: list[str], on_progress: Callable[[float | None], None]
+) -> Iterator[SourceRecord]:
+    """Yield the requests that the server at `host`, or the primaries of its cluster, serve in `monitor_s`, then the keys.
+
+    Measuring the keys takes at most as long again. `notes` receives what is missing or estimated.
+
+    Raises: PlanError if a server does not answer, or refuses MONITOR.
+    """
+    try:
+        hosts, is_cluster = [host], is_cluster_node(host, options)
+        if is_cluster:
+            with RemoteCluster(host, options) as cluster:
+                hosts = [cluster.observed.members[node].host for node, owned in cluster.observed.slots.items() if owned]
+        with ExitStack() as stack:
+            logs = {each: stack.enter_context(tempfile.TemporaryFile()) for each in hosts if monitor_s}
+            _record_all(logs, options, monitor_s, on_progress)
+            on_progress(None)
+            for log in logs.values():
+                log.seek(0)
+                yield from parse_monitor_log(split_lines(iter(partial(log.read, BLOCK_BYTES), b"")), [])
+        for each in hosts:
+            with closing(AdminConnection(each, options)) as connection:
+                try:
+                    yield from _scan_keys(connection, max(monitor_s, _MIN_SCAN_S) / len(hosts), is_cluster, notes)
+                except ErrorReply as error:
+                    notes.append(f"its keys were not measured, because {error}")
+    except AdminError as error:
+        raise PlanError(str(error).removeprefix(f"{host}: ")) from None
+
+
+def _record_all(
+    logs: Mapping[HostPort, IO[bytes]],
+    options: ConnectOptions,
+    monitor_s: float,
+    on_progress: Callable[[float | None], None],
+) -> None:
+    """Write the MONITOR output of each server to its file in `logs`, all at once, for `monitor_s`."""
+    stop, began_s = Event(), time.monotonic()
+    with ThreadPoolExecutor(len(logs) or 1) as pool:
+        recordings = [pool.submit(_record, host, options, log, stop) for host, log in logs.items()]
+        try:
+            while recordings and (elapsed_s := time.monotonic() - began_s) < monitor_s:
+                on_progress(elapsed_s / monitor_s)
+                if wait(recordings, min(_POLL_S, monitor_s - elapsed_s)).done:
+                    break
+        finally:
+            stop.set()
+    for recording in recordings:
+        recording.result()
+
+
+def _record(host: HostPort, options: ConnectOptions, log: IO[bytes], stop: Event) -> None:
+    """Write the MONITOR output of the server at `host` to `log`, until `stop` is set.
+
+    Raises: AdminError if the server refuses MONITOR, or the connection fails.
+    """
+    try:
+        tls = None if options.tls is None else options.tls.context
+        with closing(BlockingConnection(host.name, host.port, tls=tls, timeout_s=options.timeout_s)) as connection:
+            connection.log_in(options.credentials)
+            connection.send([["MONITOR"]])
+            connection.receive(1)
+            while not stop.is_set():
+                log.writelines(line + b"\n" for line in connection.receive_pushed(_POLL_S))
+    except NodeReplyError as error:
+        raise AdminError(f"{host} refused MONITOR: {error}. To measure only its keys, pass --for 0.") from None
+    except OSError as error:
+        raise AdminError(f"{host}: MONITOR failed: {error}") from None
+
+
+def _scan_keys(
+    connection: AdminConnection, limit_s: float, is_cluster: bool, notes: list[str]
+) -> Iterator[StoredKey | SlotStatistics]:
+    """Yield the keys of one server. After about `limit_s`, yield an estimate of the others from those that were measured."""
+    databases = {
+        int(name.removeprefix("db")): int(fields.partition(",")[0].removeprefix("keys="))
+        for name, fields in parse_info_fields(connection.execute("INFO", "keyspace")).items()
+    }
+    for database, total in sorted(databases.items()):
+        if database:
+            connection.execute("SELECT", database)
+        deadline_s = time.monotonic() + limit_s / len(databases)
+        counts, sizes, cursor = [0] * SLOT_COUNT, [0] * SLOT_COUNT, b""
+        while cursor != b"0" and (not cursor or time.monotonic() < deadline_s):
+            cursor, keys = connection.execute("SCAN", cursor or 0, "COUNT", _SCAN_COUNT)
+            for key, size in zip(keys, measure_keys(connection, keys), strict=True):
+                slot = key_slot(key)
+                counts[slot] += 1
+                sizes[slot] += size
+                yield StoredKey(database, key, size)
+        if cursor != b"0" and 0 < (measured := sum(counts)) < total:
+            notes.append(f"{measured:,} of {total:,} keys on {connection.host} were measured. A longer --for measures more")
+            yield _estimate_unmeasured(connection, counts, sizes, total, is_cluster)
+
+
+def _estimate_unmeasured(
+    connection: AdminConnection, counts: list[int], sizes: list[int], total: int, is_cluster: bool
+) -> SlotStatistics:
+    """Return the keys and memory per slot that a scan has not reached. It found `counts` and `sizes`, of `total` keys."""
+    measured = sum(counts)
+    if is_cluster:  # A cluster node scans slot by slot, so its first keys say nothing about the slots of the others.
+        all_counts = count_slot_keys(connection, range(SLOT_COUNT))
+        missing = [max(0, count - seen) for count, seen in zip(all_counts, counts, strict=True)]
+    else:  # Rounding the running sum keeps the total.
+        running = [round(count * (total / measured - 1)) for count in accumulate(counts, initial=0)]
+        missing = [after - before for before, after in pairwise(running)]
+    mean_size = sum(sizes) / measured
+    return SlotStatistics({}, {KEY_COUNT: missing, MEMORY_BYTES: [round(count * mean_size) for count in missing]})

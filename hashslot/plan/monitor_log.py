@@ -1,0 +1,103 @@
+"""Parse the output of MONITOR, as redis-cli prints it or as the server sends it. No I/O. Hot: runs once per line.
+
+1700000000.123456 [0 127.0.0.1:50092] "SET" "user:1" "caf\\xc3\\xa9"
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from hashslot.node.text.encodings import explain_invisible_character
+from hashslot.plan.records import LoggedRequest, PlanError, format_key
+
+_ORIGIN = re.compile(rb'\d \[\d+ \S.*?\] +\\?"')
+"""The middle of a line, which identifies a log even if a tool has added to its lines."""
+_CLIENT_LINE = re.compile(
+    rb"\+?OK|\^C|\([\d.]+s\)|Warning: Using a password .*|Reading messages.*|(Error: )?Server closed the connection"
+    rb"|Error: Connection reset by peer|(\S+> ?)?monitor|\S+>|",
+    re.IGNORECASE,
+)
+"""The lines that redis-cli and valkey-cli print themselves."""
+_REFUSAL = re.compile(rb"(\(error\) |-)?(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR|AUTH failed:|Could not connect) ")
+_INVALID_ESCAPE = re.compile(rb"\\[^xnrtab]")
+_MAX_ORIGINS = 50_000
+_MAX_SHOWN_BYTES = 40
+"""An error shows only the start of a line, where there is no value or password."""
+
+
+def is_monitor_log(sample: Sequence[bytes]) -> bool:
+    """Return whether the first lines of a file, `sample`, come from MONITOR, or from an attempt to run it."""
+    if any(_ORIGIN.search(line, 0, 300) for line in sample):
+        return True
+    return all(_CLIENT_LINE.fullmatch(line.strip()) or _REFUSAL.match(line) for line in sample)
+
+
+def parse_monitor_log(lines: Iterator[bytes], notes: list[str]) -> Iterator[LoggedRequest]:
+    """Yield the request on each of `lines`. If the last line is cut off, say so in `notes`.
+
+    Raises: PlanError for any other line that is neither a request nor one of redis-cli's own.
+    """
+    origins: dict[bytes, tuple[int, bytes]] = {}
+    request = None
+    for number, line in enumerate(lines, 1):
+        head, _, quoted = line.partition(b'] "')
+        stamp, _, origin = head.partition(b" [")
+        try:
+            database, client = origins.get(origin) or _parse_origin(origin, origins)
+            request = LoggedRequest(number, float(stamp), database, client, split_quoted(quoted))
+        except ValueError:
+            if _CLIENT_LINE.fullmatch(line.strip()):
+                continue
+            # Stopping redis-cli can cut off the line that it is writing.
+            if request is not None and stamp.lstrip(b"+")[:1].isdigit() and next(lines, None) is None:
+                notes.append(f"the last line, {number:,}, is incomplete and was left out")
+                return
+            raise PlanError(_explain_line(number, line)) from None
+        yield request
+
+
+def _parse_origin(origin: bytes, known: dict[bytes, tuple[int, bytes]]) -> tuple[int, bytes]:
+    """Return the database and the client in `origin`, such as `0 127.0.0.1:50092`, and add them to `known`.
+
+    Raises: ValueError if it has another form.
+    """
+    database, _, client = origin.partition(b" ")
+    if not database.isdigit() or not client:
+        raise ValueError(origin)
+    if len(known) >= _MAX_ORIGINS:
+        known.clear()
+    known[origin] = int(database), client
+    return known[origin]
+
+
+def split_quoted(text: bytes) -> list[bytes]:
+    """Return the arguments in `text`, which are quoted as by Redis, except that the first quote is missing.
+
+    This is many times faster than `split_arguments`, which also accepts bare arguments and goes byte by byte.
+
+    Raises: ValueError if the quotes or escapes are invalid.
+    """
+    has_escapes = 92 in text  # 92 is the backslash.
+    if has_escapes:
+        text = text.replace(b"\\\\", b"\\x5c").replace(b'\\"', b"\\x22")
+    args = text.split(b'" "')
+    args[-1], quote, rest = args[-1].partition(b'"')
+    if not quote or text.count(34) != 2 * len(args) - 1 or (rest and rest.strip() not in (b"", b"^C")):
+        raise ValueError("unbalanced quotes")
+    if not has_escapes:
+        return args
+    if _INVALID_ESCAPE.search(text):
+        raise ValueError("invalid escape")
+    return [arg.decode("unicode_escape").encode("latin-1") if 92 in arg else arg for arg in args]
+
+
+def _explain_line(number: int, line: bytes) -> str:
+    """Return the error message for `line`, which is not a request."""
+    if _REFUSAL.match(line):
+        return f"line {number:,} shows that MONITOR did not run: {format_key(line)}"
+    return (
+        f"line {number:,} is not a line of MONITOR{explain_invisible_character(line[:200])}: "
+        f"{format_key(line, _MAX_SHOWN_BYTES)}\n"
+        'Expected TIME [DATABASE CLIENT] "COMMAND" "ARGUMENT"..., as `redis-cli monitor > FILE` writes it.'
+    )

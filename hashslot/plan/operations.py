@@ -1,0 +1,160 @@
+"""Group logged requests into the units that a cluster routes: commands, transactions and scripts. No I/O. Hot.
+
+MONITOR shows MULTI when it arrives, and the queued commands only when EXEC runs them, so other clients' lines come in
+between. A script's commands directly follow the request that runs it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+
+from msgspec import Struct
+
+from hashslot.node.engine.registry import Command, CommandTable
+from hashslot.node.persistence.records import FunctionRecord
+from hashslot.plan.records import (
+    SCRIPT_CLIENT,
+    KeyCount,
+    LoggedRequest,
+    PlanError,
+    SlotStatistics,
+    SourceRecord,
+    StoredKey,
+)
+
+SCRIPT_COMMANDS = frozenset(("eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"))
+_TRANSACTION_COMMANDS = frozenset(("multi", "exec", "discard", "reset", "watch", "unwatch"))
+_MAX_TRACKED = 50_000
+"""The most clients with an open transaction or watched keys, and watched keys of a client. A log shows no disconnects."""
+
+
+class LoggedOperation(Struct, gc=False):
+    """A command, a transaction or a script.
+
+    Attributes:
+        request: The command; for a transaction, its MULTI.
+        command: Its entry in the command table, or None if there is none.
+        name: The name of that entry, or "".
+        keys: The keys that the client has named, by which a cluster routes it.
+        parts: The commands of a transaction, or those that a script ran.
+        watched: The keys that the client watched for a transaction.
+    """
+
+    request: LoggedRequest
+    command: Command | None
+    name: str
+    keys: list[bytes]
+    parts: list[LoggedOperation] | None = None
+    watched: Sequence[bytes] = ()
+
+    @property
+    def request_count(self) -> int:
+        """The number of requests that the client sent. A transaction has MULTI and EXEC besides its commands."""
+        return len(self.parts or ()) + 2 if self.name == "multi" else 1
+
+    def flatten(self) -> list[LoggedOperation]:
+        """Return this operation, followed by all commands that ran as part of it."""
+        found = [self]
+        for part in self.parts or ():
+            found += part.flatten() if part.parts else (part,)
+        return found
+
+
+@cache
+def _get_command_table() -> CommandTable:
+    """Return the table of all commands. Only sources with requests need it, so it is imported here."""
+    from hashslot.node.commands import GROUPS
+
+    return CommandTable(GROUPS)
+
+
+def find_command(args: list[bytes]) -> Command | None:
+    """Return the command or subcommand that the request `args` names, or None if the command table lacks it."""
+    command = _get_command_table().find(args[0])
+    if command is not None and command.subcommands and len(args) > 1:
+        return command.subcommands.get(args[1].lower())
+    return command
+
+
+def group_operations(
+    records: Iterable[SourceRecord],
+) -> Iterator[LoggedOperation | KeyCount | StoredKey | SlotStatistics | FunctionRecord]:
+    """Yield the requests among `records` as operations, in the order in which they ran, and other records as they are.
+
+    Raises: PlanError if a request lacks the arguments that hold its keys.
+    """
+    commands: dict[bytes, Command] | None = None
+    transactions = _Transactions()
+    script: LoggedOperation | None = None  # The last request, if it ran a script.
+    is_script_pending = False
+    for record in records:
+        if not isinstance(record, LoggedRequest):
+            yield record
+            continue
+        commands = commands or _get_command_table().spellings
+        args = record.args
+        command = commands.get(args[0]) or find_command(args)
+        if command is None:
+            operation = LoggedOperation(record, None, "", [])
+        elif len(args) < command.min_args and command.key_index:
+            raise PlanError(f"line {record.line:,} has too few arguments for {command.name.upper()}, so no server ran it.")
+        else:
+            operation = LoggedOperation(record, command, command.name, command.get_keys(args) if command.key_index else [])
+        if script is not None:
+            if record.client == SCRIPT_CLIENT:
+                assert script.parts is not None
+                script.parts.append(operation)
+                continue
+            if is_script_pending:
+                yield script
+            script = None
+        if operation.name in SCRIPT_COMMANDS:
+            script, operation.parts = operation, []
+            is_script_pending = not transactions.queue(operation)
+        elif operation.name in _TRANSACTION_COMMANDS:
+            yield from transactions.apply(operation)
+        elif not (transactions.open and transactions.queue(operation)):
+            yield operation
+    if script is not None and is_script_pending:
+        yield script
+    yield from transactions.open.values()
+
+
+class _Transactions:
+    """The open transaction and the watched keys of each client."""
+
+    def __init__(self) -> None:
+        """Start with no client."""
+        self.open: dict[bytes, LoggedOperation] = {}
+        self._watched: dict[bytes, list[bytes]] = {}
+
+    def queue(self, operation: LoggedOperation) -> bool:
+        """Add `operation` to its client's transaction, and return whether there is one."""
+        transaction = self.open.get(operation.request.client)
+        if transaction is not None:
+            assert transaction.parts is not None
+            transaction.parts.append(operation)
+            transaction.keys += operation.keys
+        return transaction is not None
+
+    def apply(self, operation: LoggedOperation) -> list[LoggedOperation]:
+        """Apply one of the `_TRANSACTION_COMMANDS`, and return the operations that are now complete."""
+        client = operation.request.client
+        if operation.name == "watch":
+            if len(self._watched) >= _MAX_TRACKED:
+                self._watched.clear()
+            watched = self._watched.setdefault(client, [])
+            watched += operation.keys[: _MAX_TRACKED - len(watched)]
+            return [operation]
+        if operation.name == "unwatch" and self.queue(operation):
+            return []
+        operation.watched = self._watched.pop(client, ())
+        ended = self.open.pop(client, None)
+        if operation.name != "multi":
+            return [ended or operation]
+        operation.parts = []
+        self.open[client] = operation
+        if ended is None and len(self.open) > _MAX_TRACKED:
+            ended = self.open.pop(next(iter(self.open)))
+        return [ended] if ended else []

@@ -1,0 +1,139 @@
+"""Decide what would keep an operation from running on a cluster. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import cache
+from typing import NamedTuple
+
+from hashslot.node.engine.registry import Command, Flag
+from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation
+
+CROSS_SLOT = "cross-slot"
+UNDECLARED_KEYS = "undeclared-keys"
+WATCH = "watch"
+DATABASE = "database"
+SINGLE_NODE = "single-node"
+UNDECLARED_IN_SLOT = "undeclared-in-slot"
+UNKNOWN_COMMAND = "unknown-command"
+
+
+class ProblemKind(NamedTuple):
+    """How the report explains a kind of problem. One that `is_warning` does not fail `--check`."""
+
+    title: str
+    remedy: str
+    is_warning: bool = False
+
+
+KINDS = {
+    CROSS_SLOT: ProblemKind(
+        "Keys in different slots, which a cluster rejects",
+        "Give the keys of each request the same hash tag, or send one request per slot.",
+    ),
+    UNDECLARED_KEYS: ProblemKind(
+        "Scripts that use undeclared keys, which fail if those are on another shard",
+        "Pass a script's keys in KEYS, and give them the same hash tag.",
+    ),
+    WATCH: ProblemKind(
+        "Transactions that watch a key in another slot, which may be on another shard",
+        "Give watched keys the hash tag of their transaction.",
+    ),
+    DATABASE: ProblemKind(
+        "Databases other than 0, which a cluster does not have",
+        "Move those keys to database 0, under a prefix of their own.",
+    ),
+    SINGLE_NODE: ProblemKind(
+        "Commands that would reach only one node",
+        "Send such commands to every primary. Many cluster clients can do that for you.",
+    ),
+    UNDECLARED_IN_SLOT: ProblemKind(
+        "Scripts that use undeclared keys in their own slot, which is safe except while that slot moves", "", True
+    ),
+    UNKNOWN_COMMAND: ProblemKind("Commands that hashslot does not know, whose keys were not checked", "", True),
+}
+SLOT_KINDS = (CROSS_SLOT, UNDECLARED_KEYS, WATCH)
+"""The kinds that hash tags can fix."""
+CHECKED_WITH_ONE_KEY = frozenset(("move", "copy", "sort", "sort_ro", "multi", *SCRIPT_COMMANDS))
+"""The only commands that can have a problem in database 0 although they name just one key."""
+
+Finding = tuple[str, LoggedOperation, Sequence[bytes]]
+"""The kind of a problem, the operation or the part of it that has it, and the keys concerned."""
+
+
+def find_problems(operation: LoggedOperation, find_slot: Callable[[bytes], int]) -> list[Finding]:
+    """Return the problems of `operation`, if keys are placed by `find_slot`. Each kind occurs at most once."""
+    commands = operation.flatten()
+    used = [key for command in commands for key in command.keys] if operation.parts else operation.keys
+    found: dict[str, Finding] = {}
+    if kind := _find_slot_problem(operation, used, find_slot):
+        found[kind] = kind, operation, [*used, *operation.watched]
+    for command in commands:
+        if not command.keys:
+            if command.command is None:
+                found.setdefault(UNKNOWN_COMMAND, (UNKNOWN_COMMAND, command, ()))
+            elif _reaches_one_node(command):
+                found.setdefault(SINGLE_NODE, (SINGLE_NODE, command, ()))
+        elif command.name in ("sort", "sort_ro") and _sorts_by_other_slots(command, find_slot):
+            found.setdefault(CROSS_SLOT, (CROSS_SLOT, command, [*command.keys, *_find_sort_patterns(command)]))
+        if (command.request.database or command.name in _DATABASE_COMMANDS) and uses_other_database(command):
+            found.setdefault(DATABASE, (DATABASE, operation, used))
+    return list(found.values())
+
+
+def _find_slot_problem(operation: LoggedOperation, used: Sequence[bytes], find_slot: Callable[[bytes], int]) -> str:
+    """Return the kind of problem that the slots of `operation` cause, or "". `used` includes the keys of its scripts."""
+    slots = set(map(find_slot, operation.keys))
+    if len(slots) > 1:
+        return CROSS_SLOT
+    undeclared = set(used).difference(operation.keys) if operation.parts else ()
+    if not slots.issuperset(map(find_slot, undeclared)):
+        return UNDECLARED_KEYS
+    if slots and not slots.issuperset(map(find_slot, operation.watched)):
+        return WATCH
+    return UNDECLARED_IN_SLOT if undeclared else ""
+
+
+_DATABASE_COMMANDS = frozenset(("select", "move", "swapdb", "copy"))
+
+
+def uses_other_database(operation: LoggedOperation) -> bool:
+    """Return whether the command `operation` selects, reads or writes a database other than 0."""
+    args = operation.request.args
+    if operation.name == "select":
+        return args[1:] != [b"0"]
+    if operation.name == "copy" and any(
+        args[at].lower() == b"db" and args[at + 1] != b"0" for at in range(3, len(args) - 1)
+    ):
+        return True
+    if operation.name in ("move", "swapdb"):
+        return True
+    command = operation.command
+    return bool(operation.request.database and command and (operation.keys or is_for_whole_database(command)))
+
+
+@cache
+def is_for_whole_database(command: Command) -> bool:
+    """Return whether `command` reads or writes all keys, as KEYS, SCAN and FLUSHALL do."""
+    is_for_all_nodes = any(hint.startswith("request_policy:") for hint in command.hints)
+    return is_for_all_nodes and not command.key_index and bool(command.flags & (Flag.READONLY | Flag.WRITE))
+
+
+def _reaches_one_node(operation: LoggedOperation) -> bool:
+    """Return whether the command `operation` needs every shard: it concerns all keys, or their notifications."""
+    if operation.name in ("subscribe", "psubscribe"):
+        return any(channel.startswith(b"__key") for channel in operation.request.args[1:])
+    return operation.command is not None and is_for_whole_database(operation.command)
+
+
+def _find_sort_patterns(sort: LoggedOperation) -> list[bytes]:
+    """Return the patterns of the BY and GET options of `sort` that name other keys."""
+    args = sort.request.args
+    return [args[at + 1] for at in range(2, len(args) - 1) if args[at].lower() in (b"by", b"get") and b"*" in args[at + 1]]
+
+
+def _sorts_by_other_slots(sort: LoggedOperation, find_slot: Callable[[bytes], int]) -> bool:
+    """Return whether a pattern of `sort` can name keys in other slots than that of the sorted key."""
+    slot = find_slot(sort.keys[0])
+    names = (pattern.replace(b"*", element) for pattern in _find_sort_patterns(sort) for element in (b"0", b"1"))
+    return any(find_slot(name) != slot for name in names)

@@ -1,0 +1,73 @@
+"""The records that a workload source yields, its errors, and how keys are shown. No I/O."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from hashslot.node.persistence.records import FunctionRecord
+
+SCRIPT_CLIENT = b"lua"
+"""What MONITOR shows in place of the client's address if a script runs the command."""
+_MAX_SHOWN_BYTES = 80
+
+
+class PlanError(Exception):
+    """A source cannot be read, or an option is invalid. The message names the source and line, and says what to do."""
+
+
+class LoggedRequest(Struct, gc=False):
+    """One command of a MONITOR log or an AOF.
+
+    Attributes:
+        line: Its line in a MONITOR log, or its number among the commands of an AOF, from 1.
+        time_s: Its Unix time, or None if the source has no times.
+        client: The client's address, or `SCRIPT_CLIENT`.
+    """
+
+    line: int
+    time_s: float | None
+    database: int
+    client: bytes
+    args: list[bytes]
+
+    @property
+    def is_from_script(self) -> bool:
+        """Whether a script ran the command. That script is the last request before it that a client sent."""
+        return self.client == SCRIPT_CLIENT
+
+
+class KeyCount(Struct, gc=False):
+    """A line of a key list: `key` was requested `requests` times."""
+
+    key: bytes
+    requests: int
+
+
+class StoredKey(Struct, gc=False):
+    """A key in a data set, which takes about `memory` bytes. Only an RDB file gives its `value` and its TTL."""
+
+    database: int
+    key: bytes
+    memory: int
+    value: object = None
+    ttl_ms: int | None = None
+
+
+class SlotStatistics(Struct):
+    """Totals per slot, of keys whose names are unknown.
+
+    `costs` has a value per slot for each metric of CLUSTER SLOT-STATS. `slots` are those of each primary, if known.
+    """
+
+    slots: dict[str, list[int]]
+    costs: dict[str, list[int]]
+
+
+SourceRecord = LoggedRequest | KeyCount | StoredKey | SlotStatistics | FunctionRecord
+
+
+def format_key(key: bytes, max_bytes: int = _MAX_SHOWN_BYTES) -> str:
+    """Return the first `max_bytes` of `key` as printable text, in which other bytes and characters are escaped."""
+    text = key[:max_bytes].decode("utf-8", "backslashreplace")
+    shown = "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
+    return f"{shown}..." if len(key) > max_bytes else shown or '""'

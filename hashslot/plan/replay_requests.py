@@ -1,0 +1,181 @@
+"""Decide what a replay sends for each operation of a log, and what the replies mean. No I/O.
+
+All clients of the log share one connection per node, which keeps the order of the requests to each slot. So nothing
+that a replay sends may block a connection or change its state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from hashlib import sha1
+from typing import Any
+
+from msgspec import Struct
+
+from hashslot.client.replies import NodeReplyError, Request
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.registry import Flag
+from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation
+from hashslot.plan.problems import CROSS_SLOT, UNDECLARED_KEYS, is_for_whole_database
+from hashslot.plan.tags import TagRules
+
+REDIRECT, RETRY = "redirect", "retry"
+_NEVER_SENT = frozenset(("migrate", "ssubscribe", "sunsubscribe"))
+"""Commands with keys that would connect to another server, or leave the connection subscribed."""
+_TEMPORARY_ERRORS = ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "MASTERDOWN", "READONLY", "NOREPLICAS", "UNBLOCKED", "BUSY ")
+_REJECTIONS = {
+    "CROSSSLOT": CROSS_SLOT,
+    "option of SORT denied in Cluster mode": CROSS_SLOT,
+    "non local key": UNDECLARED_KEYS,
+    "hash to the same slot": UNDECLARED_KEYS,
+}
+"""Part of an error of Redis, Valkey or hashslot -> the kind of problem. The first match is used."""
+_STAND_IN_SCRIPT = b"""
+local at = 1
+while at <= #ARGV do
+    local last = at + tonumber(ARGV[at])
+    redis.call(unpack(ARGV, at + 1, last))
+    at = last + 1
+end"""
+"""Runs the commands in ARGV, each preceded by its length, in place of a script whose source the log does not have."""
+_MAX_SCRIPTS = 10_000
+
+
+class ReplayUnit(Struct, gc=False):
+    """The `requests` that replay one operation, and the progress of sending them.
+
+    Attributes:
+        line: The operation's line in the log.
+        count: The number of requests that it has in the log.
+        slot: The slot of its first key, or None if any node can serve it.
+        setup: Requests that a node must have received once before, which load its scripts.
+    """
+
+    line: int
+    count: int
+    slot: int | None
+    requests: list[Request]
+    setup: Sequence[tuple[bytes, ...]] = ()
+    began_s: float = 0.0
+    failed_s: float | None = None
+    redirects: int = 0
+    is_asking: bool = False
+
+
+class RequestBuilder:
+    """Turns operations into `ReplayUnit`s, and remembers the scripts and functions that the log has loaded."""
+
+    def __init__(self, tags: TagRules) -> None:
+        """Start with no scripts. Keys are renamed by `tags`."""
+        self._tags = tags
+        self._scripts: dict[bytes, bytes] = {}
+        self._libraries: dict[bytes, bytes] = {}
+        self._stand_in_sha = self._add_script(_STAND_IN_SCRIPT)
+
+    def add_library(self, code: bytes) -> None:
+        """Remember the function library `code`, in place of an earlier one with the same first line, which names it."""
+        self._libraries[code.partition(b"\n")[0]] = code
+
+    def _add_script(self, source: bytes) -> bytes:
+        """Remember the script `source`, and return its SHA-1."""
+        sha = sha1(source, usedforsecurity=False).hexdigest().encode()
+        if len(self._scripts) < _MAX_SCRIPTS:
+            self._scripts[sha] = source
+        return sha
+
+    def build(self, operation: LoggedOperation) -> ReplayUnit | None:
+        """Return what to send for `operation`, or None if it is skipped."""
+        is_transaction = operation.name == "multi"
+        setup: list[tuple[bytes, ...]] = []
+        requests: list[Request] = []
+        for command in (operation.parts or ()) if is_transaction else (operation,):
+            self._learn_scripts(command)
+            if _is_replayed(command):
+                is_script = command.name in SCRIPT_COMMANDS
+                requests.append(self._build_script_call(command, setup) if is_script else self._rename_keys(command))
+        if not requests:
+            return None
+        assert operation.command is not None
+        if is_transaction or operation.command.flags & Flag.BLOCKING:  # In a transaction, BLPOP returns at once.
+            requests = [(b"MULTI",), *requests, (b"EXEC",)]
+        elif operation.name == "watch":
+            requests.append((b"UNWATCH",))
+        slot = key_slot(self._tags.rename(operation.keys[0])) if operation.keys else None
+        return ReplayUnit(operation.request.line, operation.request_count, slot, requests, setup)
+
+    def _learn_scripts(self, command: LoggedOperation) -> None:
+        """Remember the script or library that `command` loads, if it does."""
+        args = command.request.args
+        if command.name in ("eval", "eval_ro"):
+            self._add_script(args[1])
+        elif command.name == "script|load":
+            self._add_script(args[-1])
+        elif command.name == "function|load":
+            self.add_library(args[-1])
+
+    def _rename_keys(self, command: LoggedOperation) -> list[bytes]:
+        """Return the arguments of `command`, with hash tags in its keys."""
+        args = command.request.args
+        if self._tags.rules and command.command is not None:
+            args = list(args)
+            for position in command.command.find_key_positions(args):
+                args[position] = self._tags.rename(args[position])
+        return args
+
+    def _build_script_call(self, script: LoggedOperation, setup: list[tuple[bytes, ...]]) -> Request:
+        """Return the request that runs `script`, and add what a node must load for it to `setup`.
+
+        If its source is unknown, or it makes up key names that the tags change, a stand-in runs its logged commands.
+        """
+        args, calls = self._rename_keys(script), script.parts or ()
+        if all(key in script.keys or self._tags.rename(key) == key for call in calls for key in call.keys):
+            if script.name in ("eval", "eval_ro"):
+                return args
+            if script.name.startswith("evalsha") and (source := self._scripts.get(args[1].lower())):
+                setup.append((b"SCRIPT", b"LOAD", source))
+                return args
+            if script.name.startswith("fcall") and (codes := [code for code in self._libraries.values() if args[1] in code]):
+                setup += [(b"FUNCTION", b"LOAD", b"REPLACE", code) for code in codes]
+                return args
+        setup.append((b"SCRIPT", b"LOAD", _STAND_IN_SCRIPT))
+        commands = [self._rename_keys(call) for call in calls if _is_replayed(call)]
+        packed = [item for command in commands for item in (len(command), *command)]
+        return [b"EVALSHA", self._stand_in_sha, len(script.keys), *map(self._tags.rename, script.keys), *packed]
+
+
+def _is_replayed(operation: LoggedOperation) -> bool:
+    """Return whether a replay sends the command `operation`: it uses data, and is not administrative like FLUSHALL."""
+    command = operation.command
+    if command is None or command.flags & Flag.ADMIN or operation.name in _NEVER_SENT:
+        return False
+    if operation.keys or operation.name == "publish" or operation.name in SCRIPT_COMMANDS:
+        return True
+    return is_for_whole_database(command) and not command.flags & Flag.WRITE
+
+
+def classify_replies(unit: ReplayUnit, replies: Sequence[Any]) -> tuple[str, NodeReplyError | None]:
+    """Return what the `replies` to `unit` mean, and the error that says so.
+
+    The meaning is `REDIRECT`, `RETRY`, the kind of problem for which the cluster has rejected it, or "" if it has run.
+    """
+    errors = list(_find_errors(replies))
+    redirects = [error for error in errors if str(error).startswith(("MOVED ", "ASK "))]
+    for error in redirects:
+        if int(str(error).split()[1]) == unit.slot:
+            return REDIRECT, error
+    if redirects:  # The node serves the transaction's first key, but not a later one.
+        return CROSS_SLOT, redirects[0]
+    for error in errors:
+        if str(error).startswith(_TEMPORARY_ERRORS):
+            return RETRY, error
+        if kind := next((kind for text, kind in _REJECTIONS.items() if text in str(error)), ""):
+            return kind, error
+    return "", errors[0] if errors else None
+
+
+def _find_errors(replies: Iterable[Any]) -> Iterator[NodeReplyError]:
+    """Yield the errors among `replies`, and among the elements of those that are arrays, as that of EXEC is."""
+    for reply in replies:
+        for item in reply if isinstance(reply, list) else (reply,):
+            if isinstance(item, NodeReplyError):
+                yield item

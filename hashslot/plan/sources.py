@@ -1,0 +1,176 @@
+"""The one reader of workloads, for `hashslot plan`, the lab and the simulator. Performs I/O: files and sockets.
+
+    source = WorkloadSource("shop.log.gz")
+    for record in source.read():  # LoggedRequest, KeyCount, StoredKey, SlotStatistics or FunctionRecord
+        ...
+
+A source is a MONITOR log, a key list, an RDB file, an AOF (a file, its manifest or its directory), saved slot statistics,
+or the address of a running server. Files may be compressed, and `-` is standard input. The format is detected from the
+contents, and only a block of the input is in memory at a time.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterator
+from itertools import chain
+from pathlib import Path
+
+from hashslot.admin.options import AUTH_VARIABLES
+from hashslot.cli.aof import list_aof_files
+from hashslot.client.options import ConnectOptions
+from hashslot.node.aof.file_format import CorruptAofError
+from hashslot.plan.data_files import convert_to_stored_keys, parse_aof, parse_rdb_and_aof
+from hashslot.plan.files import STANDARD_INPUT, convert_to_utf8, read_blocks, split_lines
+from hashslot.plan.key_list import detect_key_list, parse_key_list
+from hashslot.plan.live import parse_server_address, read_server
+from hashslot.plan.monitor_log import is_monitor_log, parse_monitor_log
+from hashslot.plan.records import PlanError, SourceRecord
+from hashslot.plan.slot_statistics import parse_slot_statistics
+
+DEFAULT_MONITOR_S = 10.0
+AOF = "AOF"
+_SAMPLE_LINES = 200
+_MAX_STATISTICS_BYTES = 1 << 24
+_RDB_START = re.compile(rb"REDIS\d{4}[^\w:\r\n]|VALKEY\d{3}[^\w:\r\n]")
+_AOF_START = re.compile(rb"(#[A-Z]+:.*\r\n)*\*\d+\r\n\$\d")
+_JSON_START = re.compile(rb'\s*(\{\s*"[^"]*"\s*:|\[\s*["{\]]|\{\s*\}\s*$)')
+
+ProgressCallback = Callable[[str, float | None], None]
+"""Receives the name of a source and the fraction of it that has been read, or None if that is unknown."""
+
+
+def is_server_address(name: str) -> bool:
+    """Return whether the source `name` is the address of a server, and not a file."""
+    return re.search(r"://|:\d+$", name) is not None and not os.path.exists(name)
+
+
+def get_default_connect_options() -> ConnectOptions:
+    """Return the options for a server whose password, if it has one, is in the environment."""
+    return ConnectOptions(password=next((os.environ[name] for name in AUTH_VARIABLES if name in os.environ), ""))
+
+
+class WorkloadSource:
+    """A file or a running server that describes a workload.
+
+    Attributes:
+        name: The path or the address, without any password.
+        format: What it has turned out to be, such as "MONITOR log". Empty until the first record has been read.
+        notes: What the reader has left out or estimated.
+    """
+
+    def __init__(
+        self,
+        name: str | os.PathLike[str],
+        *,
+        connect_options: ConnectOptions | None = None,
+        monitor_s: float = DEFAULT_MONITOR_S,
+        on_progress: ProgressCallback | None = None,
+    ) -> None:
+        """Prepare to read `name`. A running server is monitored for `monitor_s`, with the login in `connect_options`.
+
+        Raises: PlanError if it is neither a file nor a valid address.
+        """
+        self.name = os.fspath(name)
+        self.format = ""
+        self.notes: list[str] = []
+        self._monitor_s, self._on_progress = monitor_s, on_progress
+        self._server = None
+        if is_server_address(self.name):
+            self._server = parse_server_address(self.name, connect_options or get_default_connect_options())
+            self.name = str(self._server[0])
+        elif self.name != STANDARD_INPUT and not os.path.exists(self.name):
+            raise PlanError(f"{self.name}: there is no such file. For a running server, give HOST:PORT.")
+
+    @property
+    def is_server(self) -> bool:
+        """Whether the source is a running server."""
+        return self._server is not None
+
+    def read(self) -> Iterator[SourceRecord]:
+        """Yield the source's records in order. Each call starts from the beginning.
+
+        Raises: PlanError if it cannot be read, or has a line that is not understood.
+        """
+        self.notes.clear()
+        try:
+            if self._server is not None:
+                self.format = "running server"
+                yield from read_server(*self._server, self._monitor_s, self.notes, self._report_progress)
+            elif Path(self.name).is_dir() or self.name.endswith(".manifest"):
+                yield from self._read_aof_files()
+            else:
+                yield from self._read_file(self.name)
+        except PlanError as error:
+            raise self.locate_error(error) from None
+
+    def locate_error(self, error: PlanError) -> PlanError:
+        """Return `error` with the name of this source before its message, unless it is there already."""
+        return error if str(error).startswith(self.name + ": ") else PlanError(f"{self.name}: {error}")
+
+    def _report_progress(self, fraction: float | None) -> None:
+        """Pass `fraction` to the progress callback, if there is one."""
+        if self._on_progress is not None:
+            self._on_progress(self.name, fraction)
+
+    def _read_aof_files(self) -> Iterator[SourceRecord]:
+        """Yield the records of the files that an AOF's manifest lists."""
+        try:
+            paths = list_aof_files(Path(self.name))
+        except (CorruptAofError, OSError) as error:
+            raise PlanError(f"it is not an AOF: {error}. Name the files to read.") from None
+        self.format = AOF
+        for path in paths:
+            blocks = read_blocks(str(path), self._report_progress)
+            try:
+                first = next(blocks, b"")
+                if _RDB_START.match(first):
+                    yield from parse_rdb_and_aof(chain([first], blocks), self.notes)
+                else:
+                    requests = parse_aof(chain([first], blocks), self.notes)
+                    yield from convert_to_stored_keys(requests) if ".base." in path.name else requests
+            except PlanError as error:
+                raise PlanError(f"{path.name}: {error}") from None
+
+    def _read_file(self, name: str) -> Iterator[SourceRecord]:
+        """Detect the format of the file `name`, and return an iterator over its records."""
+        blocks = read_blocks(name, self._report_progress)
+        first = next(blocks, b"")
+        blocks = chain([first], blocks)
+        if _RDB_START.match(first):
+            self.format = AOF if ".aof" in Path(name).suffixes[-2:] and ".base." not in name else "RDB file"
+            return parse_rdb_and_aof(blocks, self.notes)
+        if _AOF_START.match(first):
+            self.format = AOF
+            return parse_aof(blocks, self.notes)
+        text = convert_to_utf8(blocks)
+        first = next(text, b"")
+        text = chain([first], text)
+        if _JSON_START.match(first):
+            self.format = "slot statistics"
+            return iter([parse_slot_statistics(_join_blocks(text))])
+        return self._read_lines(split_lines(text))
+
+    def _read_lines(self, lines: Iterator[bytes]) -> Iterator[SourceRecord]:
+        """Detect whether `lines` are a MONITOR log or a key list, and return an iterator over their records."""
+        sample, filled = [], 0
+        while filled < _SAMPLE_LINES and (line := next(lines, None)) is not None:
+            sample.append(line)
+            filled += bool(line.strip())
+        if is_monitor_log(sample):
+            self.format = "MONITOR log"
+            return parse_monitor_log(chain(sample, lines), self.notes)
+        form = detect_key_list(sample)
+        self.format = form.description
+        return parse_key_list(chain(sample, lines), form)
+
+
+def _join_blocks(blocks: Iterator[bytes]) -> bytes:
+    """Return the JSON document in `blocks`. Raises: PlanError if it is too large to be slot statistics."""
+    data = bytearray()
+    for block in blocks:
+        data += block
+        if len(data) > _MAX_STATISTICS_BYTES:
+            raise PlanError("it is JSON, but too large to be slot statistics. Give a MONITOR log, keys or an RDB file.")
+    return bytes(data)
