@@ -1,4 +1,4 @@
-"""Decide what the loss of an availability zone would cost a cluster, and which shard needs a replica in a given zone.
+"""Decide what the loss of an availability zone would cost a cluster, and where new nodes should go.
 
 A shard is described by the zones of its nodes, the primary's first. "" is the zone of a node that reports none. Such a node
 is assumed to survive the loss of any zone.
@@ -6,6 +6,7 @@ is assumed to survive the loss of any zone.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 
 from msgspec import Struct
@@ -54,3 +55,16 @@ def rank_shard_for_replica(shard: ShardZones, zone: str, all_zones: Collection[s
     is_rescued = len(set(shard)) == 1 and shard[0] not in ("", zone)
     order = sorted({*all_zones, zone, shard[0]})
     return not is_rescued, len(shard), shard.count(zone), (order.index(shard[0]) - order.index(zone) - 1) % len(order)
+
+
+def choose_zones_for_shard(shards: Sequence[ShardZones], size: int) -> list[str]:
+    """Return the zones for a new shard of `size` nodes beside `shards`, the primary's first. All are "" without zones.
+
+    The primary goes to the zone with the fewest primaries, and each replica to a zone that the shard has used least.
+    """
+    nodes, primaries = Counter(zone for shard in shards for zone in shard), Counter(shard[0] for shard in shards)
+    zones = sorted(nodes.keys() - {""}) or [""]
+    chosen = [min(zones, key=lambda zone: (primaries[zone], nodes[zone]))]
+    while len(chosen) < size:
+        chosen.append(min(zones, key=lambda zone: (chosen.count(zone), nodes[zone])))
+    return chosen

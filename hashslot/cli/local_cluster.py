@@ -45,18 +45,20 @@ class LocalCluster:
         self.paused: set[int] = set()
         """Ports of the nodes that are suspended with SIGSTOP."""
 
-    async def start(self, count: int, replicas: int | None, port: int, settings: Mapping[str, str]) -> tuple[str, int]:
+    async def start(
+        self, count: int, replicas: int | None, port: int, settings: Mapping[str, str], zones: int | None = None
+    ) -> tuple[str, int]:
         """Start a local cluster of `count` nodes, wait until it is usable, and return the first node's host and port.
 
         `replicas` is the number per primary (None for the default), `port` is the first node's port (0 for free ports),
-        and `settings` are redis.conf settings for all nodes.
+        and `settings` are redis.conf settings for all nodes. Each shard is spread over `zones` availability zones.
 
         Raises: LocalClusterError if the nodes cannot be started.
         """
         options = [
             argument for name, value in {**_DEFAULT_SETTINGS, **settings}.items() for argument in (f"--{name}", value)
         ]
-        plan = {"nodes": count, "replicas": replicas, "port": port}
+        plan = {"nodes": count, "replicas": replicas, "port": port, "zones": zones}
         command, environment = build_python_command(["-m", "hashslot.cli.control"])
         self._launcher = await asyncio.create_subprocess_exec(
             *command, env=environment, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE
@@ -64,11 +66,11 @@ class LocalCluster:
         await self._request({**plan, "options": options})
         return self._processes[0].host, self._processes[0].port
 
-    async def send_command(self, do: str, port: int = 0, options: Sequence[str] = ()) -> str:
+    async def send_command(self, do: str, port: int = 0, options: Sequence[str] = (), zone: str = "") -> str:
         """Kill, suspend, resume or restart the node at `port`, or add a node, through the launcher process.
 
         `do` is "kill", "stop", "continue", "start" or "add" respectively. `options` are additional arguments for the node
-        that "start" restarts. Returns the equivalent shell command, for display.
+        that "start" restarts, and `zone` is that of an added node. Returns the equivalent shell command, for display.
 
         Raises: LocalClusterError if the launcher reports an error or has exited.
         """
@@ -76,7 +78,7 @@ class LocalCluster:
         pid = self._processes[number].pid
         if do == "stop":
             self.paused.add(port)  # Before the request, so that `close` resumes the node even if this call is cancelled.
-        reply = await self._request({"do": do, "node": number, "options": list(options)})
+        reply = await self._request({"do": do, "node": number, "options": list(options), "zone": zone})
         if do in ("kill", "continue"):
             self.paused.discard(port)
         signal_commands = {"kill": f"kill -9 {pid}", "stop": f"kill -STOP {pid}", "continue": f"kill -CONT {pid}"}

@@ -9,92 +9,95 @@ from __future__ import annotations
 import asyncio
 import inspect
 import shlex
-import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from statistics import mode
 
 from hashslot.admin.options import AUTH_VARIABLES, to_command_line_args
-from hashslot.cli.local_cluster import LocalCluster, LocalClusterError
+from hashslot.cli.local_cluster import LocalClusterError
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import Address, NodeReplyError, Request
+from hashslot.client.replies import NodeReplyError
+from hashslot.cluster.admin.zones import choose_zones_for_shard
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.lab.auto_balance import BalancerSwitch
+from hashslot.lab.faults import InjectedFaults
 from hashslot.lab.load import LoadGenerator, parse_load
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
+from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.node.runtime.subprocesses import build_hashslot_command
-from hashslot.testing.options import SYNC_SETTINGS, format_arguments
 
 _REQUEST_TIMEOUT_S = 5.0
-_START_TIMEOUT_S = 30.0
-_OWNED_ONLY_ACTIONS = ("kill", "pause", "start", "cut", "lag", "heal", "add", "sync")
-_VERBS = {"cut": "partition", "lag": "cut link", "failover": "promote", "add": "add node", "balance": "balancing"}
+_ZONE_ACTIONS: dict[str, Callable[..., Awaitable[str]]] = {
+    "kill": OwnNodes.kill, "pause": OwnNodes.pause, "restart": OwnNodes.restart, "start": OwnNodes.start,
+    "partition": OwnNodes.partition, "lag": OwnNodes.lag, "slow": OwnNodes.slow, "slow-link": OwnNodes.slow_link,
+    "cut-link": OwnNodes.cut_link,
+}  # fmt: skip
+"""The actions whose argument `node` may also name an availability zone."""
+_OWNED_ONLY_ACTIONS = (*_ZONE_ACTIONS, "heal", "sync", "full-coverage", "add", "add-shard")
+ACTIONS = (*_OWNED_ONLY_ACTIONS, "remove", "rebalance", "move-slot", "failover", "load", "balance")
+_RELEASED_NAMES = {"cut": "partition", "move": "move-slot"}
+_VERBS = {"add": "add node", "balance": "balancing"}
 """The timeline's words for the actions whose names do not explain them."""
 
 
-class ActionError(Exception):
-    """An action is not allowed or has failed. The message is one line for the user."""
-
-
 class LabActions:
-    """Runs lab actions by name, and remembers the faults that they have injected.
+    """Runs lab actions by name.
 
     Attributes:
-        is_synchronous: The position of the switch for synchronous replication.
+        own_nodes: The nodes that the lab started, or None on an existing cluster.
     """
 
     def __init__(
         self, monitor: ClusterMonitor, generator: LoadGenerator, balancer: BalancerSwitch, access: ConnectOptions,
-        nodes: LocalCluster | None, *, may_change: bool, is_synchronous: bool,
+        own_nodes: OwnNodes | None, *, may_change: bool,
     ) -> None:  # fmt: skip
         """Set up the actions on the cluster that `monitor` observes. `access` holds the credentials.
 
-        `nodes` is the cluster that the lab started, or None for an existing cluster, whose topology can be changed only
-        if `may_change`. `is_synchronous` is the mode in which `nodes` were started.
+        Without `own_nodes`, the cluster's topology can be changed only if `may_change`.
         """
         self._monitor = monitor
         self._load_generator = generator
         self._balancer = balancer
         self._access = access
-        self._nodes = nodes
-        self._may_change = may_change
-        self.is_synchronous = is_synchronous
-        self._has_load = generator.load.rate > 0
-        """True if the user passed `--load`. The load can then be changed even on a read-only cluster."""
+        self.own_nodes = own_nodes
         self._connections = AsyncConnectionPool(access)
-        self._partitioned: set[str] = set()
-        """IDs of the nodes that are partitioned from all others."""
-        self._cut_links: set[frozenset[str]] = set()
-        """Pairs of node IDs that are partitioned from each other."""
-        self._actions: dict[str, Callable[..., Awaitable[str]]] = {
-            "kill": self._kill, "pause": self._pause, "start": self._start, "cut": self._partition, "lag": self._cut_link,
-            "heal": self._heal, "add": self._add_node, "remove": self._remove_node, "rebalance": self._rebalance,
-            "move": self._move_slots, "failover": self._failover, "load": self._change_load, "sync": self._switch_sync,
-            "balance": self._switch_balancer,
-        }  # fmt: skip
+        self._activities: list[str] = []
+        """The long steps that are in progress, as text."""
+        self._actions: dict[str, Callable[..., Awaitable[str]]] = {}
+        """The actions that are allowed on this cluster."""
+        if own_nodes is not None:
+            self._actions |= {name: partial(method, own_nodes) for name, method in _ZONE_ACTIONS.items()}
+            self._actions |= {
+                "heal": own_nodes.heal, "sync": own_nodes.switch_sync, "full-coverage": own_nodes.switch_full_coverage,
+                "add": self._add_node, "add-shard": self._add_shard,
+            }  # fmt: skip
+        if own_nodes is not None or may_change:
+            self._actions |= {
+                "remove": self._remove_node, "rebalance": self._rebalance, "move-slot": self._move_slots,
+                "failover": self._failover, "balance": self._switch_balancer,
+            }  # fmt: skip
+        if self._actions or generator.load.rate > 0:  # After `--load`, it can be changed even on a read-only cluster.
+            self._actions["load"] = self._change_load
 
     @property
     def available(self) -> list[str]:
         """The names of the actions that are allowed on this cluster."""
-        if self._nodes is not None:
-            return list(self._actions)
-        if self._may_change:
-            return [name for name in self._actions if name not in _OWNED_ONLY_ACTIONS]
-        return ["load"] if self._has_load else []
+        return list(self._actions)
 
     def describe(self) -> Frame:
-        """Return the frame's "faults" and "switches" fields."""
-        return {"faults": self.list_faults(), "switches": {"sync": self.is_synchronous, "balance": self._balancer.is_on}}
-
-    def list_faults(self) -> Frame:
-        """Return the IDs of the "killed", "paused" and "partitioned" nodes, and the pairs of IDs in "cut_links"."""
-        members, nodes = self._monitor.sample.nodes, self._nodes
-        processes = {node: nodes and nodes.find_by_port(item.entry.port) for node, item in members.items()}
+        """Return the frame's "faults", "switches" and "activity" fields."""
+        nodes = self.own_nodes
         return {
-            "killed": [node for node, process in processes.items() if process and not process.pid],
-            "paused": [node for node, process in processes.items() if nodes and process and process.port in nodes.paused],
-            "partitioned": [node for node in members if node in self._partitioned],
-            "cut_links": sorted(sorted(pair) for pair in self._cut_links if pair <= members.keys()),
+            "faults": nodes.list_faults() if nodes else {"killed": [], "paused": [], **InjectedFaults().describe(())},
+            "switches": {
+                "sync": nodes is not None and nodes.is_synchronous,
+                "balance": self._balancer.is_on,
+                **({"full-coverage": nodes.requires_full_coverage} if nodes else {}),
+            },
+            "activity": self._activities[-1] if self._activities else "",
         }
 
     async def perform(self, action: str, arguments: Mapping[str, str], actor: str = "user action") -> str:
@@ -104,19 +107,31 @@ class LabActions:
 
         Raises: ActionError if the action is unknown, not allowed, given invalid arguments, or fails.
         """
-        if action not in self.available:
-            reason = "the lab was started without --allow-changes" if action in self._actions else "unknown action"
+        action = _RELEASED_NAMES.get(action, action)
+        if action not in self._actions:
+            reason = "the lab was started without --allow-changes" if action in ACTIONS else "unknown action"
             if action in _OWNED_ONLY_ACTIONS:
                 reason = "this works only in a cluster that the lab started"
             raise ActionError(f"{action}: {reason}")
-        self._monitor.add_event("done", f"{actor}: {self._describe_action(action, arguments)}")
+        description = self._describe_action(action, arguments)
+        self._monitor.add_event("done", f"{actor}: {description}")
         try:
-            return await self._actions[action](**arguments)
+            with self._show_activity(f"In progress: {description}"):
+                return await self._actions[action](**arguments)
         except (ActionError, LocalClusterError, NoReplyError, NodeReplyError, KeyError) as error:
             reason = "the node has left the cluster" if isinstance(error, KeyError) else str(error)
-            message = f"{_VERBS.get(action, action)} failed: {reason}"
+            message = f"{_get_verb(action)} failed: {reason}"
             self._monitor.add_event("error", message)
             raise ActionError(message) from None
+
+    @contextmanager
+    def _show_activity(self, text: str) -> Iterator[None]:
+        """Report `text` as the frames' "activity" for the duration of the block."""
+        self._activities.append(text)
+        try:
+            yield
+        finally:
+            self._activities.remove(text)
 
     def _describe_action(self, action: str, arguments: Mapping[str, str]) -> str:
         """Check the `arguments` of `action`, and return both as text for the timeline.
@@ -129,143 +144,29 @@ class LabActions:
                 return f"load {parse_load(arguments['load'])}"
         except (TypeError, ValueError) as error:
             raise ActionError(f"{action}: {error}") from None
-        if "node" in arguments and arguments["node"] not in self._monitor.sample.nodes:
+        zones = {node["zone"] for node in self._monitor.frame["nodes"]} - {""} if action in _ZONE_ACTIONS else set()
+        if "node" in arguments and arguments["node"] not in (*self._monitor.sample.nodes, *zones):
             raise ActionError(f"{action}: the cluster has no node with the ID {arguments['node']!r}")
-        if arguments.get("state", "on") not in ("on", "off"):
-            raise ActionError(f"{action}: the state must be 'on' or 'off'")
-        verb = _VERBS.get(action, action)
+        for name in ("state", "clients"):
+            if arguments.get(name, "on") not in ("on", "off"):
+                raise ActionError(f"{action}: the argument {name!r} must be 'on' or 'off'")
+        verb = _get_verb(action)
         if action == "start":
-            verb = "resume" if arguments["node"] in self.list_faults()["paused"] else "restart"
-        return " ".join([verb, *map(self._format_argument, arguments.values())])
+            verb = "restart" if arguments["node"] in self.describe()["faults"]["killed"] else "resume"
+        return " ".join(filter(None, [verb, *(self._format_argument(*item) for item in arguments.items())]))
 
-    def _format_argument(self, value: object) -> str:
-        """Return the `host:port` of the node whose ID is `value`, or `value` as text if it is not a node ID."""
-        node = self._monitor.sample.nodes.get(str(value))
-        return node.name if node is not None else str(value)
+    def _format_argument(self, name: str, value: str) -> str:
+        """Return the argument `name` with `value` as text for the timeline. A node's ID becomes its `host:port`."""
+        if name == "clients":
+            return "from nodes and clients" if value == "on" else ""
+        if name == "ms":
+            return f"by {value} ms"
+        node = self._monitor.sample.nodes.get(value)
+        return node.name if node is not None else value
 
     def close(self) -> None:
         """Close the connections to the nodes."""
         self._connections.close()
-
-    # Actions on nodes that the lab started ----------------------------------------------------------------------------
-
-    def _find_owned_node(self, node: str) -> tuple[LocalCluster, int]:
-        """Return the `LocalCluster` that controls the process of the node with ID `node`, and that node's port.
-
-        Raises: ActionError if the lab did not start that node.
-        """
-        assert self._nodes is not None
-        port = self._monitor.get_address(node)[1]
-        if self._nodes.find_by_port(port) is None:
-            raise ActionError("this node was not started by the lab")
-        return self._nodes, port
-
-    async def _kill(self, node: str) -> str:
-        """Kill the node with ID `node` (SIGKILL), and return the equivalent shell command."""
-        nodes, port = self._find_owned_node(node)
-        return await nodes.send_command("kill", port)
-
-    async def _pause(self, node: str) -> str:
-        """Suspend the node with ID `node` (SIGSTOP), and return the equivalent shell command."""
-        nodes, port = self._find_owned_node(node)
-        return await nodes.send_command("stop", port)
-
-    async def _start(self, node: str) -> str:
-        """Resume the node with ID `node` if it is paused, otherwise restart it. Return the equivalent shell command.
-
-        The node is then given the replication mode and the partitions, which it has forgotten or may have missed.
-        """
-        nodes, port = self._find_owned_node(node)
-        if port in nodes.paused:
-            command = await nodes.send_command("continue", port)
-        else:
-            await nodes.send_command("status")  # Notices a node that was killed from outside the lab.
-            command = await nodes.send_command("start", port, format_arguments(self._get_sync_settings()))
-        await self._configure_started_node(self._monitor.get_address(node), self._build_cut_request(node))
-        return command
-
-    async def _configure_started_node(self, address: Address, *requests: Request) -> None:
-        """Wait until the node at `address` responds, set its replication mode, and send it `requests`.
-
-        Raises: NoReplyError if it does not respond in time.
-        """
-        deadline_s = time.monotonic() + _START_TIMEOUT_S
-        while True:
-            try:
-                connection = self._connections.get_connection(address)
-                await connection.execute_all([self._build_sync_request(), *requests], _REQUEST_TIMEOUT_S)
-                return
-            except NoReplyError:
-                if time.monotonic() > deadline_s:
-                    raise
-                await asyncio.sleep(0.05)
-
-    async def _partition(self, node: str) -> str:
-        """Partition the node with ID `node` from all others, and return the equivalent shell commands."""
-        self._partitioned.add(node)
-        return await self._send_to_running_nodes(self._build_cut_request)
-
-    async def _cut_link(self, node: str) -> str:
-        """Partition the replica with ID `node` from only its primary, and return the equivalent shell commands.
-
-        Raises: ActionError if the node is not a replica.
-        """
-        primary = self._monitor.sample.nodes[node].entry.primary
-        if primary is None:
-            raise ActionError("this node is not a replica. Select a replica to cut the link to its primary.")
-        pair = frozenset((node, primary))
-        self._cut_links.add(pair)
-        return await self._send_to_running_nodes(lambda member: self._build_cut_request(member) if member in pair else ())
-
-    async def _heal(self) -> str:
-        """Remove all partitions, and return the equivalent shell commands. Killed and paused nodes stay as they are."""
-        self._partitioned.clear()
-        self._cut_links.clear()
-        return await self._send_to_running_nodes(self._build_cut_request)
-
-    def _build_cut_request(self, node: str) -> Request:
-        """Return the REHEARSE request that lists the peers which the node with ID `node` must not reach."""
-        unreachable = [
-            other
-            for other in self._monitor.sample.nodes
-            if other != node and (self._partitioned & {node, other} or frozenset((node, other)) in self._cut_links)
-        ]
-        return ("REHEARSE", "CUT", "BUS", *unreachable)
-
-    async def _switch_sync(self, state: str) -> str:
-        """Turn synchronous replication "on" or "off" on all nodes, and return the equivalent shell commands."""
-        self.is_synchronous = state == "on"
-        return await self._send_to_running_nodes(lambda _: self._build_sync_request())
-
-    def _get_sync_settings(self) -> dict[str, str]:
-        """Return the node settings for the current position of the switch for synchronous replication."""
-        return {name: value if self.is_synchronous else "no" for name, value in SYNC_SETTINGS.items()}
-
-    def _build_sync_request(self) -> Request:
-        """Return the CONFIG SET request that applies the current replication mode."""
-        return ("CONFIG", "SET", *(argument for setting in self._get_sync_settings().items() for argument in setting))
-
-    async def _send_to_running_nodes(self, build_request: Callable[[str], Request]) -> str:
-        """Send `build_request(node_id)`, unless it is empty, to each running node. Return the redis-cli commands.
-
-        A node that is down catches up when it is started.
-
-        Raises: NoReplyError or NodeReplyError if a node that is up fails, after all others have been sent their request.
-        """
-        faults, members = self.list_faults(), self._monitor.sample.nodes
-        requests = {
-            node: request
-            for node in members
-            if node not in (*faults["killed"], *faults["paused"]) and (request := build_request(node))
-        }
-        sending = [
-            self._connections.get_connection(self._monitor.get_address(node)).execute([request], _REQUEST_TIMEOUT_S)
-            for node, request in requests.items()
-        ]
-        for node, result in zip(requests, await asyncio.gather(*sending, return_exceptions=True), strict=True):
-            if isinstance(result, BaseException) and members[node].is_responding:
-                raise result
-        return "\n".join(f"redis-cli -p {members[node].entry.port} {' '.join(args)}" for node, args in requests.items())
 
     async def fetch_node_timeout_s(self) -> float:
         """Return the `cluster-node-timeout` of a responding primary, in seconds.
@@ -279,16 +180,37 @@ class LabActions:
             raise ActionError(f"Cannot read cluster-node-timeout: {error}") from None
         return int(timeout_ms) / 1000
 
+    # Actions delegated to `hashslot cluster` --------------------------------------------------------------------------
+
     async def _add_node(self) -> str:
         """Start a new node, add it to the cluster as an empty primary, and return the equivalent shell commands."""
-        assert self._nodes is not None
-        start_command = await self._nodes.send_command("add")
-        new_node = self._nodes.newest
-        await self._configure_started_node((new_node.host, new_node.port))
-        add_command = await self._run_admin_command("add-node", f"{new_node.host}:{new_node.port}", self._find_entry_node())
-        return f"{start_command} &\n{add_command}"
+        return await self._add_nodes(1)
 
-    # Actions delegated to `hashslot cluster` --------------------------------------------------------------------------
+    async def _add_shard(self) -> str:
+        """Add an empty primary with as many replicas as most shards have, but at least one. Return the shell commands."""
+        return await self._add_nodes(max(2, mode(len(shard["nodes"]) for shard in self._monitor.frame["shards"])))
+
+    async def _add_nodes(self, count: int) -> str:
+        """Start `count` nodes in different zones, and add them as a primary and its replicas. Return the shell commands.
+
+        Raises: ActionError if slots are unserved, in which case `add-node` would refuse the nodes after they have started.
+        """
+        assert self.own_nodes is not None
+        frame, commands, primary = self._monitor.frame, list[str](), ""
+        if frame["unserved"]:
+            raise ActionError("some slots are unserved. Heal the cluster first.")
+        zones = {node["id"]: node["zone"] for node in frame["nodes"]}
+        for zone in choose_zones_for_shard([[zones[node] for node in shard["nodes"]] for shard in frame["shards"]], count):
+            with self._show_activity(f"Starting a {'replica' if primary else 'primary'}{f' in {zone}' if zone else ''}"):
+                (host, port), command = await self.own_nodes.start_new_node(zone)
+                role = ("--replica-of", primary) if primary else ()
+                commands += [
+                    command,
+                    await self._run_admin_command("add-node", f"{host}:{port}", self._find_entry_node(), *role),
+                ]
+            primary = primary or f"{host}:{port}"
+        self._monitor.add_event("hint", f"{primary} has no slots yet. Even out the slots, or turn on automatic balancing.")
+        return "\n".join(commands)
 
     def _find_entry_id(self, excluded_id: str = "") -> str:
         """Return the ID of a responding primary other than `excluded_id`, preferring one that is not partitioned.
@@ -302,7 +224,7 @@ class LabActions:
         ]
         if not primaries:
             raise ActionError("no primary is responding")
-        return min(primaries, key=lambda node: node in self._partitioned)
+        return min(primaries, key=lambda node: self.own_nodes is not None and self.own_nodes.faults.is_partitioned(node))
 
     def _find_entry_node(self, excluded_id: str = "") -> str:
         """Return the `host:port` of the node that `_find_entry_id` chooses."""
@@ -366,6 +288,11 @@ class LabActions:
         """Switch the generated traffic to `load`, such as "zipf:1.1,rate=500". Return the equivalent shell command."""
         self._load_generator.set_load(parse_load(load))
         return shlex.join(["hashslot", "lab", self._find_entry_node(), "--load", str(self._load_generator.load)])
+
+
+def _get_verb(action: str) -> str:
+    """Return the timeline's words for `action`, such as "add shard"."""
+    return _VERBS.get(action, action.replace("-", " "))
 
 
 async def explain_key(key: str, monitor: ClusterMonitor, connections: AsyncConnectionPool) -> Mapping[str, object]:

@@ -22,6 +22,8 @@ class BalancerSwitch:
         state: The kind of the balancer's latest event, such as "moving" or "balanced".
         text: The description of that event.
         moved_slot_count: The number of slots that were moved since the lab started.
+        first_share: The busiest node's share of the requests, as the running balancer first measured it; 0 until then.
+        latest_share: That share in its latest measurement.
     """
 
     def __init__(self, access: ConnectOptions, add_event: Callable[[str, str], None]) -> None:
@@ -31,6 +33,7 @@ class BalancerSwitch:
         self._balancer: Balancer | None = None
         self.state = self.text = ""
         self.moved_slot_count = 0
+        self.first_share = self.latest_share = 0.0
 
     @property
     def is_on(self) -> bool:
@@ -47,6 +50,7 @@ class BalancerSwitch:
                 loop.call_soon_threadsafe(self._on_event, event)
 
             self.state = self.text = ""
+            self.first_share = self.latest_share = 0.0
             self._balancer = Balancer(HostPort(*entry), self._access, forward, by="requests", settings=_SETTINGS)
             self._balancer.start()
         return self._balancer.command
@@ -61,6 +65,8 @@ class BalancerSwitch:
         """Record the balancer's new state, and log it with any advice."""
         self.state, self.text = event.kind, event.text
         self.moved_slot_count += len(event.slots) if event.kind == "moved" else 0
+        if event.before:
+            self.first_share, self.latest_share = self.first_share or event.before, event.before
         kind = {"error": "error", "moving": "balancing"}.get(event.kind, "balancer")
         for text in (event.text, *event.advice):
             self._add_event(kind, f"balancer: {text}")

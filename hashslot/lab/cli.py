@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 @click.option(
     "--replicas", type=click.IntRange(0), help="Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]"
 )
+@click.option("--zones", type=click.IntRange(1), help="Spread the nodes of each shard over this many availability zones.")
 @click.option("--port", type=click.IntRange(0), default=0, help="Port of the first node.  [default: free ports]")
 @click.option(
     "--load", help="Load to generate, or 'none'.  [default: zipf:1.1,keys=10000,rate=500; no load on an existing cluster]"
@@ -77,6 +78,8 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
     from hashslot.lab.recording import InvalidRecordingError, read_frames
     from hashslot.lab.session import LabOptions, replay, run_lab
 
+    if flags["zones"] and (entry or recording):
+        raise click.UsageError("--zones applies only to a cluster that the lab starts. Any other shows its own zones.")
     page = _parse_page_address(flags["page"], flags["watch"] or flags["as_json"])
     open_browser = not flags["no_open"] and sys.stdout.isatty() and _has_display()
 
@@ -98,6 +101,7 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
                 may_change=flags["allow_changes"],
                 nodes=flags["nodes"],
                 replicas=flags["replicas"],
+                zones=flags["zones"],
                 port=flags["port"],
                 settings=(SYNC_SETTINGS if flags["sync"] else {}) | parse_setting_options(flags["settings"]),
                 load=default_load if flags["load"] is None else parse_load(flags["load"]),

@@ -9,17 +9,17 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from statistics import fmean
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from hashslot.lab.actions import ActionError, LabActions
+from hashslot.lab.actions import LabActions
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.load import HOT_RANGE_SLOTS, LoadGenerator, LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
+from hashslot.lab.own_nodes import FULL_COVERAGE, ActionError
 
 _POLL_INTERVAL_S = 0.1
 _STEP_TIMEOUT_S = 60.0
@@ -61,7 +61,8 @@ class ExperimentRunner:
     ) -> None:  # fmt: skip
         """Prepare to change the cluster through `actions`, and to observe it through the other arguments."""
         self._monitor = monitor
-        self._actions = actions
+        assert actions.own_nodes is not None
+        self._actions, self._nodes = actions, actions.own_nodes
         self._generator = generator
         self._writes = writes
         self._balancer = balancer
@@ -103,7 +104,7 @@ class ExperimentRunner:
 
     async def _run(self) -> None:
         """Run the experiment in `self._status`, undo its faults, and publish the outcome."""
-        was_synchronous, was_balancing = self._actions.is_synchronous, self._balancer.is_on
+        was_synchronous, was_balancing = self._nodes.is_synchronous, self._balancer.is_on
         try:
             await self._prepare()
             state, text = "finished", await self._scripts[self._status.name]()
@@ -142,7 +143,9 @@ class ExperimentRunner:
         await self._wait_for_failover(primary)
         outage_s = self._monitor.frame["figures"]["last_outage_s"]
         await self._show("Its replica was elected and serves the slots.")
-        await self._restart(primary, "The old primary restarts, and rejoins as a replica.")
+        self._status.text = "The old primary restarts, and rejoins as a replica."
+        await self._perform("restart", node=primary)
+        await self._wait_until_healthy()
         lost = await self._count_lost_writes() - lost_before
         return f"The slots were unserved for {outage_s:.1f} s. Acknowledged writes lost: {lost}."
 
@@ -151,9 +154,10 @@ class ExperimentRunner:
         self._choose_shard()  # Refuse an unsuitable cluster before its mode is changed.
         lost_in_default_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=False)
         lost_in_synchronous_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=True)
+        stopped = f"All slots stopped meanwhile ({FULL_COVERAGE})." if self._nodes.requires_full_coverage else ""
         return (
             f"Acknowledged writes lost: {lost_in_default_mode} in the default mode, {lost_in_synchronous_mode} in "
-            "synchronous mode, where the shard waited for its primary."
+            f"synchronous mode, where the shard waited for its primary. {stopped or 'The other shards kept serving.'}"
         )
 
     async def _kill_primary_of_lagging_replicas(self, is_synchronous: bool) -> int:
@@ -166,20 +170,20 @@ class ExperimentRunner:
         primary, replicas = self._choose_shard()
         self._status.text = f"{mode}the replica's link is cut, but its primary keeps acknowledging writes."
         for replica in replicas:
-            await self._perform("lag", node=replica)
+            await self._perform("cut-link", node=replica)
         address = self._monitor.get_address(primary)
         goal = self._writes.acknowledged[address] + _LAGGING_WRITES
         await self._wait_until(lambda: self._writes.acknowledged[address] >= goal, "the primary to acknowledge writes")
         await self._kill_primary(primary, mode)
-        await self._perform("heal")
         if is_synchronous:
             await self._wait_until(lambda: self._get_node(primary)["state"] == "failed", "the failure to be detected")
-            await self._show(f"{mode}the replica is out of sync, so it cannot be elected. Clients get CLUSTERDOWN.")
-            await self._restart(primary, f"{mode}the primary restarts with its data.")
+            slots = "all slots" if self._nodes.requires_full_coverage else "its slots"
+            await self._show(f"{mode}the replica is out of sync, so it cannot be elected. Clients get errors for {slots}.")
+            await self._heal(f"{mode}the primary restarts with its data.")
         else:
             await self._wait_for_failover(primary)
             await self._show(f"{mode}the replica was elected without the latest writes.")
-            await self._restart(primary, f"{mode}the old primary rejoins as a replica, and discards those writes.")
+            await self._heal(f"{mode}the old primary rejoins as a replica, and discards those writes.")
         return await self._count_lost_writes() - lost_before
 
     async def _run_hot_spot(self) -> str:
@@ -193,7 +197,7 @@ class ExperimentRunner:
         rate = max(self._generator.load.rate, LoadSpec().rate)  # Fewer requests are too few to sample quickly.
         load = replace(self._generator.load, rate=rate, hot=_HOT_FRACTION, hotslot=first_slot)
         await self._perform("load", load=str(load))
-        before = await self._measure_imbalance()
+        await self._refresh_heat()
         await self._sleep(_VIEWING_S)
         moved_before, errors_before = self._balancer.moved_slot_count, self._generator.error_count
         self._status.text = "The balancer samples the load, and moves as few slots as it can."
@@ -201,11 +205,14 @@ class ExperimentRunner:
         await self._wait_until(lambda: self._balancer.state in ("balanced", "hot", "idle", "error"), "the balancer")
         if self._balancer.state in ("idle", "error"):
             raise ActionError(self._balancer.text)
-        self._status.text = "The balancer has finished. Measuring the load again."
-        after = await self._measure_imbalance()
+        # The nodes' own request rates would include the lab's polls, and be stale on a busy machine.
+        primary_count = len(self._monitor.frame["shards"])
+        before, after = self._balancer.first_share * primary_count, self._balancer.latest_share * primary_count
+        self._status.text = "The balancer has finished."
+        await self._refresh_heat()
         moved, errors = self._balancer.moved_slot_count - moved_before, self._generator.error_count - errors_before
         return (
-            f"The busiest primary went from {before:.1f} to {after:.1f} times the mean load. "
+            f"The busiest primary went from {before:.1f} to {after:.1f} times the mean load in the balancer's samples. "
             f"Slots moved: {moved}. Client errors: {errors}. The hot spot and the balancer stay on."
         )
 
@@ -217,16 +224,13 @@ class ExperimentRunner:
 
     async def _set_synchronous(self, is_synchronous: bool) -> None:
         """Switch the replication mode unless it is set already."""
-        if self._actions.is_synchronous != is_synchronous:
+        if self._nodes.is_synchronous != is_synchronous:
             await self._perform("sync", state="on" if is_synchronous else "off")
 
     async def _undo_faults(self) -> None:
-        """Restart or resume every node that is down, even if it was killed from a shell, and heal all partitions."""
-        faults = self._actions.list_faults()
-        dead = [node["id"] for node in self._monitor.frame["nodes"] if node["state"] == "failed" and not node["answers"]]
-        for node in dict.fromkeys((*faults["killed"], *faults["paused"], *dead)):
-            await self._perform("start", node=node)
-        if faults["partitioned"] or faults["cut_links"]:
+        """Heal the cluster if it has a fault, even a node that was killed from a shell."""
+        has_dead_node = any(node["state"] == "failed" and not node["answers"] for node in self._monitor.frame["nodes"])
+        if has_dead_node or any(self._nodes.list_faults().values()):
             await self._perform("heal")
 
     async def _kill_primary(self, primary: str, mode: str) -> None:
@@ -241,10 +245,10 @@ class ExperimentRunner:
             lambda: not self._get_node(primary)["slots"] and not self._monitor.frame["unserved"], "a replica to be elected"
         )
 
-    async def _restart(self, node: str, text: str) -> None:
-        """Show `text`, restart the node with ID `node`, and wait until the cluster has recovered."""
+    async def _heal(self, text: str) -> None:
+        """Show `text`, undo all faults, and wait until the cluster has recovered."""
         self._status.text = text
-        await self._perform("start", node=node)
+        await self._perform("heal")
         await self._wait_until_healthy()
 
     async def _count_lost_writes(self) -> int:
@@ -253,18 +257,11 @@ class ExperimentRunner:
         await self._wait_until(lambda: self._writes.checked_s > now_s, "the writes to be checked")
         return self._writes.lost
 
-    async def _measure_imbalance(self) -> float:
-        """Return the busiest primary's request rate as a multiple of the mean, over three seconds of the current load."""
-        await self._sleep(2.0)  # The nodes' rates cover the past second, and are up to a second old.
+    async def _refresh_heat(self) -> None:
+        """Make the slot map show two seconds of the current load."""
         self._monitor.refresh_heat()
-        rates: dict[str, float] = {}
-        for _ in range(3):
-            await self._sleep(1.0)
-            for node in self._monitor.frame["nodes"]:
-                if node["slots"]:
-                    rates[node["id"]] = rates.get(node["id"], 0) + node["requests"]
+        await self._sleep(2.0)
         self._monitor.refresh_heat()
-        return max(rates.values()) / (fmean(rates.values()) or 1)
 
     # Observing and waiting --------------------------------------------------------------------------------------------
 
@@ -298,7 +295,7 @@ class ExperimentRunner:
         def has_settled() -> bool:
             """Return whether the cluster has been healthy for long enough."""
             nonlocal unhealthy_s
-            if not is_healthy(self._monitor.frame, self._actions.is_synchronous):
+            if not is_healthy(self._monitor.frame, self._nodes.is_synchronous):
                 unhealthy_s = time.monotonic()
             return time.monotonic() - unhealthy_s > 1.0
 

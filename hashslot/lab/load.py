@@ -213,6 +213,8 @@ class LoadGenerator:
         self.load = load
         self.moved_count = self.ask_count = self.error_count = 0
         """Totals of MOVED replies, ASK replies and failed requests since the start."""
+        self.served_s: dict[Address, float] = {}
+        """The monotonic time at which each node last served a request."""
 
     def set_slot_owners(self, owners: Mapping[tuple[int, int], Address]) -> None:
         """Update the cached slot map from `owners`, which maps inclusive slot ranges to node addresses."""
@@ -294,13 +296,14 @@ class LoadGenerator:
                 self._record_failure(request)
             self._request_slot_map(None)
             return
-        redirected = []
+        redirected, now_s = [], time.monotonic()
         for request in batch:
             if request.ask_target:
                 request.ask_target = None
                 next(replies)
             reply = next(replies)
             if not isinstance(reply, NodeReplyError):
+                self.served_s[connection.address] = now_s
                 self._intervals[-1].requests += not request.has_failed
                 self._finish_request(request)
             elif (redirection := parse_redirection(reply, connection.address)) is None:

@@ -51,6 +51,7 @@ class CheckedWriter:
 
     Attributes:
         acknowledged: The number of acknowledged appends, by the address of the node that acknowledged them.
+        served_s: The monotonic time at which each node last acknowledged an append.
         checked_s: The monotonic time at which the last complete check began.
     """
 
@@ -62,6 +63,7 @@ class CheckedWriter:
         self._lists: deque[_CheckedList] = deque()
         self._lost_in_deleted_lists = 0
         self.acknowledged = Counter[Address]()
+        self.served_s: dict[Address, float] = {}
         self.checked_s = 0.0
 
     @property
@@ -82,6 +84,7 @@ class CheckedWriter:
         if outcome is not Outcome.OK:
             return False
         self.acknowledged[address] += 1
+        self.served_s[address] = time.monotonic()
         if length == 1 or not current.has_ttl:  # A list that was lost entirely has just been created again.
             current.has_ttl = (await self._client.execute(("EXPIRE", current.key, KEY_TTL_S)))[0] is Outcome.OK
         return True
@@ -138,6 +141,10 @@ class LostWriteCounter:
     def checked_s(self) -> float:
         """A monotonic time after which every list has been read."""
         return min(writer.checked_s for writer in self._writers)
+
+    def get_served_s(self, address: Address) -> float:
+        """Return the monotonic time at which the node at `address` last acknowledged a write, or 0."""
+        return max(writer.served_s.get(address, 0.0) for writer in self._writers)
 
     def set_members(self, addresses: Collection[Address]) -> None:
         """Make `addresses` the nodes that a writer tries when it does not know the owner of its slot."""

@@ -125,18 +125,23 @@ class LabMetrics:
             "lag": self._compute_lag(node_sample.entry.primary, stats), "memory": stats.memory, "keys": stats.keys,
             "clients": stats.clients, "requests": round(rate.requests) if node_sample.is_responding else 0,
             "cpu": round(rate.cpu, 1) if node_sample.is_responding else 0.0, "server": stats.server,
-            "sync": stats.sync_state, "in_sync": self._is_in_sync(node, node_sample.entry.primary),
+            "sync": stats.sync_state, "in_sync": self._is_in_sync(node, stats, node_sample.entry.primary),
+            "zone": stats.zone,
         }  # fmt: skip
 
-    def _is_in_sync(self, node: str, primary: str | None) -> bool | None:
-        """Return whether `node` is in the in-sync set of `primary`, or None unless that is a synchronous primary.
+    def is_synchronous(self, primary: str | None) -> bool:
+        """Return whether the node with ID `primary` last reported that it replicates synchronously."""
+        return primary in self._node_stats and self._node_stats[primary][1].sync_state not in ("", "off")
 
-        The primary's report decides, because a replica that is cut off does not learn that it was removed.
+    def _is_in_sync(self, node: str, stats: NodeStats, primary: str | None) -> bool | None:
+        """Return whether `node`, which has `stats`, is in the in-sync set of `primary`. None if it is asynchronous.
+
+        The primary's report decides, because a partitioned replica does not learn that it was removed. When synchronous
+        replication is turned off, the replicas leave the set before their primary has left the mode.
         """
-        if primary is None or primary not in self._node_stats:
+        if primary is None or not self.is_synchronous(primary) or not stats.is_sync_eligible:
             return None
-        stats = self._node_stats[primary][1]
-        return None if stats.sync_state in ("", "off") else node in stats.sync_replica_ids
+        return node in self._node_stats[primary][1].sync_replica_ids
 
     def _compute_lag(self, primary: str | None, stats: NodeStats) -> int:
         """Return by how many bytes a replica with `stats` is behind the node with ID `primary`, or 0 if that is unknown."""

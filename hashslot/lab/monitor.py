@@ -89,7 +89,7 @@ class ClusterMonitor:
         self._last_event_s = 0.0
         """The time of the most recent event."""
         self._views: dict[Address, tuple[NodesReply, ClusterInfoSample]] = {}
-        """The latest CLUSTER NODES and CLUSTER INFO of each responding node."""
+        """The latest CLUSTER NODES and CLUSTER INFO of each node that has replied."""
         self._migrations: dict[str, dict[int, tuple[str, str]]] = {}
         """Atomic migrations by reporting node: the source and target IDs of each slot."""
         self._migration_query_index: dict[Address, int] = {}
@@ -220,21 +220,22 @@ class ClusterMonitor:
             self.get_address(node): silent_s if item.flags and not item.is_responding else _REQUEST_TIMEOUT_S
             for node, item in self.sample.nodes.items()
         }
-        if not briefly:
-            self._views.clear()
-        polls = [self._poll_view(*item) for item in (timeouts or {self._entry: _REQUEST_TIMEOUT_S}).items()]
+        polls = [self._poll_view(*item, briefly) for item in (timeouts or {self._entry: _REQUEST_TIMEOUT_S}).items()]
         replies = [item for item in await asyncio.gather(*polls) if item is not None]
         moving = {slot: route for migrations in self._migrations.values() for slot, route in migrations.items()}
         return build_sample(self.now_s, replies, self.sample, moving)
 
-    async def _poll_view(self, address: Address, timeout_s: float) -> tuple[NodesReply, ClusterInfoSample] | None:
+    async def _poll_view(
+        self, address: Address, timeout_s: float, briefly: bool
+    ) -> tuple[NodesReply, ClusterInfoSample] | None:
         """Return the parsed CLUSTER NODES and CLUSTER INFO of the node at `address`, or None on an error or a timeout.
 
-        If earlier replies of that node are cached, they are returned once it has answered a PING. `timeout_s` limits
-        the wait.
+        The node's previous replies are returned instead if it answers a PING and `briefly` is true. They are also returned
+        if it is late but has served a client in the second half of `timeout_s`, as happens on a busy machine.
         """
+        began_s = time.monotonic()
         try:
-            if address in self._views:
+            if briefly and address in self._views:
                 await self._connections.get_connection(address).execute_all(
                     [("PING",)], timeout_s
                 )  # An error reply also shows that it is alive.
@@ -253,7 +254,10 @@ class ClusterMonitor:
             return result
         except (NoReplyError, NodeReplyError, NodesReplyError) as error:
             self._last_error = str(error)
-            return None
+            served_s = max(self._load_generator.served_s.get(address, 0.0), self._writes.get_served_s(address))
+            if served_s <= began_s + timeout_s / 2:
+                self._views.pop(address, None)
+            return self._views.get(address)
 
     async def _poll_all_stats(self) -> None:
         """Fetch INFO and DBSIZE from all responding nodes concurrently, and update each node's metrics."""
@@ -263,16 +267,19 @@ class ClusterMonitor:
 
     async def _poll_node_stats(self, node: str) -> None:
         """Poll INFO and DBSIZE on the node with ID `node` and update the metrics. Failures are ignored."""
+        has_synchronous_primary = self._metrics.is_synchronous(self.sample.nodes[node].entry.primary)
         try:
             connection = self._connections.get_connection(self.get_address(node))
             (info,) = await connection.execute_all([("INFO",)], _REQUEST_TIMEOUT_S)
             fields = {} if isinstance(info, NodeReplyError) else parse_info_fields(info)
             is_waiting = bool(fields.get("sync_waiting_for"))  # Such a node may hold the reply to DBSIZE.
-            (size,) = [0] if is_waiting else await connection.execute_all([("DBSIZE",)], _REQUEST_TIMEOUT_S)
+            requests = [("DBSIZE",), *[("CONFIG", "GET", "sync-eligible")] * has_synchronous_primary]
+            size, *setting = [0] if is_waiting else await connection.execute_all(requests, _REQUEST_TIMEOUT_S)
         except NoReplyError:
             return
         if fields:
-            stats = parse_node_stats(fields, size if isinstance(size, int) else 0)
+            is_eligible = setting != [[b"sync-eligible", b"no"]]
+            stats = parse_node_stats(fields, size if isinstance(size, int) else 0, is_sync_eligible=is_eligible)
             self._metrics.on_node_stats(self.now_s, node, stats, self.sample.nodes[node].cluster_info.bus_bytes)
             self._record_events(self._waits.on_node_stats(self.now_s, self.sample, node, stats))
 

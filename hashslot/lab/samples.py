@@ -40,6 +40,7 @@ class NodeStats(Struct, frozen=True):
     `requests` and `cpu_s` are totals since the node started. `memory` is in bytes, `offset` is the replication offset,
     and `link` is a replica's link status. `sync_state` is "" unless the node uses synchronous replication, and
     `sync_replica_ids` is the in-sync set. `sync_waiting_for` has the IDs of the nodes that it waits for.
+    `is_sync_eligible` is false for a replica of a synchronous primary that has `sync-eligible no`.
     """
 
     requests: int = 0
@@ -53,6 +54,8 @@ class NodeStats(Struct, frozen=True):
     sync_state: str = ""
     sync_replica_ids: tuple[str, ...] = ()
     sync_waiting_for: tuple[str, ...] = ()
+    is_sync_eligible: bool = True
+    zone: str = ""
 
 
 class NodeSample(Struct, frozen=True):
@@ -242,10 +245,10 @@ def parse_cluster_info(fields: Mapping[str, str]) -> ClusterInfoSample:
     )
 
 
-def parse_node_stats(fields: Mapping[str, str], keys: int) -> NodeStats:
+def parse_node_stats(fields: Mapping[str, str], keys: int, *, is_sync_eligible: bool = True) -> NodeStats:
     """Extract a node's request, CPU, memory, client and replication statistics from the `fields` of INFO.
 
-    `keys` is the node's DBSIZE, which is included in the result.
+    `keys`, which is the node's DBSIZE, and `is_sync_eligible` are included in the result.
     """
     server_name = fields.get("server_name", "redis")
     version = fields.get(f"{server_name}_version") or fields.get("redis_version", "")
@@ -263,6 +266,8 @@ def parse_node_stats(fields: Mapping[str, str], keys: int) -> NodeStats:
         sync_waiting_for=tuple(fields.get("sync_waiting_for", "").split()),
         sync_state=fields.get("sync_state", ""),
         sync_replica_ids=tuple(fields.get("sync_replica_ids", "").split()),
+        is_sync_eligible=is_sync_eligible,
+        zone=fields.get("availability_zone", ""),
     )
 
 

@@ -21,17 +21,17 @@ from hashslot.cli.local_cluster import LocalCluster
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
-from hashslot.lab.actions import ActionError, LabActions, explain_key
+from hashslot.lab.actions import LabActions, explain_key
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.experiments import ExperimentRunner
 from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator, LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import MAX_EVENTS, ClusterMonitor
+from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.lab.recording import write_frame
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
-from hashslot.testing.options import SYNC_SETTINGS
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _ACTION_TIMEOUT_S = 600.0
@@ -49,6 +49,7 @@ class LabOptions(Struct):
     entry: Address | None = None
     nodes: int = 6
     replicas: int | None = None
+    zones: int | None = None
     port: int = 0
     settings: dict[str, str] = {}
     load: LoadSpec = field(default_factory=LoadSpec)
@@ -78,7 +79,9 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
             nodes = LocalCluster()
             exit_stack.push_async_callback(nodes.close)
             echo(f"Starting {options.nodes} nodes ...")
-            entry = await nodes.start(options.nodes, options.replicas, options.port, _NODE_SETTINGS | options.settings)
+            entry = await nodes.start(
+                options.nodes, options.replicas, options.port, _NODE_SETTINGS | options.settings, options.zones
+            )
             echo(f"The cluster is ready: redis-cli -c -p {entry[1]}")
         monitor_pool = AsyncConnectionPool(access, _MONITOR_CONNECTIONS)
         load_pool = AsyncConnectionPool(access, CONNECTIONS_PER_NODE)
@@ -91,10 +94,11 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
         await monitor.connect()
         balancer = BalancerSwitch(access, monitor.add_event)
         exit_stack.push_async_callback(balancer.turn_off)
-        is_synchronous = nodes is not None and SYNC_SETTINGS.items() <= options.settings.items()
-        actions = LabActions(
-            monitor, generator, balancer, access, nodes, may_change=options.may_change, is_synchronous=is_synchronous
-        )
+        own_nodes = None
+        if nodes is not None:
+            own_nodes = OwnNodes(monitor, nodes, access, options.settings)
+            exit_stack.callback(own_nodes.close)
+        actions = LabActions(monitor, generator, balancer, access, own_nodes, may_change=options.may_change)
         exit_stack.callback(actions.close)
         monitor.field_sources.append(actions.describe)
         experiments = None

@@ -90,8 +90,9 @@ class TerminalView:
         for node in (nodes[member] for shard in frame["shards"] for member in shard["nodes"]):
             is_replica = node["role"] == "replica"
             state = next((name for name in ("killed", "paused") if node["id"] in faults.get(name, ())), node["state"])
+            label = f"{names[node['id']]} {node.get('zone', '')}".strip()
             cells = (
-                Text(names[node["id"]], self._colors[node["id"]]),
+                Text(label, self._colors[node["id"]]),
                 Text(state, "" if state == "up" else "red"),
                 # In a plain string, rich would take the brackets of an IPv6 address for markup.
                 Text(f"replica of {names.get(node['follows'], '?')}" if is_replica else "primary"),

@@ -8,7 +8,7 @@ const WINDOW_S = 60, LANE_GAP = 12, AXIS = 16, LABEL_ROWS = 3, LABEL_HEIGHT = 13
 const MARKS = {
   lost: (text) => [`${text.split(" ")[0]} lost`, "bad"],
   elected: () => ["promoted", "good"],
-  done: (text) => [text.replace(/^[^:]*: /, "").replace(/ \S*[\d:].*| none$/, ""), ""],
+  done: (text) => [text.replace(/^[^:]*: /, "").replace(/ (?!zone-)\S*[\d:].*| none$| (by|from) .*/, ""), ""],
   failed: () => ["FAIL", "bad"],
   balancing: () => ["moving slots", ""],
 };

@@ -3,16 +3,19 @@
 const FLAGS = { failed: "FAIL", suspected: "PFAIL" };
 
 export function describeCluster(frame) {
-  const { killed = [], paused = [], partitioned = [], cut_links: cutLinks = [] } = frame.faults ?? {};
+  const { killed = [], paused = [], partitioned = [], cut_links: cutLinks = [], lagging = [], slow = [] } = frame.faults ?? {};
   const hosts = new Set(frame.nodes.map(({ name }) => name.slice(0, name.lastIndexOf(":") + 1)));
   const stripHost = (text) => hosts.size === 1 ? text.replaceAll([...hosts][0], "") : text;
   const nodes = new Map(frame.nodes.map((node) => {
     const fault = killed.includes(node.id) ? "killed" : paused.includes(node.id) ? "paused" : node.answers ? "" : "no reply";
     const isPartitioned = partitioned.includes(node.id);
+    const isLagging = node.role === "replica" && lagging.includes(node.id);
+    const [, delay, delaysClients] = slow.find(([id]) => id === node.id) ?? [];
     // What was done to the node, followed by what its peers make of it.
     const problem = [fault, isPartitioned && "partitioned", FLAGS[node.state]].filter(Boolean).join(" · ");
     const isLinkCut = [node.id, node.follows].some((id) => partitioned.includes(id)) || cutLinks.some((pair) => pair.includes(node.id) && pair.includes(node.follows));
-    return [node.id, { ...node, label: stripHost(node.name), fault, problem, isPartitioned, isLinkCut }];
+    const slowness = delay ? `${delaysClients ? "slow" : "slow link"} +${delay}\u00a0ms` : "";
+    return [node.id, { zone: "", ...node, label: stripHost(node.name), fault, problem, slowness, isPartitioned, isLinkCut, isLagging }];
   }));
   const unserved = frame.unserved ?? frame.slots.filter(([, , owner]) => !nodes.get(owner)?.answers);
   const shards = frame.shards.map(({ number, nodes: ids }) => {
@@ -21,6 +24,7 @@ export function describeCluster(frame) {
     const isUnserved = frame.slots.some(([first, , owner]) => owner === primary.id && unserved.some(([start]) => start === first));
     return { number, primary, followers, isUnserved };
   });
-  const hasPartitions = partitioned.length + cutLinks.length > 0;
-  return { nodes, shards, unserved, hasPartitions, stripHost, slots: frame.slots, moving: frame.moving };
+  const hasNetworkFaults = [partitioned, cutLinks, lagging, slow].some(({ length }) => length);
+  const zones = [...new Set([...nodes.values()].map(({ zone }) => zone))].filter(Boolean).sort();
+  return { nodes, shards, zones, unserved, hasNetworkFaults, stripHost, slots: frame.slots, moving: frame.moving };
 }

@@ -2,15 +2,19 @@
 
 import { $, html, setText } from "./dom.js";
 
-// For each action on the selected node, whether it applies to that node.
+// For each action on the selected node, whether it applies to that node. For a zone, it must apply to one of its nodes.
 const NODE_ACTIONS = {
   kill: (node) => node.fault !== "killed",
   pause: (node) => !node.fault,
-  start: (node) => Boolean(node.fault),
-  cut: (node) => !node.isPartitioned,
-  lag: (node) => node.role === "replica" && !node.isLinkCut,
-  failover: (node) => node.role === "replica" && !node.problem,
-  remove: (node) => !node.fault,
+  restart: () => true,
+  start: (node) => node.fault === "paused",
+  partition: (node) => !node.isPartitioned && !node.fault,
+  lag: (node) => node.role === "replica" && !node.isLagging && !node.fault,
+  "cut-link": (node) => node.role === "replica" && !node.isLinkCut && !node.fault,
+  slow: (node) => !node.fault,
+  "slow-link": (node) => !node.fault,
+  failover: (node, isZone) => !isZone && node.role === "replica" && !node.problem,
+  remove: (node, isZone) => !isZone && !node.fault,
 };
 
 function showAlert(text) {
@@ -35,7 +39,7 @@ export class Controls {
       event.preventDefault();
       handle($(id).querySelector("button"), new FormData($(id)));
     });
-    onSubmit("move-form", (button, fields) => this.send(button, { action: "move", slots: fields.get("slots").replaceAll(" ", ""), node: this.selected }));
+    onSubmit("move-form", (button, fields) => this.send(button, { action: "move-slot", slots: fields.get("slots").replaceAll(" ", ""), node: this.selected }));
     onSubmit("load-form", (button, fields) => this.send(button, { action: "load", load: [...fields].filter(([, value]) => value).map((pair) => pair.join("=")).join(",") }));
     onSubmit("key-form", async (button, fields) => {
       const reply = await this.send(button, { key: fields.get("key") });
@@ -45,7 +49,7 @@ export class Controls {
     });
   }
 
-  // The ID of the selected node, or null if nothing can be done to nodes.
+  // The selected node's ID or zone, or null if nothing can be done to nodes.
   get selected() { return this.allowed.includes("failover") ? $("chosen").value : null; }
 
   setAllowed(names, isReplay) {
@@ -70,16 +74,17 @@ export class Controls {
   }
 
   showNodeActions(cluster) {
-    const select = $("chosen"), nodes = [...cluster.nodes.values()];
-    if (String([...select.options].map(({ value }) => value)) !== String(nodes.map(({ id }) => id))) {
-      const chosen = cluster.nodes.has(select.value) ? select.value : cluster.shards[0]?.primary.id;
-      select.replaceChildren(...nodes.map(({ id, label }) => html("option", { value: id }, label)));
+    const select = $("chosen"), nodes = [...cluster.nodes.values()], zones = this.allowed.includes("kill") ? cluster.zones : [];
+    const labels = new Map([...nodes.map(({ id, label }) => [id, label]), ...zones.map((zone) => [zone, `all of ${zone}`])]);
+    if (String([...select.options].map(({ value }) => value)) !== String([...labels.keys()])) {
+      const chosen = labels.has(select.value) ? select.value : cluster.shards[0]?.primary.id;
+      select.replaceChildren(...[...labels].map(([value, label]) => html("option", { value }, label)));
       select.value = chosen;
     }
-    const node = cluster.nodes.get(select.value), findButton = (name) => document.querySelector(`[data-action=${name}]`);
-    for (const [name, applies] of Object.entries(NODE_ACTIONS)) findButton(name).disabled = !node || !applies(node);
-    setText(findButton("start"), node?.fault === "paused" ? "Resume" : "Restart");
-    findButton("heal").disabled = !cluster.hasPartitions;
+    const node = cluster.nodes.get(select.value), targets = node ? [node] : nodes.filter(({ zone }) => zone === select.value);
+    const findButton = (name) => document.querySelector(`[data-action=${name}]`);
+    for (const [name, applies] of Object.entries(NODE_ACTIONS)) findButton(name).disabled = !targets.some((target) => applies(target, !node));
+    findButton("heal").disabled = !cluster.hasNetworkFaults && !nodes.some(({ fault }) => fault);
     const move = $("move-form").querySelector("button");
     move.disabled = node?.role !== "primary" || Boolean(node.problem);
   }
@@ -103,7 +108,8 @@ export class Controls {
     const { action } = button.dataset, node = this.cluster.nodes.get(this.selected);
     // The lab's own cluster is disposable. Any other may hold somebody's data.
     if (action === "remove" && !this.allowed.includes("kill") && !confirm(`Move all slots off ${node.name}, and remove it from the cluster?`)) return;
-    this.send(button, action in NODE_ACTIONS ? { action, node: node.id } : { action });
+    const ms = $("delay").value, options = { partition: { clients: $("clients").checked ? "on" : "off" }, slow: { ms }, "slow-link": { ms } };
+    this.send(button, action in NODE_ACTIONS ? { action, node: this.selected, ...options[action] } : { action });
   }
 
   // Sends `request` unless `button` still waits for its last one. Returns the reply, or shows the error and returns null.

@@ -9,6 +9,7 @@ function describeLink(node, cluster) {
   const state = isSynchronous ? node.in_sync ? "in sync" : "out of sync" : `lag ${formatBytes(node.lag)}`.replaceAll(" ", "\u00a0");
   if (node.isLinkCut) return [`link cut · ${state}`, "broken"];
   if (node.fault || !primary || primary.fault || node.link === "down") return [node.fault && !isSynchronous ? "link down" : `link down · ${state}`, "broken"];
+  if (node.isLagging) return [`lagging · ${state}`, "behind"];
   if (node.link === "syncing") return ["full sync", "behind"];
   return isSynchronous ? [state, node.in_sync ? "in-sync" : "behind"] : [`async · ${state}`, ""];
 }
@@ -20,7 +21,7 @@ export class ShardViews {
     this.parts = new Map();  // The elements that change with every frame, by node ID or shard number.
   }
 
-  // `selected` is the ID of the selected node, or null if nodes cannot be selected.
+  // `selected` is the selected node's ID or zone, or null if nodes cannot be selected.
   show(cluster, selected) {
     const topology = JSON.stringify(cluster.shards.map((shard) => [shard.number, shard.primary.id, shard.followers.map(({ id }) => id)]));
     if (topology !== this.topology) this.rebuild(cluster);
@@ -62,13 +63,14 @@ export class ShardViews {
   showNode(node, cluster, selected) {
     const { box, row, link } = this.parts.get(node.id), isDown = Boolean(node.fault);
     const waiting = { pending: "awaiting a majority", fenced: "fenced" }[node.sync];
-    const detail = node.problem || waiting || `${formatCount(node.requests)} req/s`;
-    box.lastChild.dataset.cpu = node.problem || waiting ? "" : ` · ${Math.round(node.cpu)} % CPU`;  // Shown if there is space.
-    [node.label, node.role, detail].forEach((text, index) => setText(box.children[index], text));
-    box.classList.toggle("faulty", Boolean(node.problem || waiting));
+    const warning = node.problem || waiting || node.slowness;
+    const detail = warning || `${formatCount(node.requests)} req/s`;
+    box.lastChild.dataset.cpu = warning ? "" : ` · ${Math.round(node.cpu)} % CPU`;  // Shown if there is space.
+    [node.label, node.zone ? `${node.role} · ${node.zone}` : node.role, detail].forEach((text, index) => setText(box.children[index], text));
+    box.classList.toggle("faulty", Boolean(warning));
     box.classList.toggle("down", isDown);
     box.classList.toggle("partitioned", node.isPartitioned);
-    box.setAttribute("aria-pressed", node.id === selected);
+    box.setAttribute("aria-pressed", node.id === selected || (node.zone !== "" && node.zone === selected));
     box.disabled = selected === null;
     if (link) {
       const [text, className] = describeLink(node, cluster);
@@ -77,7 +79,7 @@ export class ShardViews {
     const isReplica = node.role === "replica";
     const statistics = [formatCount(node.requests), `${node.cpu.toFixed(1)} %`, formatCount(node.keys), formatBytes(node.memory), isReplica ? formatBytes(node.lag) : ""];
     [
-      node.label, node.problem || "up", isReplica ? `replica of ${cluster.nodes.get(node.follows)?.label ?? "?"}` : node.role,
+      node.zone ? `${node.label} · ${node.zone}` : node.label, node.problem || node.slowness || "up", isReplica ? `replica of ${cluster.nodes.get(node.follows)?.label ?? "?"}` : node.role,
       node.slots ? formatCount(node.slots) : "", ...statistics.map((text) => isDown ? "–" : text), node.epoch,
     ].forEach((text, index) => setText(row.children[index], text));
     row.classList.toggle("down", isDown);

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from hashslot.cluster.admin.layout import plan_layout
 from hashslot.cluster.admin.observed import HostPort
-from hashslot.cluster.admin.zones import ZoneRisk, find_zone_risks, rank_shard_for_replica
+from hashslot.cluster.admin.zones import ZoneRisk, choose_zones_for_shard, find_zone_risks, rank_shard_for_replica
 
 
 @given(
@@ -60,3 +60,8 @@ def test_replicas_that_are_added_in_any_order_end_in_other_zones(replicas: int) 
 def test_shard_in_one_zone_gets_a_replica_before_a_smaller_one_and_only_size_counts_without_zones() -> None:
     assert rank_shard_for_replica("bbb", "a", "abc") < rank_shard_for_replica("bc", "a", "abc")
     assert rank_shard_for_replica("bbb", "", "abc") > rank_shard_for_replica("bc", "", "abc")
+
+
+def test_new_shard_has_its_primary_in_the_zone_with_the_fewest_and_its_replicas_elsewhere() -> None:
+    assert choose_zones_for_shard(["ab", "bc", "ca", "ab"], 4) == ["c", "a", "b", "c"]
+    assert choose_zones_for_shard([["", ""]], 2) == ["", ""]

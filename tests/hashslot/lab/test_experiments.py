@@ -56,6 +56,7 @@ def test_lagging_replica_loses_writes_only_in_the_default_mode(browser: Any, url
         assert page.get_attribute("[data-switch=sync]", "aria-checked") == "true"
         lost_in_default_mode, lost_in_synchronous_mode = read_result(page)
         assert lost_in_default_mode >= 30 and lost_in_synchronous_mode == 0
+        assert "All slots stopped meanwhile (cluster-require-full-coverage)" in page.inner_text("#progress")
         assert int(page.inner_text("#lost .value")) >= lost_in_default_mode
         assert page.get_attribute("[data-switch=sync]", "aria-checked") == "false"
 

@@ -43,7 +43,7 @@ def test_page_shows_a_kill_a_failover_and_a_slot_move(browser: Any) -> None:
         events.get_by_text("is promoted to primary").wait_for()
         events.get_by_text("unavailable for").first.wait_for()
         victim.get_by_text("killed · FAIL").wait_for()
-        page.click("[data-action=start]")
+        page.click("[data-action=restart]")
         victim.get_by_text("replica", exact=True).wait_for()
         page.locator(".link.in-sync").nth(2).wait_for()  # The restarted node is in the current mode.
 

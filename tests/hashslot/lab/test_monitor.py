@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
+
+import pytest
 
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
@@ -88,3 +91,20 @@ async def _check_polling(nodes: FakeNodes) -> None:
 def test_idle_cluster_is_polled_less_often(monkeypatch: Any) -> None:
     monkeypatch.setattr(monitor, "_SAMPLE_INTERVAL_S", monitor._SAMPLE_INTERVAL_S / SPEEDUP)
     asyncio.run(_check_polling(FakeNodes()))
+
+
+@pytest.mark.parametrize(("served_in_s", "unserved"), [(60, []), (0, [(0, 9999)])])
+def test_late_poll_is_an_outage_only_if_the_node_serves_no_client_meanwhile(served_in_s: float, unserved: list[Any]) -> None:
+    async def run() -> None:
+        nodes, client = (
+            FakeNodes(),
+            LoadGenerator(AsyncConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1)),
+        )
+        watcher = ClusterMonitor(("127.0.0.1", 7000), nodes, client, LostWriteCounter(ConnectOptions()), print)
+        await watcher.connect()
+        nodes.silent.add(7000)
+        client.served_s["127.0.0.1", 7000] = time.monotonic() + served_in_s
+        await watcher._refresh(briefly=False)
+        assert watcher.sample.unserved_ranges == unserved
+
+    asyncio.run(run())

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from hashslot.lab.actions import ACTIONS
 from hashslot.lab.metrics import LabMetrics
 from hashslot.lab.samples import NodeStats
 from hashslot.lab.timeline import LabEvent
@@ -18,23 +19,6 @@ from tests.hashslot.lab.samples import FIRST, HEALTHY, A, B, C, make_sample
 from tests.support.tools import ROOT
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
-ACTIONS = [
-    "kill",
-    "pause",
-    "start",
-    "cut",
-    "lag",
-    "heal",
-    "add",
-    "remove",
-    "rebalance",
-    "move",
-    "failover",
-    "load",
-    "sync",
-    "balance",
-    "experiment",
-]
 CLIENT = {"p50": 1.0, "p99": 2.0, "requests": 50, "errors": 1}
 
 
@@ -47,7 +31,7 @@ class FakeLab:
         self.server = LabHttpServer(("127.0.0.1", 0), "", FrameBroadcaster(), self._get_full_frame, self._handle_post)
 
     def _get_full_frame(self):
-        return self._build_frame(FIRST, [], True) | {"whole": True, "actions": ACTIONS}
+        return self._build_frame(FIRST, [], True) | {"whole": True, "actions": [*ACTIONS, "experiment"]}
 
     def _handle_post(self, request):
         self.requests.append(request)
@@ -114,6 +98,7 @@ def test_links_show_lag_in_sync_state_and_partitions(browser: Any) -> None:
             (NodeStats(offset=2000), {}, "async · lag 1.5 kB"),
             (NodeStats(sync_state="active", sync_replica_ids=(C,)), {}, "in sync"),
             (NodeStats(sync_state="active"), {"cut_links": [[A, C]]}, "link cut · out of sync"),
+            (NodeStats(offset=700), {"lagging": [C]}, "lagging · lag 200 B"),
             (NodeStats(offset=600), {"partitioned": [A]}, "link cut · lag 100 B"),
         ):
             lab.metrics.on_node_stats(1.0, A, stats, 0)
@@ -132,11 +117,34 @@ def test_selected_slot_and_buttons_follow_the_cluster(browser: Any) -> None:
         lab.publish(make_sample(2.0, promoted, FIRST, silent=A), faults={"paused": [A]})
         page.locator("#slot", has_text="Slot 0: 7002").wait_for()
         assert read_node(page, A) == ["7000", "old primary", "paused · FAIL"]
-        assert page.locator("[data-action]:enabled").all_inner_texts()[:2] == ["Resume", "Kill"]
+        assert page.locator("[data-action]:enabled").all_inner_texts()[:5] == [
+            "Restart",
+            "Resume",
+            "Heal",
+            "Kill",
+            "Add node",
+        ]
         page.click(f".node[data-id='{B}']")
         page.click(".destructive [data-action=pause]")
         page.get_by_role("alert").get_by_text("<b>refused</b>").wait_for()
         assert lab.requests == [{"action": "pause", "node": B}] and "refused" not in page.inner_text("#command")
+
+
+def test_zone_can_be_selected_and_a_long_action_shows_its_step(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        for node, zone in ((A, "zone-1"), (B, "<i>2"), (C, "<i>2")):
+            lab.metrics.on_node_stats(1.0, node, NodeStats(zone=zone), 0)
+        lab.publish(FIRST, faults={"slow": [[A, 50, False]]}, activity="Starting a primary")
+        page.locator("#activity", has_text="Starting a primary").wait_for()
+        assert read_node(page, A) == ["7000", "primary · zone-1", "slow link +50\N{NO-BREAK SPACE}ms"]
+        page.select_option("#chosen", label="all of <i>2")
+        assert page.locator(".node[aria-pressed=true] b").all_inner_texts() == ["7002", "7001"]
+        assert page.is_disabled("[data-action=remove]") and page.is_enabled("[data-action=lag]")
+        page.check("#clients")
+        page.click("[data-action=partition]")
+        page.get_by_role("alert").get_by_text("refused").wait_for()
+        assert lab.requests == [{"action": "partition", "node": "<i>2", "clients": "on"}]
+        check_first_screen(page)
 
 
 def test_recording_of_an_earlier_release_is_displayed(browser: Any) -> None:

@@ -249,3 +249,11 @@ def test_waiting_shard_is_reported_once_with_its_remedy() -> None:
     (event,) = waits.on_node_stats(1.0, FIRST, C, stats)
     assert event.text.startswith("127.0.0.1:7002 may lack") and "start 127.0.0.1:7000" in event.text
     assert waits.on_node_stats(2.0, FIRST, C, stats) == waits.on_node_stats(3.0, FIRST, C, NodeStats()) == []
+
+
+def test_replica_that_is_no_longer_eligible_is_asynchronous_and_not_out_of_sync() -> None:
+    metrics = LabMetrics()
+    metrics.on_node_stats(1.0, A, NodeStats(sync_state="active"), 0)
+    for is_eligible, in_sync in ((True, False), (False, None)):
+        metrics.on_node_stats(1.0, C, NodeStats(is_sync_eligible=is_eligible), 0)
+        assert metrics.build_frame(FIRST, [], False)["nodes"][2]["in_sync"] is in_sync

@@ -1,0 +1,71 @@
+"""The lab's network faults, and the REHEARSE requests that make each node apply them. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Any
+
+from msgspec import Struct
+
+
+class Slowness(Struct, frozen=True):
+    """The delay of a node's input from other nodes, which also applies to its clients if `clients` is true."""
+
+    ms: int
+    clients: bool
+
+
+class InjectedFaults:
+    """The partitions, lags and delays that last until the lab heals them. Nodes are given by their IDs.
+
+    Attributes:
+        lagging: The replicas that apply nothing from their primaries.
+        slow: The delay of each slow node.
+    """
+
+    def __init__(self) -> None:
+        """Start without any fault."""
+        self._partitions: list[frozenset[str]] = []
+        """Groups of nodes that reach each other, but no other node."""
+        self._without_clients: set[str] = set()
+        self._cut_links: set[frozenset[str]] = set()
+        """Pairs of nodes that are partitioned from each other."""
+        self.lagging: set[str] = set()
+        self.slow: dict[str, Slowness] = {}
+
+    def partition(self, nodes: Collection[str], *, clients: bool) -> None:
+        """Partition `nodes` from all other nodes and, if `clients` is true, from their clients."""
+        self._partitions.append(frozenset(nodes))
+        self._without_clients.update(nodes if clients else ())
+
+    def cut_link(self, replica: str, primary: str) -> None:
+        """Partition `replica` from only `primary`."""
+        self._cut_links.add(frozenset((replica, primary)))
+
+    def is_partitioned(self, node: str) -> bool:
+        """Return whether `node` is in a group that is partitioned from all other nodes."""
+        return any(node in group for group in self._partitions)
+
+    def _can_reach(self, node: str, other: str) -> bool:
+        """Return whether no partition separates `node` from `other`."""
+        is_separated = any((node in group) != (other in group) for group in self._partitions)
+        return not is_separated and frozenset((node, other)) not in self._cut_links
+
+    def build_requests(self, node: str, members: Iterable[str]) -> list[tuple[str, ...]]:
+        """Return the requests that give `node` exactly its current faults. `members` are all nodes of the cluster."""
+        unreachable = [other for other in members if not self._can_reach(node, other)]
+        slowness = self.slow.get(node, Slowness(0, clients=True))
+        return [
+            ("REHEARSE", "CUT", "CLIENTS" if node in self._without_clients else "BUS", *unreachable),
+            ("REHEARSE", "LAG", "1" if node in self.lagging else "0"),
+            ("REHEARSE", "SLOW", str(slowness.ms), *([] if slowness.clients else ["PEERS"])),
+        ]
+
+    def describe(self, members: Collection[str]) -> dict[str, Any]:
+        """Return the faults of those nodes that are among `members`, as a frame's "faults" field has them."""
+        return {
+            "partitioned": [node for node in members if self.is_partitioned(node)],
+            "cut_links": sorted(sorted(pair) for pair in self._cut_links if all(node in members for node in pair)),
+            "lagging": [node for node in members if node in self.lagging],
+            "slow": [[node, item.ms, item.clients] for node, item in self.slow.items() if node in members],
+        }

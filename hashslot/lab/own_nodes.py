@@ -1,0 +1,256 @@
+"""Faults, switches and new processes for a cluster that the lab started. Performs I/O: sockets and the launcher.
+
+The faults have the names and meanings of the pytest fixtures. Each method that changes something returns the equivalent
+shell commands. Their argument `node` is the ID of a node, or the name of an availability zone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+
+from hashslot.cli.local_cluster import LocalCluster
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address, NodeReplyError
+from hashslot.lab.faults import InjectedFaults, Slowness
+from hashslot.lab.metrics import Frame
+from hashslot.lab.monitor import ClusterMonitor
+from hashslot.testing.options import SYNC_SETTINGS, format_arguments
+
+FULL_COVERAGE = "cluster-require-full-coverage"
+_REQUEST_TIMEOUT_S = 5.0
+_START_TIMEOUT_S = 30.0
+_MAX_SLOW_MS = 2000
+"""A slow node delays the request that heals it too, which must stay well within `_REQUEST_TIMEOUT_S`."""
+
+
+class ActionError(Exception):
+    """An action is not allowed or has failed. The message is one line for the user."""
+
+
+class OwnNodes:
+    """Keeps the lab's own nodes in the state that the user has asked for, also across their restarts.
+
+    Attributes:
+        is_synchronous: The position of the switch for synchronous replication.
+        requires_full_coverage: The position of the switch for `cluster-require-full-coverage`.
+    """
+
+    def __init__(
+        self, monitor: ClusterMonitor, cluster: LocalCluster, access: ConnectOptions, settings: Mapping[str, str]
+    ) -> None:
+        """Control `cluster`, which `monitor` observes and which was started with `settings`. `access` has the login."""
+        self._monitor = monitor
+        self._cluster = cluster
+        self._connections = AsyncConnectionPool(access)
+        self._lock = asyncio.Lock()
+        """Held while nodes are sent their state, so that two actions cannot overtake each other."""
+        self.faults = InjectedFaults()
+        settings = {name.lower(): value.lower() for name, value in settings.items()}
+        self.is_synchronous = SYNC_SETTINGS.items() <= settings.items()
+        self.requires_full_coverage = settings.get(FULL_COVERAGE) != "no"
+        self._applied = {monitor.get_address(node): self._build_requests(node) for node in monitor.sample.nodes}
+        """The requests of `_build_requests` that each node has last acknowledged."""
+
+    def close(self) -> None:
+        """Close the connections to the nodes."""
+        self._connections.close()
+
+    def list_faults(self) -> Frame:
+        """Return a frame's "faults" field: the IDs of the "killed" and "paused" nodes, and the network faults."""
+        members = self._monitor.sample.nodes
+        processes = {node: self._cluster.find_by_port(item.entry.port) for node, item in members.items()}
+        return {
+            "killed": [node for node, process in processes.items() if process and not process.pid],
+            "paused": [node for node, process in processes.items() if process and process.port in self._cluster.paused],
+            **self.faults.describe(members),
+        }
+
+    def _find_nodes(self, target: str) -> list[str]:
+        """Return the IDs of the nodes that `target`, a node's ID or a zone, names.
+
+        Raises: ActionError if the lab did not start one of them.
+        """
+        nodes = [node["id"] for node in self._monitor.frame["nodes"] if target in (node["id"], node["zone"])]
+        if any(self._cluster.find_by_port(self._get_port(node)) is None for node in nodes):
+            raise ActionError("this node was not started by the lab")
+        return nodes
+
+    def _get_port(self, node: str) -> int:
+        """Return the client port of the node with ID `node`."""
+        return self._monitor.get_address(node)[1]
+
+    # Processes --------------------------------------------------------------------------------------------------------
+
+    async def kill(self, node: str) -> str:
+        """Kill `node` with SIGKILL. That ends a lag, which would keep the next process from syncing."""
+        killed = self.list_faults()["killed"]
+        nodes = [member for member in self._find_nodes(node) if member not in killed]
+        self.faults.lagging.difference_update(nodes)
+        return "\n".join([await self._cluster.send_command("kill", self._get_port(member)) for member in nodes])
+
+    async def pause(self, node: str) -> str:
+        """Suspend `node` with SIGSTOP."""
+        killed = self.list_faults()["killed"]
+        ports = [self._get_port(member) for member in self._find_nodes(node) if member not in killed]
+        return "\n".join([await self._cluster.send_command("stop", port) for port in ports])
+
+    async def restart(self, node: str) -> str:
+        """Restart `node`, killing it first if it is running."""
+        await self._cluster.send_command("status")
+        return f"{await self.kill(node)}\n{await self.start(node)}".strip()
+
+    async def start(self, node: str) -> str:
+        """Resume `node` if it is paused, and restart it if it is dead."""
+        return await self._bring_back(self._find_nodes(node))
+
+    async def _bring_back(self, nodes: Sequence[str]) -> str:
+        """Resume or restart those of `nodes` that need it, and send them the state that they have forgotten or missed."""
+        await self._cluster.send_command("status")  # Notices a node that was killed from outside the lab.
+        faults, commands = self.list_faults(), {}
+        for node in nodes:
+            if node in faults["killed"]:
+                options = format_arguments(self._get_settings())
+                commands[node] = await self._cluster.send_command("start", self._get_port(node), options)
+            elif node in faults["paused"]:
+                commands[node] = await self._cluster.send_command("continue", self._get_port(node))
+        for node in commands:
+            await self._configure_started_node(self._monitor.get_address(node), node)
+        return "\n".join(commands.values())
+
+    async def start_new_node(self, zone: str) -> tuple[Address, str]:
+        """Start a node in `zone` that is not yet a member of the cluster. Return its address and the shell command."""
+        command = await self._cluster.send_command("add", zone=zone)
+        address = self._cluster.newest.host, self._cluster.newest.port
+        await self._configure_started_node(address, "")
+        return address, f"{command} &"
+
+    async def _configure_started_node(self, address: Address, node: str) -> None:
+        """Wait until the node at `address` responds, and send it its whole state. `node` is its ID, or "" if it is new.
+
+        Raises: NoReplyError if it does not respond in time.
+        """
+        deadline_s = time.monotonic() + _START_TIMEOUT_S
+        self._applied.pop(address, None)
+        while True:
+            try:
+                async with self._lock:
+                    await self._update_node(address, node)
+                return
+            except (NoReplyError, NodeReplyError) as error:
+                is_starting = isinstance(error, NoReplyError) or str(error).startswith("LOADING")
+                if not is_starting or time.monotonic() > deadline_s:
+                    raise
+                await asyncio.sleep(0.05)
+
+    # The network ------------------------------------------------------------------------------------------------------
+
+    async def partition(self, node: str, clients: str = "off") -> str:
+        """Partition `node` from all other nodes and, if `clients` is "on", from its clients."""
+        self.faults.partition(self._find_nodes(node), clients=clients == "on")
+        return await self._update_running_nodes()
+
+    async def lag(self, node: str) -> str:
+        """Make the replica `node` apply nothing from its primary. Its link stays up."""
+        self.faults.lagging.update(self._find_replicas(node))
+        return await self._update_running_nodes()
+
+    async def cut_link(self, node: str) -> str:
+        """Partition the replica `node` from only its primary."""
+        for replica, primary in self._find_replicas(node).items():
+            self.faults.cut_link(replica, primary)
+        return await self._update_running_nodes()
+
+    def _find_replicas(self, target: str) -> dict[str, str]:
+        """Return the primary of each replica of `target` that has not been killed.
+
+        Raises: ActionError if there is no such replica.
+        """
+        members, killed = self._monitor.sample.nodes, self.list_faults()["killed"]
+        primaries = {node: members[node].entry.primary for node in self._find_nodes(target) if node not in killed}
+        if replicas := {node: str(primary) for node, primary in primaries.items() if primary is not None}:
+            return replicas
+        raise ActionError("this node is not a replica that is running. Select one.")
+
+    async def slow(self, node: str, ms: str = "100") -> str:
+        """Delay everything that `node` receives by `ms` milliseconds."""
+        return await self._set_slowness(node, ms, clients=True)
+
+    async def slow_link(self, node: str, ms: str = "100") -> str:
+        """Delay what `node` receives from other nodes by `ms` milliseconds."""
+        return await self._set_slowness(node, ms, clients=False)
+
+    async def _set_slowness(self, target: str, ms: str, *, clients: bool) -> str:
+        """Replace the delay of the nodes of `target`.
+
+        Raises: ActionError if `ms` is out of range.
+        """
+        if not (ms.isascii() and ms.isdecimal() and len(ms) < 10 and 1 <= int(ms) <= _MAX_SLOW_MS):
+            raise ActionError(f"the delay must be a whole number of milliseconds from 1 to {_MAX_SLOW_MS:,}")
+        self.faults.slow |= dict.fromkeys(self._find_nodes(target), Slowness(int(ms), clients))
+        return await self._update_running_nodes()
+
+    async def heal(self) -> str:
+        """End all network faults, resume the paused nodes and restart the dead ones."""
+        self.faults = InjectedFaults()
+        await self._cluster.send_command("status")
+        commands = await self._update_running_nodes()
+        return f"{commands}\n{await self._bring_back(list(self._monitor.sample.nodes))}".strip()
+
+    # Switches ---------------------------------------------------------------------------------------------------------
+
+    async def switch_sync(self, state: str) -> str:
+        """Turn synchronous replication "on" or "off" on all nodes."""
+        self.is_synchronous = state == "on"
+        return await self._update_running_nodes()
+
+    async def switch_full_coverage(self, state: str) -> str:
+        """Turn `cluster-require-full-coverage` "on" or "off" on all nodes."""
+        self.requires_full_coverage = state == "on"
+        return await self._update_running_nodes()
+
+    def _get_settings(self) -> dict[str, str]:
+        """Return the node settings for the current positions of the switches."""
+        settings = {name: value if self.is_synchronous else "no" for name, value in SYNC_SETTINGS.items()}
+        return settings | {FULL_COVERAGE: "yes" if self.requires_full_coverage else "no"}
+
+    # Sending the state to the nodes -----------------------------------------------------------------------------------
+
+    def _build_requests(self, node: str) -> list[tuple[str, ...]]:
+        """Return the requests that give the node with ID `node` the current settings and its faults."""
+        settings = [("CONFIG", "SET", name, value) for name, value in self._get_settings().items()]
+        return [*settings, *self.faults.build_requests(node, self._monitor.sample.nodes)]
+
+    async def _update_node(self, address: Address, node: str) -> list[str]:
+        """Send the node at `address`, whose ID is `node`, the requests that it lacks. Return them as shell commands.
+
+        Raises: NoReplyError or NodeReplyError if that fails.
+        """
+        requests = self._build_requests(node)
+        applied = self._applied.pop(address, [])
+        if missing := [request for request in requests if request not in applied]:
+            for reply in await self._connections.get_connection(address).execute_all(missing, _REQUEST_TIMEOUT_S):
+                if isinstance(reply, NodeReplyError):
+                    raise reply
+        self._applied[address] = requests
+        return [f"redis-cli -p {address[1]} {' '.join(request)}" for request in missing]
+
+    async def _update_running_nodes(self) -> str:
+        """Bring all running nodes up to date, and return the shell commands. The others catch up when they are started.
+
+        Raises: NoReplyError or NodeReplyError if a responding node fails, after all others have been updated.
+        """
+        async with self._lock:
+            faults, members = self.list_faults(), self._monitor.sample.nodes
+            nodes = [node for node in members if node not in (*faults["killed"], *faults["paused"])]
+            updates = [self._update_node(self._monitor.get_address(node), node) for node in nodes]
+            results = await asyncio.gather(*updates, return_exceptions=True)
+        commands: list[str] = []
+        for node, result in zip(nodes, results, strict=True):
+            if not isinstance(result, BaseException):
+                commands += result
+            elif members[node].is_responding:
+                raise result
+        return "\n".join(commands)
