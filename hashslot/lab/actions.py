@@ -23,7 +23,8 @@ from hashslot.cluster.admin.zones import choose_zones_for_shard
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.faults import InjectedFaults
-from hashslot.lab.load import LoadGenerator, parse_load
+from hashslot.lab.load import LoadGenerator
+from hashslot.lab.load_spec import InvalidLoadError, parse_load
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.lab.own_nodes import ActionError, OwnNodes
@@ -60,6 +61,8 @@ class LabActions:
         """
         self._monitor = monitor
         self._load_generator = generator
+        self._load_sources = generator.load.sources
+        """The files that were named on the command line. The page must not make the lab read or run any other."""
         self._balancer = balancer
         self._access = access
         self.own_nodes = own_nodes
@@ -118,7 +121,7 @@ class LabActions:
         try:
             with self._show_activity(f"In progress: {description}"):
                 return await self._actions[action](**arguments)
-        except (ActionError, LocalClusterError, NoReplyError, NodeReplyError, KeyError) as error:
+        except (ActionError, InvalidLoadError, LocalClusterError, NoReplyError, NodeReplyError, KeyError) as error:
             reason = "the node has left the cluster" if isinstance(error, KeyError) else str(error)
             message = f"{_get_verb(action)} failed: {reason}"
             self._monitor.add_event("error", message)
@@ -285,9 +288,16 @@ class LabActions:
         return shlex.join(["hashslot", "cluster", *args])
 
     async def _change_load(self, load: str) -> str:
-        """Switch the generated traffic to `load`, such as "zipf:1.1,rate=500". Return the equivalent shell command."""
-        self._load_generator.set_load(parse_load(load))
-        return shlex.join(["hashslot", "lab", self._find_entry_node(), "--load", str(self._load_generator.load)])
+        """Switch the generated traffic to `load`, such as "zipf:1.1,rate=500". Return the equivalent shell command.
+
+        Raises: ActionError if it names a file that the command line did not, or InvalidLoadError if that is unreadable.
+        """
+        spec = parse_load(load)
+        if not spec.sources <= self._load_sources:
+            raise ActionError("a file can be named only on the command line. Start the lab with --load file=LOG.")
+        self._load_generator.set_load(spec, self._monitor.add_event)
+        permission = ["--allow-changes"] if spec.sources else []
+        return shlex.join(["hashslot", "lab", self._find_entry_node(), "--load", str(spec), *permission])
 
 
 def _get_verb(action: str) -> str:

@@ -22,6 +22,7 @@ from hashslot.testing.options import SYNC_SETTINGS
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
     from hashslot.cluster.admin.observed import HostPort
+    from hashslot.lab.load_spec import LoadSpec
     from hashslot.lab.metrics import Frame
 
 
@@ -33,7 +34,9 @@ if TYPE_CHECKING:
 @click.option("--zones", type=click.IntRange(1), help="Spread the nodes of each shard over this many availability zones.")
 @click.option("--port", type=click.IntRange(0), default=0, help="Port of the first node.  [default: free ports]")
 @click.option(
-    "--load", help="Load to generate, or 'none'.  [default: zipf:1.1,keys=10000,rate=500; no load on an existing cluster]"
+    "--load",
+    help="Load to generate, file=LOG to replay a MONITOR log, keys=FILE for your own keys, or 'none'.  "
+    "[default: zipf:1.1,keys=10000,rate=500; no load on an existing cluster]",
 )
 @click.option("--page", default="127.0.0.1:0", metavar="HOST:PORT", help="Address of the web page.  [default: a free port]")
 @click.option("--no-open", is_flag=True, help="Do not open a browser.")
@@ -44,10 +47,12 @@ if TYPE_CHECKING:
     "--replay", "recording", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Replay a recording."
 )
 @click.option(
-    "--speed", type=click.FloatRange(0.1, 1000), default=1.0, show_default=True, help="Playback speed for --replay."
+    "--speed", type=click.FloatRange(0.1, 1000), default=1.0, show_default=True, help="Speed of --replay or --load file=."
 )
 @click.option(
-    "--allow-changes", is_flag=True, help="Allow moving slots, failovers and removing nodes on an existing cluster."
+    "--allow-changes",
+    is_flag=True,
+    help="Allow moving slots, failovers, removing nodes and writing your own keys on an existing cluster.",
 )
 @click.option(
     "--setting",
@@ -69,11 +74,12 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
       hashslot lab                                        six nodes under load, in the browser
       hashslot lab 127.0.0.1:7000                         an existing hashslot, Redis or Valkey cluster
       hashslot lab --watch --load zipf:1.4,rate=2000      in the terminal
+      hashslot lab --zones 3 --load file=shop.log         your own traffic, from `redis-cli monitor`
       hashslot lab --json | jq .figures                   metrics for plotting
       hashslot lab --record failover.jsonl                record, to play back later with --replay
     """
     from hashslot.cli.local_cluster import LocalClusterError
-    from hashslot.lab.load import InvalidLoadError, LoadSpec, parse_load
+    from hashslot.lab.load_spec import InvalidLoadError
     from hashslot.lab.monitor import ClusterNotFoundError
     from hashslot.lab.recording import InvalidRecordingError, read_frames
     from hashslot.lab.session import LabOptions, replay, run_lab
@@ -94,7 +100,6 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
                 signal.signal(signal.SIGTERM, signal.default_int_handler)
                 replay(read_frames(recording), page, open_browser, echo, on_frame, flags["speed"])
                 return
-            default_load = LoadSpec() if entry is None else parse_load("none")
             options = LabOptions(
                 entry=None if entry is None else (entry.name, entry.port),
                 access=access,
@@ -104,7 +109,7 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
                 zones=flags["zones"],
                 port=flags["port"],
                 settings=(SYNC_SETTINGS if flags["sync"] else {}) | parse_setting_options(flags["settings"]),
-                load=default_load if flags["load"] is None else parse_load(flags["load"]),
+                load=_prepare_load(flags, entry is None, echo),
                 page=page,
                 open_browser=open_browser,
                 record=flags["record"],
@@ -115,6 +120,26 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
         sys.exit(2)
     except KeyboardInterrupt:
         pass
+
+
+def _prepare_load(flags: dict[str, Any], is_own_cluster: bool, echo: Callable[[str], None]) -> LoadSpec:
+    """Return the load that the command-line `flags` ask for, after checking its files. `echo` prints the progress.
+
+    Raises: InvalidLoadError if it is invalid, or would overwrite keys of an existing cluster without permission.
+    """
+    from hashslot.lab.load_spec import InvalidLoadError, parse_load
+    from hashslot.lab.user_load import check_sources
+
+    text = ("zipf" if is_own_cluster else "none") if flags["load"] is None else flags["load"]
+    load = parse_load(text)
+    if load.replay is not None and flags["speed"] != 1:
+        load = parse_load(f"{text},speed={flags['speed']}")
+    if load.sources:
+        if not is_own_cluster and not flags["allow_changes"]:
+            raise InvalidLoadError("This load writes keys under their own names. Pass --allow-changes to overwrite them.")
+        echo(f"Reading {', '.join(sorted(load.sources))} ...")
+        check_sources(load)
+    return load
 
 
 def _has_display() -> bool:

@@ -15,7 +15,8 @@ from msgspec.structs import asdict, replace
 
 from hashslot.lab.actions import LabActions
 from hashslot.lab.auto_balance import BalancerSwitch
-from hashslot.lab.load import HOT_RANGE_SLOTS, LoadGenerator, LoadSpec
+from hashslot.lab.load import HOT_RANGE_SLOTS, LoadGenerator
+from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
@@ -189,6 +190,8 @@ class ExperimentRunner:
     async def _run_hot_spot(self) -> str:
         """Aim most requests at one primary, and then turn on the balancer. Both stay on. Return the result."""
         sample = self._monitor.sample
+        if self._generator.load.replay is not None:
+            raise ActionError("This experiment generates its own load. To balance your log's, turn on automatic balancing.")
         if len(sample.slot_counts) < 2:
             raise ActionError("This experiment needs two primaries with slots. Add a node and rebalance.")
         start, end, _ = max(sample.ranges, key=lambda item: item[1] - item[0])

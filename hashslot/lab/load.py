@@ -1,14 +1,6 @@
 """A load generator that behaves like an application, and measures redirects, errors and latency.
 
-A load is described by one line of text:
-
-    zipf:1.1                            Zipf-distributed keys with this exponent; 0 is uniform
-    zipf:1.1,keys=100000,rate=2000      with this many keys and requests per second
-    zipf:1.4,split=8                    the hottest key is split into eight keys
-    zipf:1.1,hot=0.7,hotslot=4000       70 % of the requests go to a few keys in the slots from 4000 on
-    none                                no load
-
-`LoadSpec` and `RequestSampler` are pure. `LoadGenerator` performs I/O: sockets.
+`RequestSampler` is pure. `LoadGenerator` performs I/O: sockets.
 """
 
 from __future__ import annotations
@@ -23,16 +15,19 @@ from itertools import accumulate, count, islice
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError, Redirection, parse_redirection
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.lab.load_spec import LoadSpec
+from hashslot.lab.user_load import AddEvent, LabReplay, read_key_weights
 
 PREFIX = "lab:"
 KEY_TTL_S = 3600
 """Generated keys expire, so that they do not stay forever in a cluster that the lab does not own."""
-_LIMITS = {"keys": 10_000_000, "size": 1_000_000, "rate": 100_000, "split": 1000, "hotslot": SLOT_COUNT - 1}
 HOT_RANGE_SLOTS = 2048
 _HOT_KEY_COUNT = 24
 CONNECTIONS_PER_NODE = 32
@@ -54,85 +49,19 @@ _REDIRECTS_BEFORE_DELAY = 5
 """After this many redirects a request waits for the next retry, because the nodes do not agree on the owner yet."""
 
 
-class InvalidLoadError(ValueError):
-    """The load description is invalid. The message says why and shows the expected form."""
-
-
-class LoadSpec(Struct, frozen=True):
-    """The parameters of a load.
-
-    Attributes:
-        skew: The Zipf exponent of key popularity.
-        keys: The number of distinct keys.
-        tags: The fraction of keys that use one of ten hash tags.
-        size: The value size in bytes.
-        reads: The fraction of requests that are reads.
-        rate: Requests per second.
-        split: The number of keys that the hottest key is split into.
-        hot: The fraction of requests that go to a hot spot: 24 more keys in 2,048 consecutive slots.
-        hotslot: The first slot of the hot spot.
-    """
-
-    skew: float = 1.1
-    keys: int = 10_000
-    tags: float = 0.0
-    size: int = 100
-    reads: float = 0.8
-    rate: int = 500
-    split: int = 1
-    hot: float = 0.0
-    hotslot: int = 0
-
-    def __str__(self) -> str:
-        """Return the load in `--load` syntax, such as "zipf:1.1,rate=2000", or "none" if the rate is 0."""
-        if not self.rate:
-            return "none"
-        defaults = LoadSpec()
-        overrides = [
-            f",{name}={getattr(self, name):.10g}"
-            for name in self.__struct_fields__[1:]
-            if getattr(self, name) != getattr(defaults, name)
-        ]
-        return f"zipf:{self.skew:g}{''.join(overrides)}"
-
-
-def parse_load(text: str) -> LoadSpec:
-    """Parse a load description such as "zipf:1.1,keys=10000,rate=500".
-
-    Raises: InvalidLoadError if a parameter is unknown, malformed or out of range.
-    """
-    tokens = [token.strip() for token in text.lower().split(",") if token.strip()]
-    values: dict[str, float] = {}
-    for token in tokens:
-        name, _, value = token.replace(":", "=").partition("=")
-        if token in ("none", "uniform", "zipf"):
-            values |= {"none": {"rate": 0.0}, "uniform": {"skew": 0.0}, "zipf": {}}[token]
-            continue
-        name = "skew" if name.strip() == "zipf" else name.strip()
-        try:
-            values[name] = float(value)
-        except ValueError:
-            raise InvalidLoadError(f"Invalid --load {token!r}. Example: zipf:1.1,keys=10000,rate=500") from None
-        if name not in LoadSpec.__struct_fields__:
-            raise InvalidLoadError(
-                f"Unknown --load parameter {name!r}. Valid parameters: {', '.join(LoadSpec.__struct_fields__)}"
-            )
-    for name, limit in {**_LIMITS, "skew": 5, "tags": 1, "reads": 1, "hot": 1}.items():
-        minimum = 1 if name in ("keys", "split") else 0
-        if not minimum <= values.get(name, minimum) <= limit:
-            raise InvalidLoadError(f"Invalid --load: {name} must be between {minimum} and {limit:,}")
-    typed_values = {name: int(value) if name in _LIMITS else value for name, value in values.items()}
-    return LoadSpec(**typed_values)  # type: ignore[arg-type]
-
-
 class RequestSampler:
     """Generates random GET and SET requests with the key distribution of a `LoadSpec`."""
 
-    def __init__(self, load: LoadSpec, source: random.Random) -> None:
-        """Prepare to generate GET and SET requests with the key distribution of `load`, using `source` for randomness."""
+    def __init__(self, load: LoadSpec, source: random.Random, key_weights: Mapping[bytes, float] | None = None) -> None:
+        """Prepare to generate GET and SET requests with the key distribution of `load`, using `source` for randomness.
+
+        `key_weights` replaces the generated keys, and has the relative frequency of each key.
+        """
         self._load = load
         self._source = source
-        self._cumulative_weights = list(accumulate((rank + 1) ** -load.skew for rank in range(load.keys)))
+        self._own_keys = list(key_weights or ())
+        weights = key_weights.values() if key_weights else ((rank + 1) ** -load.skew for rank in range(load.keys))
+        self._cumulative_weights = list(accumulate(weights))
         self._value = b"x" * load.size
         names = (f"{PREFIX}hot:{number}" for number in count())
         hot_keys = (name for name in names if (key_slot(name.encode()) - load.hotslot) % SLOT_COUNT < HOT_RANGE_SLOTS)
@@ -150,11 +79,13 @@ class RequestSampler:
 
     def next_request(self) -> tuple[str | bytes | int, ...]:
         """Return the arguments of one random GET or SET, following the load's key popularity and share of reads."""
+        key: str | bytes
         if self._load.hot and self._source.random() < self._load.hot:
             key = self._source.choice(self._hot_keys)
         else:
             rank = bisect(self._cumulative_weights, self._source.random() * self._cumulative_weights[-1])
-            key = self.make_key(min(rank, self._load.keys - 1))
+            rank = min(rank, len(self._cumulative_weights) - 1)
+            key = self._own_keys[rank] if self._own_keys else self.make_key(rank)
         if self._source.random() < self._load.reads:
             return ("GET", key)
         return ("SET", key, self._value, "EX", KEY_TTL_S)
@@ -193,14 +124,22 @@ class LoadGenerator:
     """Sends a load the way many independent cluster clients do.
 
     Requests are sent on schedule whether or not earlier ones were answered, so a dead shard affects only its own share.
-    The generator caches the slot map, follows redirects, and retries a failed request for a second.
+    The generator caches the slot map, follows redirects, and retries a failed request for a second. It leaves
+    the requests of a log to a `LabReplay`, whose results it reports as its own.
     """
 
-    def __init__(self, connections: AsyncConnectionPool, load: LoadSpec, source: random.Random) -> None:
+    def __init__(
+        self, connections: AsyncConnectionPool, load: LoadSpec, source: random.Random, access: ConnectOptions | None = None
+    ) -> None:
         """Set up a client that sends the requests that `load` describes over `connections`, once `set_load` is called.
 
-        `source` supplies the randomness.
+        `source` supplies the randomness, and `access` is the login of a replay.
         """
+        self._access = access or ConnectOptions()
+        self._addresses: Collection[Address] = ()
+        self._replayed = IntervalStats(0.0)
+        """The replay's totals at the end of the previous interval."""
+        self.replay: LabReplay | None = None
         self._connections = connections
         self._source = source
         self._tasks: set[asyncio.Task[None]] = set()
@@ -223,17 +162,35 @@ class LoadGenerator:
 
     def set_members(self, addresses: Collection[Address]) -> None:
         """Send load only to the nodes at `addresses`. Close the connections to all others, and forget their slots."""
+        self._addresses = addresses
         self._connections.set_addresses(addresses)
+        if self.replay is not None:
+            self.replay.log.set_members(addresses)
         self._owners = [owner if owner in addresses else None for owner in self._owners]
 
-    def set_load(self, load: LoadSpec) -> None:
-        """Start generating `load` instead of the previous load."""
-        self.load = load
+    def set_load(self, load: LoadSpec, add_event: AddEvent = lambda kind, text: None) -> None:
+        """Start sending `load` instead of the previous load. A replay reports to `add_event`.
+
+        A running replay continues from where it is if only its speed changes.
+
+        Raises: InvalidLoadError if a file of `load` cannot be read. The previous load then continues.
+        """
+        spec, previous = load.replay, self.load.replay
+        is_running = self._scheduler is not None and not self._scheduler.done()
+        if self.replay and is_running and spec and previous and replace(previous, speed=spec.speed) == spec:
+            self.load, self.replay.log.speed = load, spec.speed
+            return
+        key_weights = read_key_weights(load.key_source) if load.key_source else None
+        self.replay = None if spec is None else LabReplay(spec, self._addresses, self._access, add_event)
+        self.load, self._replayed = load, IntervalStats(0.0)
         self._pending_count -= len(self._retries)
         self._retries = []
         if self._scheduler is not None:
             self._scheduler.cancel()
-        self._scheduler = self._spawn(self._send_on_schedule(RequestSampler(load, self._source))) if load.rate else None
+        if self.replay is not None:
+            self._scheduler = self._spawn(self.replay.run())
+        elif load.rate:
+            self._scheduler = self._spawn(self._send_on_schedule(RequestSampler(load, self._source, key_weights)))
 
     async def close(self) -> None:
         """Stop generating load: cancel all requests, and wait until their tasks have finished."""
@@ -273,7 +230,8 @@ class LoadGenerator:
         """Start sending `requests`, each of which has its key as the second argument."""
         now_s = time.monotonic()
         self._pending_count += len(requests)
-        self._dispatch([_PendingRequest(args, key_slot(str(args[1]).encode()), now_s) for args in requests])
+        keys = (args[1] if isinstance(args[1], bytes) else str(args[1]).encode() for args in requests)
+        self._dispatch([_PendingRequest(args, key_slot(key), now_s) for args, key in zip(requests, keys, strict=True)])
 
     def _dispatch(self, requests: Iterable[_PendingRequest]) -> None:
         """Start one pipeline to each node that is thought to serve some of `requests`."""
@@ -373,6 +331,21 @@ class LoadGenerator:
             self.set_slot_owners({(start, end): (connection.address[0] if name in ("", "?") else name, port)})
         await asyncio.sleep(_RETRY_INTERVAL_S / 2)  # Limits the rate of refreshes.
 
+    def _count_replayed_requests(self, replay: LabReplay, interval: IntervalStats) -> None:
+        """Add to `interval` what `replay` has done since the previous call."""
+        stats, before = replay.log.stats, self._replayed
+        self._replayed = IntervalStats(0.0, stats.served, stats.errors, stats.moved, stats.ask)
+        interval.requests += stats.served - before.requests
+        interval.errors += stats.errors - before.errors
+        interval.moved += stats.moved - before.moved
+        interval.ask += stats.ask - before.ask
+        self.error_count += stats.errors - before.errors
+        self.moved_count += stats.moved - before.moved
+        self.ask_count += stats.ask - before.ask
+        interval.latencies += replay.log.take_latencies()
+        interval.ticks += 1
+        interval.delay_s += stats.lag_s if stats.served > before.requests and stats.lag_s > _MAX_CATCH_UP_S else 0
+
     def finish_interval(self) -> dict[str, float | None]:
         """Return the statistics since the previous call, and start a new interval. Call this once per second.
 
@@ -381,6 +354,8 @@ class LoadGenerator:
         could not keep up, so that the results understate what the cluster can do.
         """
         current, now_s = self._intervals[-1], time.monotonic()
+        if self.replay is not None:
+            self._count_replayed_requests(self.replay, current)
         elapsed_s = max(now_s - current.began_s, _TICK_S)
         latencies = sorted(latency for interval in self._intervals for latency in interval.latencies)
         self._intervals.append(IntervalStats(now_s))

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 
-from msgspec.structs import asdict
+from msgspec import to_builtins
 
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.replies import Address, NodeReplyError, parse_info_fields, reply_to_text
@@ -139,11 +139,12 @@ class ClusterMonitor:
 
         `with_heat` adds the heat map of how busy each slot is.
         """
-        frame = self._metrics.build_frame(self.sample, events, with_heat)
+        frame, generator = self._metrics.build_frame(self.sample, events, with_heat), self._load_generator
         for describe in self.field_sources:
             frame |= describe()
         return frame | {
-            "load": asdict(self._load_generator.load) | {"text": str(self._load_generator.load)},
+            "load": to_builtins(generator.load) | {"text": str(generator.load)},
+            "log": None if generator.replay is None else generator.replay.describe(),
             "client": self._load_stats,
             "writes": {"acknowledged": self._writes.acknowledged.total(), "lost": self._lost_count},
         }

@@ -24,7 +24,8 @@ from hashslot.client.replies import Address
 from hashslot.lab.actions import LabActions, explain_key
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.experiments import ExperimentRunner
-from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator, LoadSpec
+from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator
+from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import MAX_EVENTS, ClusterMonitor
@@ -87,7 +88,7 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
         load_pool = AsyncConnectionPool(access, CONNECTIONS_PER_NODE)
         exit_stack.callback(monitor_pool.close)
         exit_stack.callback(load_pool.close)
-        generator, writes = LoadGenerator(load_pool, options.load, random.Random()), LostWriteCounter(access)
+        generator, writes = LoadGenerator(load_pool, options.load, random.Random(), access), LostWriteCounter(access)
         exit_stack.push_async_callback(generator.close)
         listeners: list[Callable[[Frame], None]] = [] if on_frame is None else [on_frame]
         monitor = ClusterMonitor(entry, monitor_pool, generator, writes, lambda frame: _broadcast(frame, listeners))
@@ -116,7 +117,7 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
                 serve_page(options.page, backend.get_full_frame, backend.handle_post, options.open_browser, echo)
             )
             listeners += [backend.history.add_frame, server.frames.publish]
-        generator.set_load(options.load)
+        generator.set_load(options.load, monitor.add_event)
         exit_stack.callback(asyncio.create_task(writes.run(lambda: generator.load.rate > 0)).cancel)
         await monitor.run()
 

@@ -161,6 +161,8 @@ def _render_metrics(frame: Frame) -> Text:
         text.append(f"   {metrics['slots_without_owner']:,} slots unavailable", "red")
     if lost := frame.get("writes", {}).get("lost"):
         text.append(f"   acknowledged writes lost: {lost:,}", "red")
+    if rejected := (frame.get("log") or {}).get("rejected"):
+        text.append(f"   rejected: {', '.join(f'{count:,} {kind}' for kind, count in rejected.items())}", "red")
     if client.get("behind"):
         text.append("   the load generator is behind", "yellow")
     return text.append("\n")

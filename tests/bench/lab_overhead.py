@@ -24,7 +24,8 @@ import psutil
 
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
-from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator, parse_load
+from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator
+from hashslot.lab.load_spec import parse_load
 from tests.support.tools import ROOT
 from tests.support.up import UpProcess
 

@@ -17,6 +17,9 @@ const NODE_ACTIONS = {
   remove: (node, isZone) => !isZone && !node.fault,
 };
 
+// These shape the generated keys, and so do not apply to those of a file.
+const KEY_SHAPE_INPUTS = ["skew", "keys", "tags", "split"];
+
 function showAlert(text) {
   $("alert").hidden = !text;
   setText($("alert-text"), text);
@@ -40,7 +43,11 @@ export class Controls {
       handle($(id).querySelector("button"), new FormData($(id)));
     });
     onSubmit("move-form", (button, fields) => this.send(button, { action: "move-slot", slots: fields.get("slots").replaceAll(" ", ""), node: this.selected }));
-    onSubmit("load-form", (button, fields) => this.send(button, { action: "load", load: [...fields].filter(([, value]) => value).map((pair) => pair.join("=")).join(",") }));
+    onSubmit("load-form", (button, fields) => {
+      const pairs = [...fields, ["keys", this.load.key_source]].filter(([, value]) => value);
+      this.send(button, { action: "load", load: pairs.map((pair) => pair.join("=")).join(",") });
+    });
+    onSubmit("replay-form", (button, fields) => this.send(button, { action: "load", load: `${this.load.text},speed=${fields.get("speed")}` }));
     onSubmit("key-form", async (button, fields) => {
       const reply = await this.send(button, { key: fields.get("key") });
       if (!reply) return;
@@ -68,9 +75,18 @@ export class Controls {
       button.disabled = isRunning;
     }
     this.showExperiment(frame.experiment, isRunning);
-    const load = JSON.stringify(frame.load);
-    if (load !== this.load) for (const input of $("load-form").querySelectorAll("input")) input.value = frame.load[input.name] ?? "";
+    if (JSON.stringify(frame.load) !== JSON.stringify(this.load)) this.showLoad(frame.load);
+  }
+
+  showLoad(load) {
     this.load = load;
+    $("load-form").hidden = Boolean(load.replay);
+    $("replay-form").hidden = !load.replay;
+    $("replay-form").elements.speed.value = load.replay?.speed ?? "";
+    for (const input of $("load-form").querySelectorAll("input")) {
+      input.disabled = Boolean(load.key_source) && KEY_SHAPE_INPUTS.includes(input.name);
+      input.value = input.disabled ? "" : load[input.name] ?? "";
+    }
   }
 
   showNodeActions(cluster) {

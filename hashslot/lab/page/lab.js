@@ -81,7 +81,7 @@ function showNodes() {
   shards.show(cluster, controls.selected);
 }
 
-function showState({ t, replay, figures, client, load, activity }) {
+function showState({ t, replay, figures, client, load, log, activity }) {
   const up = [...cluster.nodes.values()].filter(({ fault, state }) => !fault && state !== "failed").length, unserved = figures.slots_without_owner;
   const text = `${replay ? "Replay · " : ""}${unserved ? `${formatCount(unserved)} slots unserved` : "All slots served"} · ${up} of ${cluster.nodes.size} nodes up`;
   setTextAndClass($("state"), text, unserved ? "bad" : up < cluster.nodes.size || cluster.hasNetworkFaults ? "warn" : "good");
@@ -89,10 +89,23 @@ function showState({ t, replay, figures, client, load, activity }) {
   setText($("clock"), `${Math.floor(t)} s`);
   if (load.text === "none") setTextAndClass($("load-note"), "No load. Add one with --load zipf:1.1");
   else if (client.behind) setTextAndClass($("load-note"), "The load generator is behind, so these figures understate the cluster", "warn");
+  else if (log) setTextAndClass($("load-note"), describeReplay(load.replay, log), log.state === "failed" ? "bad" : "");
   else setTextAndClass($("load-note"), `Load: ${load.text.replaceAll(",", ", ")}`);
 }
 
-function showResults({ figures, writes }) {
+function describeReplay({ file, rdb, speed, repeat }, log) {
+  const getName = (path) => path.split(/[\\/]/).pop();
+  return {
+    loading: `Loading ${getName(rdb)}: ${formatCount(log.keys_loaded)} keys`,
+    running: `Replaying ${getName(file)} at ${speed}×${repeat ? `, pass ${formatCount(log.passes + 1)}` : ""}`,
+    finished: `The replay of ${getName(file)} has ended`,
+    failed: `The replay of ${getName(file)} has failed. See the events.`,
+  }[log.state];
+}
+
+const formatCounts = (counts) => Object.entries(counts).map(([kind, count]) => `${formatCount(count)}\u00a0${kind}`).join(", ");
+
+function showResults({ figures, writes, log }) {
   const show = (id, value, note, className = "") => {
     setTextAndClass($(id).children[1], value, `value ${className}`);
     setText($(id).children[2], note);
@@ -103,17 +116,21 @@ function showResults({ figures, writes }) {
   const note = longest ? `Longest outage ${longest.toFixed(1)} s` : "";
   if (figures.slots_without_owner) show("outage", "now", note || "Slots are unserved", "bad");
   else show("outage", longest ? `${figures.last_outage_s.toFixed(1)} s` : "–", note || "None so far");
+  $("rejected").hidden = !log;
+  const rejected = Object.values(log?.rejected ?? {}).reduce((sum, count) => sum + count, 0);
+  if (log) show("rejected", formatCount(rejected), formatCounts(log.rejected) || "None so far", rejected ? "bad" : "");
   show("imbalance", ratio ? `${ratio.toFixed(1)}×` : "–", "By requests; 1.0 is even", ratio >= NOTABLE_IMBALANCE ? "warn" : "");
 }
 
-function showFigures({ figures, client }) {
+function showFigures({ figures, client, log }) {
   const values = {
     "p50 latency, 10 s": formatDuration(client.p50), "p99 latency, 10 s": formatDuration(client.p99), "p99.9 latency, 10 s": formatDuration(client.p999),
     "Redirects": formatCount(client.redirects_in_all ?? 0), "Errors": formatCount(client.errors_in_all ?? 0),
     "Keys last migrated": formatCount(figures.keys_moved), "Bus traffic": figures.bus_bytes === null ? "not reported" : `${formatBytes(figures.bus_bytes)}/s`,
+    ...log && { "Replayed": formatCount(log.served), "Skipped in the log": formatCount(log.skipped), "Error replies": formatCounts(log.error_replies) || "0" },
   };
   const list = $("figures");
-  if (!list.children.length) list.append(...Object.keys(values).map((name) => html("div", {}, html("dt", {}, name), html("dd"))));
+  if (list.children.length !== Object.keys(values).length) list.replaceChildren(...Object.keys(values).map((name) => html("div", {}, html("dt", {}, name), html("dd"))));
   Object.values(values).forEach((text, index) => setText(list.children[index].lastChild, text));
 }
 

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import http.client
+import json
 import os
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
+from urllib.parse import urlsplit
 
 from tests.support.tools import ROOT
 
@@ -31,6 +34,35 @@ def start_lab(*args: str, **environment: str) -> Iterator[str]:
             _, errors = lab.communicate(timeout=60)
             print(errors)
         assert lab.returncode == 0 and "Traceback" not in errors
+
+
+class LabClient:
+    """Sends the page's HTTP requests without a browser. `log` has the events of the frames that were read."""
+
+    def __init__(self, url: str) -> None:
+        self._port, self._headers = urlsplit(url).port, {"X-Lab-Token": "none"}
+        self._stream = http.client.HTTPConnection("127.0.0.1", self._port, timeout=60)
+        self._stream.request("GET", "/frames", headers=self._headers)
+        self._frames, self.log = map(json.loads, self._stream.getresponse()), list[str]()
+
+    def do(self, action: str, **arguments: str) -> str:
+        """Perform `action`, and return its equivalent command or else the whole reply."""
+        link = http.client.HTTPConnection("127.0.0.1", self._port, timeout=60)
+        link.request("POST", "/ask", json.dumps({"action": action, **arguments}), self._headers)
+        reply = json.loads(link.getresponse().read())
+        link.close()
+        return str(reply.get("command") or reply)
+
+    def until(self, holds: Callable[[dict[str, Any]], Any]) -> dict[str, Any]:
+        """Return the next frame of which `holds` is true."""
+        for frame in filter(None, self._frames):
+            self.log.extend(event["text"] for event in frame["events"])
+            if holds(frame):
+                return frame
+        raise AssertionError(self.log)
+
+    def close(self) -> None:
+        self._stream.close()
 
 
 @contextmanager

@@ -6,15 +6,13 @@ import http.client
 import json
 import re
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import pytest
 import redis
 
-from tests.hashslot.lab.pages import LAB, open_page, start_lab
+from tests.hashslot.lab.pages import LAB, LabClient, open_page, start_lab
 from tests.support.forked import fork
 from tests.support.servers import start
 from tests.support.tools import ROOT
@@ -70,25 +68,8 @@ def run_lab(tmp_path: Path, *args: str, frames: int) -> list[dict[str, Any]]:
 def test_every_action_takes_effect_and_returns_its_command() -> None:
     """Uses the page's HTTP requests directly. The password in the environment is not meant for the lab's nodes."""
     with start_lab("--nodes", "3", "--load", "rate=100", REDISCLI_AUTH="other") as url:
-        port = urlsplit(url).port
-        headers = {"X-Lab-Token": "none"}
-        stream = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-        stream.request("GET", "/frames", headers=headers)
-        frames, log = map(json.loads, stream.getresponse()), []
-
-        def do(action: str, **more: str) -> str:
-            link = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-            link.request("POST", "/ask", json.dumps({"action": action, **more}), headers)
-            reply = json.loads(link.getresponse().read())
-            link.close()
-            return str(reply.get("command") or reply)
-
-        def until(holds: Callable[[dict[str, Any]], Any]) -> dict[str, Any]:
-            for frame in filter(None, frames):
-                log.extend(event["text"] for event in frame["events"])
-                if holds(frame):
-                    return frame
-            raise AssertionError(log)
+        client = LabClient(url)
+        do, until, log = client.do, client.until, client.log
 
         def states(frame: dict[str, Any]) -> dict[str, str]:
             return {node["id"]: node["state"] for node in frame["nodes"]}
@@ -127,7 +108,7 @@ def test_every_action_takes_effect_and_returns_its_command() -> None:
         refused = until(lambda frame: frame["experiment"] and frame["experiment"]["state"] != "running")
         assert "needs three primaries and a replica" in refused["experiment"]["text"]
         do("pause", node=a)  # The lab must stop a paused node too.
-        stream.close()
+        client.close()
 
 
 def test_page_opened_late_in_a_replay_gets_the_earlier_events(tmp_path: Path) -> None:
@@ -168,6 +149,9 @@ def test_invalid_arguments_give_one_line_errors(tmp_path: Path) -> None:
     for args, message in (
         (["127.0.0.1:1"], "127.0.0.1:1 is not responding or is not a cluster node (127.0.0.1:1: "),
         (["--load", "fast"], "Invalid --load 'fast'"),
+        (["--load", "file=none.log"], "none.log: there is no such file"),
+        (["--load", "keys=none.txt"], "none.txt"),
+        (["127.0.0.1:1", "--load", f"file={broken}"], "Pass --allow-changes"),
         (["--replay", str(broken)], "line 1: not a valid frame. Create recordings with `hashslot lab --record`"),
     ):
         running = fork(["lab", "--json", *args], tmp_path / "said")

@@ -14,7 +14,8 @@ from hashslot.client.asynchronous import NoReplyError
 from hashslot.client.replies import Address, NodeReplyError
 from hashslot.cluster.slots import key_slot
 from hashslot.lab import load as load_module
-from hashslot.lab.load import InvalidLoadError, LoadGenerator, LoadSpec, RequestSampler, parse_load
+from hashslot.lab.load import LoadGenerator, RequestSampler
+from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, ReplaySpec, parse_load
 
 
 @pytest.mark.parametrize(
@@ -25,6 +26,12 @@ from hashslot.lab.load import InvalidLoadError, LoadGenerator, LoadSpec, Request
         ("uniform,keys=50,size=0", LoadSpec(skew=0.0, keys=50, size=0)),
         ("skew=0.9,reads=1,tags=0.5,split=8", LoadSpec(skew=0.9, reads=1.0, tags=0.5, split=8)),
         ("hot=0.7,hotslot=4000,keys=1234567", LoadSpec(hot=0.7, hotslot=4000, keys=1_234_567)),
+        ("Keys=My Keys.txt,rate=9", LoadSpec(key_source="My Keys.txt", rate=9)),
+        ("File=C:\\A.log,speed=2.5,rdb=D.rdb", LoadSpec(replay=ReplaySpec("C:\\A.log", 2.5, "D.rdb"))),
+        (
+            "file=a,tag=U:{*}:*,tag=b:{*},repeat=No",
+            LoadSpec(replay=ReplaySpec("a", tags=("U:{*}:*", "b:{*}"), repeat=False)),
+        ),
         ("none", LoadSpec(rate=0)),
         ("", LoadSpec()),
     ],
@@ -39,7 +46,12 @@ def test_load_descriptions_parse_and_round_trip(text: str, load: LoadSpec) -> No
     ("text", "cause"),
     [
         ("zipf:much", "Invalid --load 'zipf:much'. Example: zipf:1.1"),
-        ("speed=3", "Unknown --load parameter 'speed'"),
+        ("pace=3", "Unknown --load parameter 'pace'"),
+        ("speed=3", "speed applies only to the replay of a log"),
+        ("file=a.log,rate=5", "rate does not apply to file="),
+        ("file=a.log,speed=0", "speed must be between 0.01 and 10,000"),
+        ("file=a.log,repeat=2", "repeat must be yes or no"),
+        ("zipf:1.4,keys=keys.txt", "skew does not apply to the keys of keys.txt"),
         ("keys=0", "keys must be between 1 and"),
         ("rate=inf", "rate must be between 0 and"),
         ("reads=nan", "reads must be between"),
@@ -56,6 +68,12 @@ def test_key_frequencies_follow_the_zipf_distribution() -> None:
     keys = Counter(str(request[1]) for request in requests)
     assert 1.8 < keys["lab:0"] / keys["lab:1"] < 2.2 and len(keys) == 100
     assert 0.48 < sum(request[0] == "GET" for request in requests) / len(requests) < 0.52
+
+
+def test_keys_of_a_file_are_requested_by_their_weights() -> None:
+    sampler = RequestSampler(LoadSpec(), random.Random(1), {b"\xff": 3.0, b"b": 1.0})
+    keys = Counter(sampler.next_request()[1] for _ in range(4000))
+    assert keys.keys() == {b"\xff", b"b"} and 2900 < keys[b"\xff"] < 3100
 
 
 def test_hot_key_is_split_and_keys_get_hash_tags() -> None:

@@ -15,7 +15,8 @@ from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError
 from hashslot.lab import monitor
-from hashslot.lab.load import LoadGenerator, parse_load
+from hashslot.lab.load import LoadGenerator
+from hashslot.lab.load_spec import parse_load
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.monitor import _SAMPLE_INTERVAL_S, ClusterMonitor
 from tests.hashslot.lab.samples import HEALTHY, format_cluster_nodes

@@ -1,0 +1,185 @@
+"""The one line of text that describes the lab's load. No I/O.
+
+zipf:1.1                            Zipf-distributed keys with this exponent; 0 is uniform
+zipf:1.1,keys=100000,rate=2000      with this many keys and requests per second
+zipf:1.4,split=8                    the hottest key is split into eight keys
+zipf:1.1,hot=0.7,hotslot=4000       70 % of the requests go to a few keys in the slots from 4000 on
+keys=keys.txt,rate=2000             the keys of a file, each as often as it is requested there
+file=shop.log,speed=10,rdb=dump.rdb a MONITOR log at ten times its pace, after the keys of an RDB file
+none                                no load
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from hashslot.gossip.messages import SLOT_COUNT
+
+_LIMITS = {"keys": 10_000_000, "size": 1_000_000, "rate": 100_000, "split": 1000, "hotslot": SLOT_COUNT - 1}
+"""The maximum of each integer parameter of a generated load."""
+_GENERATED_PARAMETERS = ("skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot")
+_KEY_SHAPE_PARAMETERS = ("skew", "tags", "split")
+"""These shape the generated keys, and so do not apply to those of a file."""
+_REPLAY_PARAMETERS = ("file", "speed", "rdb", "tag", "repeat")
+_MIN_SPEED, _MAX_SPEED = 0.01, 10_000
+_KEYWORDS = {"none": ("rate", "0"), "uniform": ("skew", "0"), "zipf": ("skew", "1.1")}
+
+
+class InvalidLoadError(ValueError):
+    """The load description is invalid. The message says why and shows the expected form."""
+
+
+class ReplaySpec(Struct, frozen=True):
+    """A log to replay.
+
+    Attributes:
+        file: The path of a MONITOR log, an AOF or a key list.
+        speed: A multiple of the log's own pace.
+        rdb: The path of an RDB file whose keys are restored first, or "".
+        tags: Rules that give keys hash tags, as for `hashslot plan --tag`.
+        repeat: Whether to start again at the end of the log.
+    """
+
+    file: str
+    speed: float = 1.0
+    rdb: str = ""
+    tags: tuple[str, ...] = ()
+    repeat: bool = True
+
+    def __str__(self) -> str:
+        """Return the replay in `--load` syntax."""
+        options = [f"speed={self.speed:g}"] * (self.speed != 1) + [f"rdb={self.rdb}"] * bool(self.rdb)
+        options += [f"tag={rule}" for rule in self.tags] + ["repeat=no"] * (not self.repeat)
+        return ",".join([f"file={self.file}", *options])
+
+
+class LoadSpec(Struct, frozen=True):
+    """The parameters of a load.
+
+    Attributes:
+        skew: The Zipf exponent of key popularity.
+        keys: The number of distinct keys.
+        tags: The fraction of keys that use one of ten hash tags.
+        size: The value size in bytes.
+        reads: The fraction of requests that are reads.
+        rate: Requests per second.
+        split: The number of keys that the hottest key is split into.
+        hot: The fraction of requests that go to a hot spot: 24 more keys in 2,048 consecutive slots.
+        hotslot: The first slot of the hot spot.
+        key_source: If not "", the keys and their popularity come from this source, as in `hashslot simulate`.
+        replay: If set, this log is sent instead of generated requests.
+    """
+
+    skew: float = 1.1
+    keys: int = 10_000
+    tags: float = 0.0
+    size: int = 100
+    reads: float = 0.8
+    rate: int = 500
+    split: int = 1
+    hot: float = 0.0
+    hotslot: int = 0
+    key_source: str = ""
+    replay: ReplaySpec | None = None
+
+    @property
+    def sources(self) -> frozenset[str]:
+        """The names of the files and other sources that the load reads."""
+        return frozenset([self.key_source, *((self.replay.file, self.replay.rdb) if self.replay else ())]) - {""}
+
+    def __str__(self) -> str:
+        """Return the load in `--load` syntax, such as "zipf:1.1,rate=2000", or "none" if the rate is 0."""
+        if not self.rate:
+            return "none"
+        if self.replay is not None:
+            return str(self.replay)
+        defaults = LoadSpec()
+        overrides = [
+            f",{name}={getattr(self, name):.10g}"
+            for name in _GENERATED_PARAMETERS[1:]
+            if getattr(self, name) != getattr(defaults, name)
+        ]
+        return (f"keys={self.key_source}" if self.key_source else f"zipf:{self.skew:g}") + "".join(overrides)
+
+
+def parse_load(text: str) -> LoadSpec:
+    """Parse a load description such as "zipf:1.1,keys=10000,rate=500" or "file=shop.log,speed=10".
+
+    Raises: InvalidLoadError if a parameter is unknown, malformed or out of range, or does not fit the others.
+    """
+    pairs = [_split_parameter(token.strip()) for token in text.split(",") if token.strip()]
+    given = dict(pairs)
+    if "file" in given:
+        _refuse_parameters(pairs, _GENERATED_PARAMETERS, "does not apply to file=. Set the pace with speed=10")
+        return LoadSpec(replay=_parse_replay(pairs))
+    _refuse_parameters(pairs, _REPLAY_PARAMETERS, "applies only to the replay of a log. Example: file=shop.log,speed=10")
+    key_source = given.pop("keys") if _parse_number(given.get("keys", "1")) is None else ""
+    if key_source:
+        _refuse_parameters(pairs, _KEY_SHAPE_PARAMETERS, f"does not apply to the keys of {key_source}. Leave it out")
+    values = {}
+    for name, value in given.items():
+        limit = _LIMITS.get(name, 5 if name == "skew" else 1)
+        number = _parse_in_range(name, value, int(name in ("keys", "split")), limit)
+        values[name] = int(number) if name in _LIMITS else number
+    return LoadSpec(**values, key_source=key_source)  # type: ignore[arg-type]
+
+
+def _split_parameter(token: str) -> tuple[str, str]:
+    """Return the lower-case name and the value of `token`, which is NAME=VALUE, NAME:VALUE or a keyword such as "none".
+
+    Raises: InvalidLoadError if it has no value, or an unknown name.
+    """
+    if token.lower() in _KEYWORDS:
+        return _KEYWORDS[token.lower()]
+    match = re.fullmatch(r"([^=:]*)[=:]\s*(.+)", token)
+    if match is None:
+        raise InvalidLoadError(f"Invalid --load {token!r}. Examples: zipf:1.1,keys=10000,rate=500 or file=shop.log")
+    name = match[1].strip().lower().replace("zipf", "skew")
+    if name not in (known := (*_GENERATED_PARAMETERS, *_REPLAY_PARAMETERS)):
+        raise InvalidLoadError(f"Unknown --load parameter {name!r}. Valid parameters: {', '.join(known)}")
+    return name, match[2]
+
+
+def _refuse_parameters(pairs: Sequence[tuple[str, str]], names: Sequence[str], reason: str) -> None:
+    """Raise InvalidLoadError with `reason` if one of the (name, value) `pairs` has one of `names`."""
+    for name, _ in pairs:
+        if name in names:
+            raise InvalidLoadError(f"Invalid --load: {name} {reason}.")
+
+
+def _parse_replay(pairs: Sequence[tuple[str, str]]) -> ReplaySpec:
+    """Return the replay that the (name, value) `pairs` describe.
+
+    Raises: InvalidLoadError if a value is invalid.
+    """
+    given = dict(pairs)
+    if (repeat := given.get("repeat", "yes").lower()) not in ("yes", "no"):
+        raise InvalidLoadError("Invalid --load: repeat must be yes or no")
+    speed = _parse_in_range("speed", given.get("speed", "1"), _MIN_SPEED, _MAX_SPEED)
+    tags = tuple(value for name, value in pairs if name == "tag")
+    return ReplaySpec(given["file"], speed, given.get("rdb", ""), tags, repeat == "yes")
+
+
+def _parse_number(text: str) -> float | None:
+    """Return `text` as a number, or None if it is not one."""
+    try:
+        return float(text)
+    except ValueError:
+        return None
+
+
+def _parse_in_range(name: str, text: str, minimum: float, maximum: float) -> float:
+    """Return the value `text` of the parameter `name` as a number.
+
+    Raises: InvalidLoadError unless it is one from `minimum` to `maximum`.
+    """
+    number = _parse_number(text)
+    if number is None:
+        token = f"zipf:{text}" if name == "skew" else f"{name}={text}"
+        raise InvalidLoadError(f"Invalid --load {token!r}. Example: zipf:1.1,keys=10000,rate=500")
+    if not minimum <= number <= maximum:
+        raise InvalidLoadError(f"Invalid --load: {name} must be between {minimum} and {maximum:,}")
+    return number

@@ -1,0 +1,97 @@
+"""A lab with zones that replays a log, driven through the page's HTTP requests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+import redis
+
+from hashslot.lab.experiments import is_healthy
+from tests.hashslot.lab.pages import LabClient, start_lab
+from tests.support.servers import start
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """A lab whose log has 30 INCRs per second, and one FLUSHALL and one cross-slot request in each pass."""
+    directory = tmp_path_factory.mktemp("replay")
+    with start("redis", directory, in_place=True) as server:
+        server.client.set("from-rdb", "kept")
+        server.client.save()
+    requests = ['"FLUSHALL"', '"MGET" "a" "b"', *(f'"INCR" "n:{number}"' for number in range(30))]
+    lines = [f"{1_700_000_000 + at / 32:.6f} [0 127.0.0.1:5000] {request}\n" for at, request in enumerate(requests)]
+    (directory / "Shop.log").write_text("".join(lines))
+    load = f"file={directory / 'Shop.log'},rdb={directory / 'dump.rdb'}"
+    with start_lab("--zones", "3", "--load", load, "--setting", "cluster-node-timeout=1000") as found:
+        yield found
+
+
+@pytest.fixture
+def lab(url: str) -> Iterator[LabClient]:
+    with closing(LabClient(url)) as client:
+        client.until(lambda frame: is_healthy(frame, is_synchronous=False))
+        yield client
+        client.do("heal")
+
+
+def find_nodes(frame: dict[str, Any], **fields: object) -> list[dict[str, Any]]:
+    return [node for node in frame["nodes"] if fields.items() <= node.items()]
+
+
+def connect(node: dict[str, Any]) -> redis.Redis:
+    return redis.Redis(port=int(node["name"].rpartition(":")[2]))
+
+
+def test_replay_starts_from_the_rdb_file_counts_rejections_and_skips_flushall(lab: LabClient) -> None:
+    frame = lab.until(lambda frame: frame["log"]["passes"] >= 2 and frame["client"].get("requests"))
+    log, text = frame["log"], frame["load"]["text"]
+    assert log["keys_loaded"] == 1 and log["skipped"] >= 2 and list(log["rejected"]) == ["cross-slot"]
+    assert sum("line 2 of the log was rejected (cross-slot)" in event for event in lab.log) == 1
+    with redis.RedisCluster.from_url(f"redis://{frame['nodes'][0]['name']}") as client:
+        assert client.get("from-rdb") == b"kept" and int(client.get("n:0")) >= 2
+    lab.do("load", load=f"{text},speed=2")
+    assert lab.until(lambda frame: frame["load"]["replay"]["speed"] == 2)["log"]["passes"] >= log["passes"]
+    for load in ("file=other.log", "keys=mine.py:function"):
+        assert "only on the command line" in lab.do("load", load=load)
+
+
+def test_lagging_replica_stays_linked_and_slow_node_delays_clients(lab: LabClient) -> None:
+    frame = lab.until(lambda frame: True)
+    replica = find_nodes(frame, role="replica")[0]
+    assert lab.do("lag", node=replica["id"]).endswith("REHEARSE LAG 1")
+    lab.until(lambda frame: find_nodes(frame, id=replica["id"], link="up", state="up")[0]["lag"] > 1000)
+    assert lab.do("slow-link", node=replica["id"], ms="20").endswith("REHEARSE SLOW 20 PEERS")
+    assert "from 1 to 2,000" in lab.do("slow", node=replica["follows"], ms="1e9")
+    lab.do("slow", node=replica["follows"], ms="60")
+    lab.until(lambda frame: (frame["client"]["p99_1s"] or 0) >= 60 and len(frame["faults"]["slow"]) == 2)
+    lab.do("heal")
+    lab.until(lambda frame: not any(frame["faults"].values()) and find_nodes(frame, id=replica["id"])[0]["lag"] < 1000)
+
+
+@pytest.mark.parametrize("action", [{"action": "kill"}, {"action": "partition", "clients": "on"}])
+def test_cluster_survives_the_loss_of_a_zone_and_heal_brings_it_back(lab: LabClient, action: dict[str, str]) -> None:
+    frame = lab.until(lambda frame: True)
+    zone = next(f"zone-{n}" for n in (1, 2, 3) if len(find_nodes(frame, role="primary", zone=f"zone-{n}")) == 1)
+    lab.do(**action, node=zone)
+    lab.until(lambda frame: len(find_nodes(frame, zone=zone, state="failed", answers=False)) == 2 and not frame["unserved"])
+    lab.do("heal")
+    lab.until(lambda frame: is_healthy(frame, is_synchronous=False))
+
+
+def test_switch_for_full_coverage_reaches_a_restarted_node_and_a_new_shard_in_two_zones(lab: LabClient) -> None:
+    known = {node["id"] for node in lab.until(lambda frame: True)["nodes"]}
+    assert lab.do("full-coverage", state="off").count("cluster-require-full-coverage no") == 6
+    assert "--replica-of" in lab.do("add-shard")
+    lab.until(lambda frame: frame["activity"].startswith("Starting a replica in zone-"))
+    frame = lab.until(lambda frame: len(find_nodes(frame, role="replica", link="up")) == 4)
+    primary, replica = sorted((node for node in frame["nodes"] if node["id"] not in known), key=lambda node: node["role"])
+    assert replica["follows"] == primary["id"] and len({"", primary["zone"], replica["zone"]}) == 3
+    assert lab.do("restart", node=replica["id"]).startswith("kill -9 ")
+    for node in (primary, replica):
+        with connect(node) as client:
+            assert list(client.config_get("cluster-require-full-coverage").values()) == ["no"]
