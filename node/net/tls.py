@@ -31,7 +31,8 @@ _VERSIONS = {
 }
 """TLS versions by their names in `tls-protocols`, oldest first."""
 _HASHED_NAME = re.compile(r"[0-9a-f]{8}\.r?\d+")
-_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
+_CERTIFICATE = re.compile(r"-----BEGIN ((?:TRUSTED |X509 )?CERTIFICATE)-----(.*?)-----END \1-----", re.DOTALL)
+"""The label and the body of a certificate. `openssl x509 -trustout` writes TRUSTED, and appends trust settings."""
 _EXPIRED, _NOT_YET, _WRONG_PURPOSE = 10, 9, 26  # OpenSSL's X509_V_ERR_CERT_* codes
 _DER_SEQUENCE = b"\x30"
 _PARTIAL_CHAIN = getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0x80000)
@@ -280,7 +281,7 @@ def _verify_own_certificate(
     _set_ciphers(verifier, config)
     if server is not None:
         verifier.load_cert_chain(config.tls_cert_file, config.tls_key_file, lambda: config.tls_key_file_pass)
-    verifier.load_verify_locations(cadata=pem[0])
+    verifier.load_verify_locations(cadata=f"-----BEGIN CERTIFICATE-----{pem[2]}-----END CERTIFICATE-----")
     verifier.verify_flags |= _PARTIAL_CHAIN
     verifier.verify_mode = ssl.CERT_REQUIRED
     try:

@@ -6,6 +6,7 @@ import base64
 import logging
 import re
 import ssl
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -249,3 +250,13 @@ def test_bus_protected_mode_requires_tls_cluster(caplog: pytest.LogCaptureFixtur
     ]
     config.load("cluster-bus-port-protected-mode", ["yes"])
     assert "'cluster-bus-port-protected-mode no'" in validate_bus_protection(config)
+
+
+@pytest.mark.parametrize("trust", [[], ["-addtrust", "serverAuth", "-addtrust", "clientAuth", "-setalias", "node"]])
+def test_trusted_certificate_files_are_accepted(good: CertificateSet, trust: list[str], tmp_path: Path) -> None:
+    for name in ("node", "ca"):
+        files = ["-in", good.directory / f"{name}.crt", "-out", tmp_path / name]
+        subprocess.run(["openssl", "x509", "-trustout", *trust, *files], check=True)
+    assert "BEGIN TRUSTED CERTIFICATE" in (tmp_path / "node").read_text()
+    config = create_tls_config(good, tls_cert_file=str(tmp_path / "node"), tls_ca_cert_file=str(tmp_path / "ca"))
+    assert create_tls_contexts(config) is not None  # It has completed a handshake in each role.
