@@ -12,7 +12,7 @@ local python, modules, open_native = ...
 local assert, error, getmetatable, ipairs, loadstring, next, pairs, pcall, select, setfenv, setmetatable, tostring, type, unpack,
   xpcall = assert, error, getmetatable, ipairs, loadstring, next, pairs, pcall, select, setfenv, setmetatable, tostring, type,
   unpack, xpcall
-local newproxy, collectgarbage, gcinfo, concat, floor = newproxy, collectgarbage, gcinfo, table.concat, math.floor
+local newproxy, collectgarbage, gcinfo, concat = newproxy, collectgarbage, gcinfo, table.concat
 local byte, find, gmatch, gsub = string.byte, string.find, string.gmatch, string.gsub
 local gethook, getinfo, sethook = debug.gethook, debug.getinfo, debug.sethook
 local real_globals = _G
@@ -194,9 +194,9 @@ end
 
 local function log(...)
   if select('#', ...) < 2 then raise_api_error('redis.log() requires two arguments or more.') end
-  local level = (...)
-  if type(level) ~= 'number' then raise_api_error('First argument must be a number (log level).') end
-  level = floor(level)
+  local level = tonumber((...))
+  if not level then raise_api_error('First argument must be a number (log level).') end
+  level = checks.truncate(level)
   if not (level >= 0 and level <= 3) then raise_api_error('Invalid log level.') end
   local parts = {}
   for index = 2, select('#', ...) do
@@ -208,8 +208,8 @@ end
 
 local function set_repl(...)
   if select('#', ...) ~= 1 then raise_api_error('redis.set_repl() requires one argument.') end
-  local flags = (...)
-  if type(flags) ~= 'number' or not (flags >= 0 and flags <= 3) or flags % 1 ~= 0 then
+  local flags = checks.truncate(tonumber((...)) or -1) -- Redis takes what is no number for REPL_NONE, and so hides a typo.
+  if flags < 0 or flags > 3 then
     raise_api_error('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.')
   end
   host.set_replication(flags)

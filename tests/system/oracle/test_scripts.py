@@ -154,6 +154,8 @@ SCRIPTS = {
         return redis.log('a', 'x')
         return redis.set_repl(redis.REPL_ALL)
         return redis.set_repl(9)
+        return redis.set_repl('9')
+        return {redis.log('1', 'a'), redis.log(-0.5, 'a'), redis.set_repl('3'), redis.set_repl(3.5), redis.setresp('3')}
         return redis.replicate_commands()
         return redis.breakpoint()
         return redis.debug('x')
