@@ -7,6 +7,7 @@
 # their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
 # address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
 # HASHSLOT_SYNC=yes turns on synchronous replication and `appendfsync always` (docs/durability.md).
+# HASHSLOT_REDIS_VERSION=7.2 emulates that version of Redis (docs/compatibility.md).
 # The data and the topology are stored in volumes; `docker compose down -v` deletes them. See also docs/containers.md.
 
 x-build: &build
@@ -17,6 +18,7 @@ x-environment: &environment
   HASHSLOT_MEMBERS: node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005
   HASHSLOT_REPLICAS: "1"
   HASHSLOT_SYNC: ${HASHSLOT_SYNC:-no}
+  HASHSLOT_REDIS_VERSION: ${HASHSLOT_REDIS_VERSION:-}
   HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
   HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
   HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}  # For `docker compose exec ... hashslot cluster`.
@@ -85,6 +87,7 @@ services:
     environment:
       HASHSLOT_TLS: "yes"
       HASHSLOT_PORT: "7100"
+      HASHSLOT_REDIS_VERSION: ${HASHSLOT_REDIS_VERSION:-}
       HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
       HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
       HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}

@@ -378,6 +378,8 @@ def build_command(arguments: Sequence[str], environ: Mapping[str, str]) -> list[
     if environ.get("HASHSLOT_SYNC", "").lower() == "yes":
         # The containers of one machine lose power together. Only an fsynced AOF then keeps a node in its in-sync set.
         options |= {"sync-eligible": "yes", "appendfsync": "always"}
+    if version := environ.get("HASHSLOT_REDIS_VERSION"):
+        options["redis-version"] = version
     if environ.get("HASHSLOT_MEMBERS"):
         config = read_container_config(environ, socket.gethostname())
         directory = Path(environ.get("HASHSLOT_DIR") or "/data")

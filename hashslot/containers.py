@@ -46,6 +46,7 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         password: The `requirepass` of all nodes, or "" for none.
         settings: redis.conf settings for all nodes, such as `{"cluster-node-timeout": 1000}`.
         sync: Whether replication is synchronous. Short for the setting `sync-eligible yes`.
+        version: The Redis version to emulate, such as "7.2". Short for the setting `redis-version`.
         rehearse: Whether to publish the control port, which takes the REHEARSE commands for faults, the clock and the
             reset. Not available with `apart`.
         network: The Docker network to join. With `apart`, one is created if none is given.
@@ -67,6 +68,7 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         password: str = "",
         settings: Mapping[str, object] | None = None,
         sync: bool = False,
+        version: str | float | None = None,
         rehearse: bool = False,
         network: Network | None = None,
         **more: Any,
@@ -90,7 +92,8 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         self._owned_network: Network | None = None
         self._ports = range(_FIRST_PORT, _FIRST_PORT + nodes)
         replica_count = resolve_replica_count(nodes, replicas)
-        arguments = format_arguments(format_settings({**(SYNC_SETTINGS if sync else {}), **(settings or {})}))
+        shorthands = {**(SYNC_SETTINGS if sync else {}), **({} if version is None else {"redis-version": str(version)})}
+        arguments = format_arguments(format_settings({**shorthands, **(settings or {})}))
         self._rehearse = rehearse
         self.control_address: tuple[str, int] | None = None
         """The host and port of the control port. Set by `start` with `rehearse`."""
@@ -197,8 +200,8 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
         try:
             connections.execute(control, ["PING"])  # It answers once it has recorded the initial settings.
             for host, port in self.addresses:
-                announced = ["cluster-announce-client-ipv4", host, "cluster-announce-client-port", port]
-                connections.execute([(host, port)], ["CONFIG", "SET", *announced])
+                announced = {"cluster-announce-client-ipv4": host, "cluster-announce-client-port": port}
+                connections.execute([(host, port)], *(["CONFIG", "SET", *pair] for pair in announced.items()))  # As in 6.2.
             connections.execute(control, ["REHEARSE", "KEEP"])  # The addresses must survive resets and restarts.
             replies = connections.execute(self.addresses, ["CLUSTER", "SLOTS"], ["CLUSTER", "INFO"])
         except OSError as error:

@@ -12,7 +12,7 @@ from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_
 if TYPE_CHECKING:
     import ssl
 
-_QUERIES = ([b"CLUSTER", b"INFO"], [b"INFO", b"replication", b"persistence"], [b"CLUSTER", b"NODES"])
+_QUERIES = ([b"CLUSTER", b"INFO"], [b"INFO", b"replication"], [b"INFO", b"persistence"], [b"CLUSTER", b"NODES"])
 
 
 class StatusProbe:
@@ -41,8 +41,8 @@ class StatusProbe:
         for reply in replies:
             if isinstance(reply, NodeReplyError) and str(reply).startswith(("NOAUTH ", "NOPERM ")):
                 return {"refusal": str(reply)}
-        cluster_info, info, nodes = (reply_to_text(reply) if isinstance(reply, bytes) else "" for reply in replies)
-        fields = parse_info_fields(cluster_info + info)
+        *sections, nodes = (reply_to_text(reply) if isinstance(reply, bytes) else "" for reply in replies)
+        fields = parse_info_fields("".join(sections))
         own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
         return {**fields, "id": "".join(own_line[:1]), "slots": " ".join(own_line[8:]), "nodes": nodes}
 

@@ -57,6 +57,7 @@ from hashslot.node.commands.strings import commands as string_commands
 from hashslot.node.commands.strings import conditional, counters, increx, substrings
 from hashslot.node.commands.transactions import commands as transaction_commands
 from hashslot.node.commands.vector_sets import commands as vector_set_commands
+from hashslot.node.engine.emulation import add_reply_changes
 
 GROUPS = [
     transaction_commands.group,
@@ -127,6 +128,7 @@ GROUPS = [
     scan.group,
 ]
 add_repeat_checks(GROUPS)
+add_reply_changes(GROUPS)
 
 TEST_ONLY_GROUPS = [rehearse.group]
 """Command groups that are registered only when `enable-rehearse-command` is set."""

@@ -54,4 +54,4 @@ def container_help(ctx: Context, args: Args) -> Reply:
     """Handle `<command> HELP`, such as OBJECT HELP: reply with the syntax and summary of each subcommand."""
     command = ctx.node.commands.find(args[0])
     assert command is not None
-    return format_help_lines(command)
+    return format_help_lines(ctx.node.commands.describe(command) or command)

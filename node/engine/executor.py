@@ -230,7 +230,8 @@ class Executor:
         try:
             if self._table.has_renames and not uses_original_names(client, self._node.config):
                 args = self._table.restore_original_name(args)
-            command = self._table.resolve(args)
+            is_emulated = self._table.version is not None and not uses_original_names(client, self._node.config)
+            command = self._table.resolve_in_version(args) if is_emulated else self._table.resolve(args)
             command.check_arity(args)
             if slow_path_flags:
                 self._admit(client, command, args, slow_path_flags)

@@ -21,11 +21,13 @@ from typing import Any
 
 from msgspec import Struct
 
+from hashslot.node.engine.changes import Change
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.histogram import LatencyHistogram
 from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.resp import Reply
+from hashslot.node.runtime.version import Version, is_later
 
 _CALLS = attrgetter("calls")
 _NSEC = attrgetter("nsec")
@@ -170,6 +172,10 @@ class Command:
         arity: As in Redis: includes the command name, and a negative value is a minimum.
         history: (version, change) pairs.
         hints: Command tips, as COMMAND INFO prints them.
+        redis_since: The first Redis version that has the command, or `NOT_IN_REDIS`, if `since` is another server's.
+        changes: What an emulated Redis version may lack, oldest first (`changes.py`).
+        is_always_accepted: It also works under an emulated version that does not list it, as when nodes send it.
+        as_of: The emulated version, if this is only the command's description in that version.
     """
 
     name: str
@@ -189,6 +195,10 @@ class Command:
     replaced_by: str = ""
     find_keys: KeyFinder | None = None
     subcommands: dict[bytes, Command] = field(default_factory=dict)
+    redis_since: str = ""
+    changes: tuple[Change, ...] = ()
+    is_always_accepted: bool = False
+    as_of: Version | None = None
 
     min_args: int = 0
     max_args: int = 0
@@ -251,6 +261,10 @@ class Command:
         if self.histogram is None:
             self.histogram = LatencyHistogram()
         return self.histogram
+
+    def allows(self, args: Args) -> bool:
+        """Return whether the request has a valid number of arguments."""
+        return self.min_args <= len(args) <= self.max_args
 
     def check_arity(self, args: Args) -> None:
         """Raise CommandError if the request has too few or too many arguments."""
@@ -316,6 +330,9 @@ class CommandGroup:
         deprecated_since: str = "",
         replaced_by: str = "",
         find_keys: KeyFinder | None = None,
+        redis_since: str = "",
+        changes: tuple[Change, ...] = (),
+        is_always_accepted: bool = False,
         of: str = "",
     ) -> Callable[[Handler], Handler]:
         """Return a decorator that registers a handler as a command of this group.
@@ -353,6 +370,9 @@ class CommandGroup:
                 deprecated_since=deprecated_since,
                 replaced_by=replaced_by,
                 find_keys=find_keys,
+                redis_since=redis_since,
+                changes=changes,
+                is_always_accepted=is_always_accepted,
             )
             if of:
                 parent = next(item for item in self.commands if item.name == of.lower())
@@ -363,7 +383,9 @@ class CommandGroup:
 
         return declare
 
-    def container(self, name: str, *, since: str, summary: str, acl: tuple[str, ...] | None = None) -> None:
+    def container(
+        self, name: str, *, since: str, summary: str, acl: tuple[str, ...] | None = None, redis_since: str = ""
+    ) -> None:
         """Declare a command that has only subcommands, such as CLIENT or CONFIG.
 
         Calling it without one is an arity error.
@@ -376,7 +398,13 @@ class CommandGroup:
             raise arity_error(name.lower())
 
         declare = self.command(
-            name, arity=-2, since=since, summary=summary, complexity="Depends on the subcommand.", acl=acl
+            name,
+            arity=-2,
+            since=since,
+            summary=summary,
+            complexity="Depends on the subcommand.",
+            acl=acl,
+            redis_since=redis_since,
         )
         declare(unreachable)
 
@@ -385,6 +413,9 @@ class CommandTable:
     """All commands by name. Lookup uses the name as sent; mixed-case spellings are cached on first use, up to a limit."""
 
     _SPELLINGS_MAX = 4096
+
+    version: Version | None = None
+    """The Redis version that clients see. Only an `EmulatedCommandTable` has one."""
 
     def __init__(self, groups: Iterable[CommandGroup]) -> None:
         """Index the commands of all `groups` by name.
@@ -409,14 +440,18 @@ class CommandTable:
     def _build_spellings(self) -> dict[bytes, Command]:
         """Return the executor's fast lookup table: each command by its lower-case and its upper-case name.
 
-        Commands that have subcommands, or were renamed by `rename-command`, are left out.
+        Commands that need resolving, or were renamed by `rename-command`, are left out.
         """
         return {
             name: command
             for key, command in self.by_name.items()
-            if not command.subcommands and key not in self.original_names
+            if not self._needs_resolving(command) and key not in self.original_names
             for name in (key, key.upper())
         }
+
+    def _needs_resolving(self, command: Command) -> bool:
+        """Return whether the name of `command` alone does not decide what a request runs: it has subcommands."""
+        return bool(command.subcommands)
 
     def with_renames(self, names: Sequence[tuple[str, str]]) -> CommandTable:
         """Return a table with the `rename-command` pairs (old, new) in `names` applied in order. This table is unchanged.
@@ -452,7 +487,7 @@ class CommandTable:
         """
         name = args[0].lower()
         if name not in self.by_name:
-            raise unknown_command_error(args)
+            raise self.make_unknown_command_error(args)
         return [self.original_names[name], *args[1:]] if name in self.original_names else args
 
     def __iter__(self) -> Iterator[Command]:
@@ -495,7 +530,7 @@ class CommandTable:
         """
         key = name.lower()
         command = self.declared.get(key)
-        is_cacheable = command is not None and not command.subcommands and self.by_name.get(key) is command
+        is_cacheable = command is not None and not self._needs_resolving(command) and self.by_name.get(key) is command
         if command is not None and is_cacheable and len(self.spellings) < self._SPELLINGS_MAX:
             self.spellings[name] = command
         return command
@@ -521,8 +556,38 @@ class CommandTable:
         command = self.by_name.get(parent)
         return command.subcommands.get(child) if command is not None and child else command
 
+    # What clients see. `EmulatedCommandTable` overrides the first four methods. ---------------------------------------
 
-def _format_c_string(text: bytes, limit: int) -> str:
+    def describe(self, command: Command) -> Command | None:
+        """Return `command` with the metadata that clients see, or None if it is hidden from them."""
+        return command
+
+    def list_markers(self, command: Command) -> list[bytes]:
+        """Return the markers (see `NewUsage`) of the requests that the native handler of `command` must leave to Python."""
+        return []
+
+    def resolve_in_version(self, args: Args) -> Command:
+        """Like `resolve`, but only for what the emulated version has. The caller must check the arity of the result."""
+        return self.resolve(args)
+
+    def make_unknown_command_error(self, args: Args) -> CommandError:
+        """Return the error for the request `args`, whose command is unknown."""
+        return unknown_command_error(args)
+
+    def list_described(self) -> list[Command]:
+        """Return the top-level commands as `describe` does, without the hidden ones."""
+        return list(filter(None, map(self.describe, self)))
+
+    def find_described(self, name: bytes) -> Command | None:
+        """Return the command with the full `name` as `describe` does. Before Redis 7, subcommands have no such name."""
+        parent, _, child = name.lower().partition(b"|")
+        command = self.describe(self.by_name[parent]) if parent in self.by_name else None
+        if command is None or not child:
+            return command
+        return None if is_later("7.0.0", self.version) else command.subcommands.get(child)
+
+
+def format_c_string(text: bytes, limit: int) -> str:
     """Decode at most `limit` bytes of `text`, stopping at the first NUL byte as C's printf does."""
     return text[:limit].partition(b"\0")[0].decode("utf-8", "surrogateescape")
 
@@ -533,11 +598,11 @@ def unknown_command_error(args: Args) -> CommandError:
     for arg in args[1:]:
         if len(quoted_args) >= 128:
             break
-        quoted_args += f"'{_format_c_string(arg, 128 - len(quoted_args))}' "
-    return CommandError(f"ERR unknown command '{_format_c_string(args[0], 128)}', with args beginning with: {quoted_args}")
+        quoted_args += f"'{format_c_string(arg, 128 - len(quoted_args))}' "
+    return CommandError(f"ERR unknown command '{format_c_string(args[0], 128)}', with args beginning with: {quoted_args}")
 
 
 def unknown_subcommand_error(args: Args) -> CommandError:
     """Return Redis's "unknown subcommand" error."""
     name = args[0].upper().decode("utf-8", "surrogateescape")
-    return CommandError(f"ERR unknown subcommand '{_format_c_string(args[1], 128)}'. Try {name} HELP.")
+    return CommandError(f"ERR unknown subcommand '{format_c_string(args[1], 128)}'. Try {name} HELP.")

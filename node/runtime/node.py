@@ -31,6 +31,7 @@ from hashslot.node.engine.baseline import Baselines
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import Context
+from hashslot.node.engine.emulation import EmulatedCommandTable
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.expiry import ActiveExpiry
@@ -57,6 +58,7 @@ from hashslot.node.replication.broadcaster import Broadcaster
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.runtime.shutdown import ShutdownController
+from hashslot.node.runtime.version import REDIS_VERSION, parse_version
 from hashslot.node.scripts.debug_mode import ScriptDebugMode
 from hashslot.node.scripts.libraries import Libraries
 from hashslot.node.scripts.runner import ScriptRunner
@@ -76,8 +78,13 @@ COMMANDS = CommandTable(GROUPS)
 
 
 def _build_command_table(config: Config) -> CommandTable:
-    """Return the command table for `config`, with `rename-command` applied and REHEARSE added if it is enabled."""
-    table = CommandTable([*GROUPS, *TEST_ONLY_GROUPS]) if config.enable_rehearse_command else COMMANDS
+    """Return the command table for `config`, with `redis-version` and `rename-command` applied, and REHEARSE if enabled."""
+    groups = [*GROUPS, *TEST_ONLY_GROUPS] if config.enable_rehearse_command else GROUPS
+    table = COMMANDS
+    if config.redis_version:
+        table = EmulatedCommandTable(groups, parse_version(config.redis_version))
+    elif config.enable_rehearse_command:
+        table = CommandTable(groups)
     return table.with_renames(config.renamed_commands)
 
 
@@ -109,6 +116,8 @@ class Node:
         self.cluster, self.clustered = cluster, cluster is not None
         self.identity = identity or ProcessIdentity(run_id=random_id(random))
         self.commands = _build_command_table(config)
+        self.redis_release = config.redis_version or REDIS_VERSION
+        """The Redis version that the node reports to clients."""
         self.stats, self.debug, self.baselines = Stats(), DebugSwitches(), Baselines()
         self.flags = flags = NodeFlags()
         self.observers = observers = KeyspaceObservers()
@@ -149,7 +158,8 @@ class Node:
         self.key_access, self.memory = self._create_memory_managers()
         self.script_runner = ScriptRunner(self)
         self.script_debugging = ScriptDebugMode(self)
-        self.scripts, self.libraries = ScriptCache(self.script_runner, self.stats), Libraries(self.script_runner)
+        self.scripts = ScriptCache(self.script_runner, self.stats, self.commands.version)
+        self.libraries = Libraries(self.script_runner)
         watch_unsupported_settings(config)
 
     def _create_memory_managers(self) -> tuple[KeyAccessTracker, MemoryLimiter]:

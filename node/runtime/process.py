@@ -222,7 +222,8 @@ def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer
     Raises: StartError if the node cannot start with this configuration.
     """
     log.log(NOTICE, "oO0OoO0OoO0Oo hashslot is starting oO0OoO0OoO0Oo")
-    log.log(NOTICE, "hashslot version=%s, redis commands=%s, pid=%d", HASHSLOT_VERSION, REDIS_VERSION, os.getpid())
+    release = config.redis_version or REDIS_VERSION
+    log.log(NOTICE, "hashslot version=%s, redis commands=%s, pid=%d", HASHSLOT_VERSION, release, os.getpid())
     log.log(NOTICE, "Engine: %s", ENGINE)
     if ineffective := list_ineffective_settings(config):
         log.log(

@@ -26,7 +26,7 @@ from hashslot.node.engine.propagation import REPL_ALL
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Reply
 from hashslot.node.runtime.logs import NOTICE
-from hashslot.node.runtime.version import REDIS_VERSION
+from hashslot.node.runtime.version import NOT_IN_REDIS, is_later
 from hashslot.node.scripts.busy import BusyScript
 from hashslot.node.scripts.source import FLAGS, ScriptFlag
 from hashslot.node.text.numbers import format_double
@@ -55,6 +55,13 @@ CLUSTER_DOWN = "ERR Script attempted to execute a command while the cluster is d
 SLOT_NOT_SERVED = "ERR Script attempted to access a slot not served"
 CROSS_SLOT = "ERR Script attempted to access keys that do not hash to the same slot"
 KEY_MIGRATING = "TRYAGAIN A key that the script did not declare is being migrated to another node"
+
+_LATER_API = {"7.0.0": "REDIS_VERSION REDIS_VERSION_NUM acl_check_cmd", "7.4.0": "os", NOT_IN_REDIS: "server SERVER_NAME"}
+"""The globals, and the fields of `redis`, that each Redis version has added."""
+_ERRORS_OF_6_2 = {
+    UNKNOWN_COMMAND: "ERR Unknown Redis command called from Lua script",
+    WRONG_ARITY: "ERR Wrong number of args calling Redis command From Lua script",
+}
 
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, NOTICE, logging.WARNING)
 _MIGRATING = int(SlowPathFlags.MIGRATING_KEYS | SlowPathFlags.EXPORTING)
@@ -118,8 +125,11 @@ class ScriptCalls:
             "both_bits": operator.and_,
             "either_bits": operator.or_,
             "one_bit": operator.xor,
-            "version": REDIS_VERSION.encode(),
-            "version_number": encode_version(REDIS_VERSION),
+            "version": self._node.redis_release.encode(),
+            "version_number": encode_version(self._node.redis_release),
+            "missing_names": " ".join(
+                names for since, names in _LATER_API.items() if is_later(since, self._node.commands.version)
+            ).encode(),
         }
 
     # Before and after a script ----------------------------------------------------------------------------------------
@@ -232,12 +242,12 @@ class ScriptCalls:
         try:
             if node.commands.has_renames:
                 args = node.commands.restore_original_name(args)
-            command = node.commands.resolve(args)
+            command = node.commands.resolve_in_version(args)
         except CommandError:
-            raise CommandError(UNKNOWN_COMMAND) from None
+            raise self._make_lookup_error(UNKNOWN_COMMAND) from None
         try:
             if not command.min_args <= len(args) <= command.max_args:
-                raise CommandError(WRONG_ARITY)
+                raise self._make_lookup_error(WRONG_ARITY)
             check_script_call(
                 node, self.client, command, args,
                 read_only=self._read_only, allow_oom=self._allow_oom, has_written=self._busy.has_written,
@@ -249,6 +259,10 @@ class ScriptCalls:
         if command.flags & Flag.WRITE:
             self._busy.has_written = True
         return command, args
+
+    def _make_lookup_error(self, text: str) -> CommandError:
+        """Return the error `text`, `UNKNOWN_COMMAND` or `WRONG_ARITY`, as the emulated version words it."""
+        return CommandError(_ERRORS_OF_6_2[text] if is_later("7.0.0", self._node.commands.version) else text)
 
     def _route_command(self, command: Command, args: Args) -> None:
         """Check that a script may access the keys of `command` on this node, and make their hash slot the current one.
@@ -296,7 +310,7 @@ class ScriptCalls:
         if not args:
             return (BAD_ARGUMENT_TYPE if args is None else NO_COMMAND).removeprefix("ERR ").encode()
         try:
-            command = self._node.commands.resolve(args)
+            command = self._node.commands.resolve_in_version(args)
         except CommandError:
             return b"Invalid command passed to redis.acl_check_cmd()"
         return (

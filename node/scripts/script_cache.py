@@ -13,6 +13,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
 from hashslot.node.engine.stats import Stats
+from hashslot.node.runtime.version import Version, is_later
 from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.scripts.source import ScriptFlag, parse_shebang
 from hashslot.node.text.numbers import parse_int
@@ -50,11 +51,12 @@ class Script:
 class ScriptCache:
     """The cached scripts of a node (SCRIPT LOAD, EVAL). They are neither replicated nor saved."""
 
-    def __init__(self, runner: ScriptRunner, stats: Stats) -> None:
+    def __init__(self, runner: ScriptRunner, stats: Stats, version: Version | None) -> None:
         """Create an empty cache of compiled scripts by SHA-1. `runner` compiles and runs them, and `stats` counts
-        evictions.
+        evictions. `version` is the emulated Redis version, if any.
         """
         self._runner, self._stats = runner, stats
+        self._has_shebangs = not is_later("7.0.0", version)
         self.by_name: dict[bytes, Script] = {}
         self.by_text: dict[bytes, Script] = {}
         """The same scripts by source, which saves EVAL the SHA-1. The native engine reads both dicts."""
@@ -70,7 +72,7 @@ class ScriptCache:
         """
         script = self.by_text.get(text)
         if script is None:
-            flags, source = parse_shebang(text)
+            flags, source = parse_shebang(text) if self._has_shebangs else (None, text)
             body, index = self._runner.compile(source)
             is_short = len(source) <= _SHORT_SOURCE_MAX and not _SLOW_CONSTRUCTS.search(source)
             script = Script(hashlib.sha1(text).hexdigest().encode(), text, body, index, flags, is_short)

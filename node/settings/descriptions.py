@@ -123,6 +123,10 @@ SUPPORTED = {
         "machine (`local`)."
     ),
     "enable-rehearse-command": "Enable REHEARSE, with which the pytest fixtures and the lab inject faults.",
+    "redis-version": (
+        "[Emulate this Redis version](compatibility.md#emulating-a-redis-version): report it, and reject later commands and "
+        "options. One of 6.2, 7.0, 7.2, 7.4 and 8, or a release such as 7.2.4."
+    ),
     "rehearse-dir": "Where the nodes of a test cluster share their clock and fault counts. `hashslot up` sets it.",
     "foreign-replicas-have-modules": (
         "Assume that this node's Redis and Valkey replicas support JSON, arrays, vector sets and the probabilistic types."

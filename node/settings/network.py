@@ -13,7 +13,17 @@ from hashslot.node.settings.compound_types import (
     Percentiles,
     WorkingDirectory,
 )
-from hashslot.node.settings.setting_types import Bool, Choice, Int, MemoryOrPercent, MemorySize, MultiChoice, Octal, Text
+from hashslot.node.settings.setting_types import (
+    Bool,
+    Choice,
+    Int,
+    MemoryOrPercent,
+    MemorySize,
+    MultiChoice,
+    Octal,
+    RedisRelease,
+    Text,
+)
 from hashslot.node.text.numbers import LLONG_MAX, LONG_MAX, UINT_MAX
 
 MB = 1 << 20
@@ -112,6 +122,7 @@ class CommandSettings:
     enable_debug_command = Choice("no", "no yes local", immutable=True)
     enable_rehearse_command = Bool(False, immutable=True)
     rehearse_dir = Text(immutable=True)
+    redis_version = RedisRelease(immutable=True)
     enable_module_command = Choice("no", "no yes local", immutable=True)
     notify_keyspace_events = KeyspaceEvents("")
     hz = Int(10, clamp=(1, 500))

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, overload
 
+from hashslot.node.runtime.version import EMULATED_RELEASES, choose_release
 from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, ULLONG_MAX, format_memory, parse_int, parse_memory, strtoll
 
 T = TypeVar("T")
@@ -394,3 +395,22 @@ class Text(Setting[str]):
         if not value and not self.empty:
             return []
         return [(quote(value), value != self.default)]
+
+
+class RedisRelease(Text):
+    """A Redis version that can be emulated, stored as a full release number such as "7.2.4", or "" for none."""
+
+    type_description = "Redis version"
+
+    def parse_one(self, text: str) -> str:
+        """Return the release that `text` names.
+
+        Raises: SettingError if it cannot be emulated.
+        """
+        release = choose_release(text) if text else ""
+        if release is None:
+            raise SettingError(
+                f"argument must be a Redis version that hashslot can emulate: {', '.join(EMULATED_RELEASES)}, "
+                "a release of one, such as 7.2.4, or a major version for its newest"
+            )
+        return release

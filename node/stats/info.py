@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from hashslot.node.engine.choice import FALLBACK_REASON
 from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.node.memory.report import build_memory_report
-from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.runtime.version import HASHSLOT_VERSION, MODULES_SINCE, is_later
 from hashslot.node.settings.compound_types import format_trimmed_float
 
 try:
@@ -54,7 +54,7 @@ def _build_server_section(node: Node) -> InfoFields:
     uptime_s = (node.now_ms - node.started_ms) // 1000
     system = platform.uname()
     return {
-        "redis_version": REDIS_VERSION,
+        "redis_version": node.redis_release,
         "server_name": "hashslot",
         "hashslot_version": HASHSLOT_VERSION,
         **_ENGINE,
@@ -394,19 +394,25 @@ MODULES = {"ReJSON": 20800, "bf": 20800, "vectorset": 1}
 """The modules whose commands are built in, with the names that tools look for and the equivalent versions."""
 
 
-def list_modules() -> list[dict[bytes, object]]:
+def _get_modules(node: Node) -> dict[str, int]:
+    """Return `MODULES`, or none if the node emulates a version without them."""
+    return {} if is_later(MODULES_SINCE, node.commands.version) else MODULES
+
+
+def list_modules(node: Node) -> list[dict[bytes, object]]:
     """Return the built-in modules in the format of MODULE LIST and HELLO."""
-    return [{b"name": name.encode(), b"ver": version, b"path": b"", b"args": []} for name, version in MODULES.items()]
+    return [
+        {b"name": name.encode(), b"ver": version, b"path": b"", b"args": []} for name, version in _get_modules(node).items()
+    ]
 
 
 def _build_modules_section(node: Node) -> InfoFields:
     """Return the contents of INFO modules: one `module:name=...` line per built-in module.
 
-    The lines are joined into the only key of the result. Its value is None, so that `format_info` prints the key as it
-    is.
+    Each line is a key of the result. Its value is None, so that `format_info` prints the key as it is.
     """
     template = "module:name={},ver={},api=1,filters=0,usedby=[],using=[],options=[]"
-    return {"\r\n".join(template.format(*module) for module in MODULES.items()): None}
+    return dict.fromkeys(template.format(*module) for module in _get_modules(node).items())
 
 
 def _build_commandstats_section(node: Node) -> InfoFields:

@@ -304,3 +304,10 @@ def test_synchronous_mode_also_fsyncs_every_write(value: str, monkeypatch: pytes
     monkeypatch.setattr(entrypoint, "lookup_ipv4", lambda _: None)
     command = " ".join(entrypoint.build_command([], {"HASHSLOT_SYNC": value}))
     assert ("--sync-eligible yes --appendfsync always" in command) == (value == "yes")
+
+
+@pytest.mark.parametrize("value", ["7.2", ""])
+def test_a_redis_version_becomes_the_setting_unless_it_is_empty(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(entrypoint, "lookup_ipv4", lambda _: None)
+    command = " ".join(entrypoint.build_command([], {"HASHSLOT_REDIS_VERSION": value}))
+    assert (f"--redis-version {value}" in command) == bool(value)

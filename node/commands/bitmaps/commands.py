@@ -11,10 +11,12 @@ from functools import reduce
 from operator import and_, or_, xor
 
 from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.engine.changes import NewOptions, NewUsage
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.string import STRING_TYPES, StringValue, to_buffer
 from hashslot.node.types.string_snapshot import before_overwrite
@@ -185,6 +187,10 @@ def _count_set_bits(text: bytes | bytearray, first: int, end: int) -> int:
     summary="Counts the 1 bits in a string or in a range of it.",
     complexity="O(N)",
     history=(("7.0.0", "Accepts `BYTE|BIT`."),),
+    changes=(
+        NewOptions("7.0.0", "BYTE BIT"),
+        NewUsage(NOT_IN_REDIS, lambda used: "start" in used and "end" not in used),
+    ),
 )
 def bitcount(ctx: Context, args: Args) -> Reply:
     """Run BITCOUNT: reply with the number of 1 bits in a range. As in Valkey, the range's end is optional."""
@@ -237,6 +243,7 @@ def _find_first_bit(text: bytes | bytearray, bit: int, first: int, end: int) -> 
     summary="Finds the position of the first 1 bit or 0 bit in a string.",
     complexity="O(N)",
     history=(("7.0.0", "Accepts `BYTE|BIT`."),),
+    changes=(NewOptions("7.0.0", "BYTE BIT"),),
 )
 def bitpos(ctx: Context, args: Args) -> Reply:
     """Handle BITPOS: reply with the position of the first bit that has the requested value, or -1 if there is none.
@@ -315,6 +322,7 @@ def _combine_bitmaps(texts: Sequence[bytes | bytearray], size: int, operation: C
     summary="Applies a bitwise operation to strings and stores the result in a key.",
     complexity="O(N)",
     history=(("8.2.0", "Accepts `DIFF`, `DIFF1`, `ANDOR` and `ONE`."),),
+    changes=(NewOptions("8.2.0", "DIFF DIFF1 ANDOR ONE"),),
 )
 def bitop(ctx: Context, args: Args) -> Reply:
     """Handle BITOP: store the bitwise combination of the source strings at the destination, and reply with its length.

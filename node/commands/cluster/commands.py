@@ -18,6 +18,7 @@ from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
 from hashslot.node.commands.help import container_help
 from hashslot.node.engine import redirection
+from hashslot.node.engine.changes import NewReply
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, NOT_CLUSTERED, SYNTAX, CommandError
@@ -151,6 +152,7 @@ def nodes(ctx: Context, args: Args) -> Reply:
     complexity="O(N) for N nodes.",
     hints=NONDETERMINISTIC,
     history=(("4.0.0", "Reports the IDs of nodes."), ("7.0.0", "Reports other addresses of nodes as well.")),
+    changes=(NewReply("7.0.0", lambda ranges: [[*entry[:2], *(node[:3] for node in entry[2:])] for entry in ranges]),),
     deprecated_since="7.0.0",
     replaced_by="`CLUSTER SHARDS`",
 )

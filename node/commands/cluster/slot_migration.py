@@ -108,6 +108,7 @@ def check_no_atomic_migration(ctx: Context, slot: int) -> None:
     arity=-4,
     flags=_ADMIN_FLAGS,
     since="9.0.0",
+    is_always_accepted=True,
     summary="Migrates slots and their keys to other nodes atomically.",
     complexity="O(N) for N slots.",
 )
@@ -165,6 +166,7 @@ def _parse_target_node(cluster: ClusterMachine, text: bytes) -> NodeId:
     arity=2,
     flags=_ADMIN_FLAGS,
     since="9.0.0",
+    is_always_accepted=True,
     summary="Lists running and recently finished atomic slot migrations.",
     complexity="O(N) for N moves to and from this node.",
 )
@@ -292,6 +294,8 @@ def _start_import_task(ctx: Context, cluster: ClusterMachine, args: Args) -> Rep
     arity=-3,
     flags=_ADMIN_FLAGS,
     since="9.0.0",
+    redis_since="8.4.0",
+    is_always_accepted=True,
     summary="Internal: the protocol between the source and the target of an atomic slot migration.",
     complexity="O(1)",
 )

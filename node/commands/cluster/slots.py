@@ -26,11 +26,13 @@ from hashslot.node.commands.cluster.commands import (
     subcommand_arity_error,
 )
 from hashslot.node.commands.cluster.slot_migration import check_no_atomic_migration
+from hashslot.node.engine.changes import NewOptions
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group
@@ -139,6 +141,9 @@ def flushslots(ctx: Context, args: Args) -> Reply:
     since="3.0.0",
     summary="Marks a slot as importing, migrating or stable, or sets its owner.",
     history=(("8.0.0", "Takes `TIMEOUT`."),),
+    changes=(
+        NewOptions(NOT_IN_REDIS, "TIMEOUT", "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"),
+    ),
 )
 def setslot(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SETSLOT: mark a slot as importing, migrating or stable, or set its owner.

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from hashslot.node.clients.disconnect import disconnect_client
 from hashslot.node.clients.redirects import update_redirect_flag
 from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
-from hashslot.node.commands.connection.client_filters import FILTER_SYNTAX, format_client_flags, select_clients
+from hashslot.node.commands.connection.client_filters import (
+    FILTER_SYNTAX,
+    VALKEY_FILTERS,
+    format_client_flags,
+    select_clients,
+)
 from hashslot.node.commands.connection.commands import validate_client_name
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
+from hashslot.node.engine.changes import NewOptions, NewReply, NewUsage
 from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, CommandTable, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
 from hashslot.node.memory.clients import estimate_client_memory, get_queued_bytes
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
@@ -70,6 +80,31 @@ def format_client_line(client: Client, now_ms: int, table: CommandTable) -> str:
         "tot-cmds": client.commands + served,
     }
     return " ".join(f"{name}={value}" for name, value in fields.items())
+
+
+_LATER_FIELDS = {
+    "7.0.0": rb" (?:ssub|multi-mem|rbs|rbp|resp)=\S*|\|[\w-]+(?= user=)",  # The second part is the subcommand in `cmd`.
+    "7.2.0": rb" lib-(?:name|ver)=\S*",
+    "7.4.0": rb" watch=\S*",
+    "8.2.0": rb" tot-(?:net-in|net-out|cmds)=\S*",
+    NOT_IN_REDIS: rb" capa=\S*",
+}
+"""Patterns for what each Redis version has added to the line of a client."""
+
+
+def _remove_matches(pattern: bytes, lines: bytes) -> bytes:
+    """Return `lines` without the matches of the regular expression `pattern`."""
+    return re.sub(pattern, b"", lines)
+
+
+def declare_client_line_changes(edit_lines: Callable[[Callable[[bytes], bytes], Any], Reply]) -> list[NewReply]:
+    """Return the changes of a reply with CLIENT LIST lines. `edit_lines(edit, reply)` must apply `edit` to those lines."""
+    return [
+        NewReply(since, partial(edit_lines, partial(_remove_matches, pattern))) for since, pattern in _LATER_FIELDS.items()
+    ]
+
+
+_LINE_CHANGES = declare_client_line_changes(lambda edit, reply: Verbatim(edit(reply.text)))
 
 
 def _last_command_name(client: Client, table: CommandTable) -> str:
@@ -171,6 +206,7 @@ def client_setinfo(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
     since="8.0.0",
+    redis_since=NOT_IN_REDIS,
     summary="Declares client capabilities. With REDIRECT, a standalone replica redirects the client to its primary.",
     of="CLIENT",
 )
@@ -190,6 +226,7 @@ def client_capa(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="6.2.0",
+    changes=tuple(_LINE_CHANGES),
     summary="Describes this connection, in the form of CLIENT LIST.",
     hints=("nondeterministic_output",),
     of="CLIENT",
@@ -244,6 +281,7 @@ def client_no_touch(ctx: Context, args: Args) -> Reply:
     arity=3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     since="8.1.0",
+    redis_since=NOT_IN_REDIS,
     summary="Lets this connection see expired keys while `import-mode` is on.",
     of="CLIENT",
 )
@@ -295,6 +333,12 @@ def client_reply(ctx: Context, args: Args) -> Reply:
         ("7.0.0", "Reports `resp`, `multi-mem`, `rbs` and `rbp`."),
         ("7.0.3", "Reports `ssub`."),
     ),
+    changes=(
+        *_LINE_CHANGES,
+        *VALKEY_FILTERS,
+        NewOptions(NOT_IN_REDIS, "USER ADDR LADDR SKIPME MAXAGE"),
+        NewUsage(NOT_IN_REDIS, lambda used: "TYPE" in used and "ID" in used),
+    ),
     of="CLIENT",
 )
 def client_list(ctx: Context, args: Args) -> Reply:
@@ -326,6 +370,11 @@ def client_list(ctx: Context, args: Args) -> Reply:
         ("5.0.0", "`TYPE` can be `replica`, which is the new word for `slave`."),
         ("6.2.0", "Takes `LADDR`."),
         ("7.4.0", "Takes `MAXAGE`."),
+    ),
+    changes=(
+        NewOptions("7.4.0", "MAXAGE"),
+        *VALKEY_FILTERS,
+        NewUsage(NOT_IN_REDIS, lambda used: len(used.get("client-id", ())) > len(used.get("ID", ()))),
     ),
     of="CLIENT",
 )

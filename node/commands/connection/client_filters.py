@@ -6,9 +6,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine import errors
+from hashslot.node.engine.changes import NewOptions
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
@@ -24,6 +26,15 @@ FILTER_SYNTAX = (
     "[NOT-LIB-NAME lib-name] [NOT-LIB-VER lib-ver] [NOT-DB db] [NOT-CAPA capa] [NOT-IP ip]"
 )
 """The syntax of the filters, shared by the declarations of both commands."""
+VALKEY_FILTERS = (
+    NewOptions(
+        NOT_IN_REDIS,
+        "NAME IDLE FLAGS LIB-NAME LIB-VER DB CAPA IP NOT-ID NOT-TYPE NOT-USER NOT-ADDR NOT-LADDR NOT-NAME NOT-FLAGS "
+        "NOT-LIB-NAME NOT-LIB-VER NOT-DB NOT-CAPA NOT-IP",
+    ),
+    NewOptions(NOT_IN_REDIS, "PRIMARY", "ERR Unknown client type '{option}'"),
+)
+"""The filters that Redis has in neither command."""
 
 _CLIENT_TYPES = ("normal", "master", "replica", "pubsub")
 _FLAG_LETTERS = "OSMPxbtRBcrUeTudAIiEN"

@@ -11,7 +11,6 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.runtime.version import REDIS_VERSION
 from hashslot.node.stats.info import list_modules
 from hashslot.node.text.numbers import parse_int
 
@@ -90,12 +89,12 @@ def describe_server(node: Node, client: Client) -> Reply:
     """Return the reply to HELLO for `client`."""
     return {
         b"server": b"redis",
-        b"version": REDIS_VERSION.encode(),
+        b"version": node.redis_release.encode(),
         b"proto": client.resp,
         b"id": client.id,
         b"mode": b"cluster" if node.clustered else b"standalone",
         b"role": b"replica" if node.flags.mask & SlowPathFlags.REPLICA else b"master",
-        b"modules": list_modules(),
+        b"modules": list_modules(node),
     }
 
 
@@ -164,6 +163,8 @@ def ping(ctx: Context, args: Args) -> Reply:
     arity=-1,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.NO_AUTH | Flag.ALLOW_BUSY,
     since="1.0.0",
+    redis_since="7.0.0",
+    is_always_accepted=True,
     summary="Replies OK and closes the connection.",
 )
 def quit_command(ctx: Context, args: Args) -> Reply:

@@ -13,6 +13,7 @@ from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -25,6 +26,7 @@ group = client_group
     arity=-3,
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY | Flag.NO_AUTH,  # Client libraries send it by default.
     since="0.1.0",
+    redis_since=NOT_IN_REDIS,
     summary="Turns push notifications about slot migrations and failovers on or off.",
     of="CLIENT",
 )

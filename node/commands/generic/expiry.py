@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_expiry_delete_command
+from hashslot.node.engine.changes import NewArity
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
@@ -27,6 +28,7 @@ _CONDITIONS = frozenset((b"NX", b"XX", b"GT", b"LT"))
     summary="Sets a key's TTL in seconds.",
     keys=KEY_UPDATE,
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
+    changes=(NewArity("7.0.0", before=3),),
 )
 def expire(ctx: Context, args: Args) -> Reply:
     return _set_key_expiry(ctx, args, "expire", 1000, relative=True)
@@ -40,6 +42,7 @@ def expire(ctx: Context, args: Args) -> Reply:
     summary="Sets a key's TTL in milliseconds.",
     keys=KEY_UPDATE,
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
+    changes=(NewArity("7.0.0", before=3),),
 )
 def pexpire(ctx: Context, args: Args) -> Reply:
     """Handle PEXPIRE: set a key's TTL in milliseconds. Reply with 1, or 0 if the key is missing or a condition fails."""
@@ -54,6 +57,7 @@ def pexpire(ctx: Context, args: Args) -> Reply:
     summary="Makes a key expire at a Unix time in seconds.",
     keys=KEY_UPDATE,
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
+    changes=(NewArity("7.0.0", before=3),),
 )
 def expireat(ctx: Context, args: Args) -> Reply:
     """Handle EXPIREAT: like EXPIRE, but the argument is the Unix time in seconds at which the key expires."""
@@ -68,6 +72,7 @@ def expireat(ctx: Context, args: Args) -> Reply:
     summary="Makes a key expire at a Unix time in milliseconds.",
     keys=KEY_UPDATE,
     history=(("7.0.0", "Takes `NX`, `XX`, `GT` and `LT`."),),
+    changes=(NewArity("7.0.0", before=3),),
 )
 def pexpireat(ctx: Context, args: Args) -> Reply:
     """Handle PEXPIREAT: like EXPIRE, but the argument is the Unix time in milliseconds at which the key expires."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from hashslot.node.commands.sorted_sets.commands import zadd
 from hashslot.node.commands.sorted_sets.common import parse_score
+from hashslot.node.engine.changes import NewUsage
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
@@ -23,6 +24,12 @@ WRITE = Flag.WRITE | Flag.DENYOOM
 
 _METERS_PER_UNIT = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 _BAD_UNIT = "ERR unsupported unit provided. please use M, KM, FT, MI"
+
+UPPER_CASE_UNITS = NewUsage(
+    "7.0.0",
+    lambda used: any(not text.islower() for unit in _METERS_PER_UNIT for text in used.get(unit.decode(), ())),
+    "ERR unsupported unit provided. please use m, km, ft, mi",
+)
 
 
 # Argument parsing -----------------------------------------------------------------------------------------------------
@@ -93,6 +100,7 @@ def geoadd(ctx: Context, args: Args) -> Reply:
     flags=READ,
     keys=KEY_READ,
     since="3.2.0",
+    changes=(UPPER_CASE_UNITS,),
     summary="Measures the distance between two members of a geospatial index.",
     complexity="O(1)",
 )

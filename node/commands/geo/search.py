@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from hashslot.node.commands.geo.commands import (
     READ,
+    UPPER_CASE_UNITS,
     WRITE,
     coordinates_reply,
     format_distance,
@@ -13,10 +14,12 @@ from hashslot.node.commands.geo.commands import (
     parse_unit,
 )
 from hashslot.node.commands.sorted_sets.common import store_result
+from hashslot.node.engine.changes import NewOptions
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, KeySpec
 from hashslot.node.engine.resp import Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types import geohash
 from hashslot.node.types.geohash import Box, Circle, GeoPoint, Polygon, Shape
@@ -269,6 +272,10 @@ def _run_search(ctx: Context, zset: ZSet | None, search: _GeoSearch, event: str)
     summary="Finds the members inside a circle, a box or a polygon.",
     complexity=_SEARCH_COMPLEXITY,
     history=(_UPPERCASE_UNITS_HISTORY,),
+    changes=(
+        UPPER_CASE_UNITS,
+        NewOptions(NOT_IN_REDIS, "BYPOLYGON"),
+    ),
 )
 def geosearch(ctx: Context, args: Args) -> Reply:
     """Handle GEOSEARCH: reply with the members that are inside a circle, a box or a polygon."""
@@ -287,6 +294,10 @@ def geosearch(ctx: Context, args: Args) -> Reply:
     summary="Stores the members that are inside a circle, a box or a polygon.",
     complexity=_SEARCH_COMPLEXITY,
     history=(_UPPERCASE_UNITS_HISTORY,),
+    changes=(
+        UPPER_CASE_UNITS,
+        NewOptions(NOT_IN_REDIS, "BYPOLYGON"),
+    ),
 )
 def geosearchstore(ctx: Context, args: Args) -> Reply:
     """Handle GEOSEARCHSTORE: store the members that are inside a circle, a box or a polygon, and reply with their number."""
@@ -357,6 +368,7 @@ def _find_georadius_keys(args: Args, first_option: int) -> list[int]:
     summary="Finds the members within a radius of a point. STORE and STOREDIST save them in a key.",
     complexity=_RADIUS_COMPLEXITY,
     history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
+    changes=(UPPER_CASE_UNITS,),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
 )
@@ -375,6 +387,7 @@ def georadius(ctx: Context, args: Args) -> Reply:
     summary="Finds the members within a radius of a point, without the option to store them.",
     complexity=_RADIUS_COMPLEXITY,
     history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
+    changes=(UPPER_CASE_UNITS,),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` with the `BYRADIUS` argument",
 )
@@ -394,6 +407,7 @@ def georadius_ro(ctx: Context, args: Args) -> Reply:
     summary="Finds the members within a radius of another member. STORE and STOREDIST save them in a key.",
     complexity=_RADIUS_COMPLEXITY,
     history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
+    changes=(UPPER_CASE_UNITS,),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
 )
@@ -414,6 +428,7 @@ def georadiusbymember(ctx: Context, args: Args) -> Reply:
     summary="Finds the members within a radius of another member, without the option to store them.",
     complexity=_RADIUS_COMPLEXITY,
     history=(_ANY_HISTORY, _UPPERCASE_UNITS_HISTORY),
+    changes=(UPPER_CASE_UNITS,),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
 )

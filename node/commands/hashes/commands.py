@@ -10,6 +10,7 @@ from hashslot.node.commands.hashes.lookup import (
     lookup_hash_for_write,
     lookup_visible_hash,
 )
+from hashslot.node.engine.changes import NewOptions
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import (
@@ -397,6 +398,7 @@ def hrandfield(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_RANDOM,
     since="2.8.0",
+    changes=(NewOptions("7.4.0", "NOVALUES"),),
     summary="Reads a hash one page at a time, using a cursor.",
     complexity="O(1) per call, O(N) for a full scan of N elements.",
 )

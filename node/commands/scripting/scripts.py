@@ -7,6 +7,7 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.scripts.busy import ScriptKind
 
 group = CommandGroup("scripting")
@@ -187,6 +188,7 @@ def script_kill(ctx: Context, args: Args) -> Reply:
     flags=Flag.NOSCRIPT,
     acl=_ACL,
     since="8.0.0",
+    redis_since=NOT_IN_REDIS,
     summary="Returns the source of a cached script.",
 )
 def script_show(ctx: Context, args: Args) -> Reply:

@@ -6,17 +6,22 @@ See https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from hashslot.node.access.permissions import DatabaseScope, find_denial
 from hashslot.node.access.selectors import Selector
 from hashslot.node.access.users import format_denial
 from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.connection.client import declare_client_line_changes
 from hashslot.node.commands.help import add_help
+from hashslot.node.engine.changes import NewReply, declare_new_fields
+from hashslot.node.engine.emulation import get_client_version
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
+from hashslot.node.engine.registry import Args, Command, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, OrderedSet, Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS, Version, is_later
 from hashslot.node.settings.setting_types import to_text
 
 if TYPE_CHECKING:
@@ -36,6 +41,8 @@ _NO_ACL_FILE = (
 )
 _PASSWORD_BITS_MAX = 4096
 _DEFAULT_LOG_COUNT = 10
+_LATER_RULES = {"7.0.0": (b"%", b"(", b"clearselectors"), NOT_IN_REDIS: (b"db=", b"alldbs", b"resetdbs")}
+"""The beginnings of the rules that each Redis version has added."""
 
 group.container("ACL", since="6.0.0", summary="Manages users and their permissions.")
 
@@ -59,8 +66,44 @@ group.container("ACL", since="6.0.0", summary="Manages users and their permissio
 )
 def acl_setuser(ctx: Context, args: Args) -> Reply:
     """Handle ACL SETUSER: apply the given ACL rules to a user, creating the user if needed."""
+    if (version := get_client_version(ctx)) is not None:
+        for rule in args[3:]:
+            if problem := _find_later_rule_problem(ctx, rule.lower(), version):
+                raise CommandError(f"ERR Error in ACL SETUSER modifier '{to_text(rule)}': {problem}")
     ctx.node.users.set_user(args[2], args[3:])
     return OK
+
+
+def _find_later_rule_problem(ctx: Context, rule: bytes, version: Version) -> str:
+    """Return why the emulated `version` rejects the lower-case ACL `rule`, which later servers may accept, or ""."""
+    if any(rule.startswith(starts) and is_later(since, version) for since, starts in _LATER_RULES.items()):
+        return "Syntax error"
+    if rule.startswith((b"+@", b"-@")):
+        is_known = rule[2:] == b"all" or rule[2:] in _list_categories(ctx)
+    elif rule.startswith((b"+", b"-")):
+        command = ctx.node.users.catalog.find_command(rule[1:])
+        is_known = command is None or ctx.node.commands.describe(command) is not None
+        is_known &= not (rule.startswith(b"-") and b"|" in rule and is_later("7.0.0", version))
+    else:
+        is_known = True
+    return "" if is_known else "Unknown command or category name in ACL"
+
+
+def _convert_user_to_6_2(user: dict[bytes, Any] | None) -> Reply:
+    """Convert a reply of ACL GETUSER to that of Redis 6.2, which lists the patterns, and has flags for `*` and `+@all`."""
+    if user is None:
+        return None
+    keys = [rule.partition(b"~")[2] for rule in user[b"keys"].split()]
+    channels = [rule[1:] for rule in user[b"channels"].split()]
+    grants = {b"allkeys": b"*" in keys, b"allchannels": b"*" in channels, b"allcommands": user[b"commands"] == b"+@all"}
+    state, *others = (flag for flag in user[b"flags"] if flag != b"sanitize-payload")
+    return {
+        b"flags": OrderedSet([state, *(flag for flag, is_set in grants.items() if is_set), *others]),
+        b"passwords": user[b"passwords"],
+        b"commands": user[b"commands"],
+        b"keys": keys,
+        b"channels": channels,
+    }
 
 
 @group.command(
@@ -91,6 +134,7 @@ def acl_deluser(ctx: Context, args: Args) -> Reply:
         ("6.2.0", "Shows patterns of channels."),
         ("7.0.0", "Shows selectors, and patterns as rules that can be set."),
     ),
+    changes=(NewReply("7.0.0", _convert_user_to_6_2),),
     of="ACL",
 )
 def acl_getuser(ctx: Context, args: Args) -> Reply:
@@ -175,13 +219,26 @@ def acl_cat(ctx: Context, args: Args) -> Reply:
     """Handle ACL CAT: reply with the ACL categories, or with the commands in the given category."""
     if len(args) > 3:
         raise _subcommand_arity_error(args)
-    categories = ctx.node.users.catalog.categories
+    categories = _list_categories(ctx)
     if len(args) == 2:
         return list(categories)
     commands = categories.get(args[2].lower())
     if commands is None:
         raise CommandError(f"ERR Unknown category '{to_text(args[2][:128])}'")
     return [command.name.encode() for command in commands]
+
+
+def _list_categories(ctx: Context) -> dict[bytes, list[Command]]:
+    """Return the commands in each ACL category, without the commands and categories that an emulated version lacks."""
+    table, categories = ctx.node.commands, ctx.node.users.catalog.categories
+    if table.version is None:
+        return categories
+    listed: dict[bytes, list[Command]] = {name: [] for name in categories}
+    for parent in filter(None, map(table.describe, table.declared.values())):
+        for command in (parent,) if is_later("7.0.0", table.version) else (parent, *parent.subcommands.values()):
+            for name in command.get_categories():
+                listed[name[1:].encode()].append(command)
+    return {name: commands for name, commands in listed.items() if commands}
 
 
 @group.command(
@@ -199,7 +256,7 @@ def acl_dryrun(ctx: Context, args: Args) -> Reply:
     if user is None:
         raise CommandError(f"ERR User '{to_text(args[2])}' not found")
     try:
-        command = node.commands.resolve(request)
+        command = node.commands.resolve_in_version(request)
     except CommandError:
         raise CommandError(f"ERR Command '{to_text(request[0])}' not found") from None
     command.check_arity(request)
@@ -230,6 +287,11 @@ def acl_genpass(ctx: Context, args: Args) -> Reply:
     return ctx.node.io.generate_secret((digits + 1) // 2).hex()[:digits].encode()
 
 
+def _edit_logged_clients(edit: Callable[[bytes], bytes], entries: Reply) -> Reply:
+    """Return a reply of ACL LOG with `edit` applied to the CLIENT LIST line of each entry."""
+    return entries if entries == OK else [entry | {b"client-info": edit(entry[b"client-info"])} for entry in entries]
+
+
 @group.command(
     "ACL LOG [count | RESET]",
     arity=-2,
@@ -238,6 +300,10 @@ def acl_genpass(ctx: Context, args: Args) -> Reply:
     summary="Returns recent permission and authentication failures, newest first, or clears them.",
     complexity="O(N) for N entries.",
     history=(("7.2.0", "Reports each entry's ID, and when it was created and last updated."),),
+    changes=(
+        declare_new_fields("7.2.0", "entry-id timestamp-created timestamp-last-updated"),
+        *declare_client_line_changes(_edit_logged_clients),
+    ),
     of="ACL",
 )
 def acl_log(ctx: Context, args: Args) -> Reply:

@@ -8,10 +8,11 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_database
 from hashslot.node.commands.server.lolwut import draw_schotter, draw_slot_ring
 from hashslot.node.engine import errors
+from hashslot.node.engine.changes import NewOptions, NewUsage
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
-from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.runtime.version import HASHSLOT_VERSION, NOT_IN_REDIS
 from hashslot.node.stats.info import format_info
 from hashslot.node.text.numbers import INT_MAX, INT_MIN, parse_int
 
@@ -167,6 +168,7 @@ def _parse_db_index(text: bytes, which: str) -> int:
         "response_policy:special",
     ),
     history=(("7.0.0", "Takes more than one section."),),
+    changes=(NewUsage("7.0.0", lambda used: len(used.get("section", ())) > 1),),
 )
 def info_command(ctx: Context, args: Args) -> Reply:
     """Handle INFO: reply with the requested sections of the server's statistics as text."""
@@ -226,7 +228,7 @@ def lolwut(ctx: Context, args: Args) -> Reply:
         version = parse_integer(args[2])
         sizes = args[3:]
     numbers = [parse_integer(size) for size in sizes[:3]]
-    signature = f"Redis ver. {REDIS_VERSION} (hashslot {HASHSLOT_VERSION})\n"
+    signature = f"Redis ver. {ctx.node.redis_release} (hashslot {HASHSLOT_VERSION})\n"
     random = ctx.node.random
     if version == 5:
         columns, per_row, rows = (numbers + [66, 8, 12][len(numbers) :])[:3]
@@ -253,6 +255,10 @@ def _clamp_size(number: int, maximum: int) -> int:
     summary="Stops the server, saving the data first if it is configured to.",
     complexity="O(N) to save N keys in all databases, O(1) if nothing is saved.",
     history=(("7.0.0", "Takes `NOW`, `FORCE` and `ABORT`."), ("9.0.0", "Takes `SAFE` and `FAILOVER`.")),
+    changes=(
+        NewOptions("7.0.0", "NOW FORCE ABORT"),
+        NewOptions(NOT_IN_REDIS, "SAFE FAILOVER"),
+    ),
 )
 def shutdown(ctx: Context, args: Args) -> Reply:
     """Handle SHUTDOWN: stop the server, saving first if so configured or asked, or cancel a pending shutdown (ABORT)."""

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
+from hashslot.node.engine.changes import NewArity
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
@@ -28,6 +29,7 @@ group.container("CONFIG", since="2.0.0", summary="Reads and changes the settings
     summary="Reads the settings whose names match any of the patterns.",
     complexity="O(N) for N patterns.",
     history=(("7.0.0", "Takes more than one pattern."),),
+    changes=(NewArity("7.0.0", before=3),),
     of="CONFIG",
 )
 def config_get(ctx: Context, args: Args) -> Reply:
@@ -47,6 +49,7 @@ def config_get(ctx: Context, args: Args) -> Reply:
         "response_policy:all_succeeded",
     ),
     history=(("7.0.0", "Takes more than one setting."),),
+    changes=(NewArity("7.0.0", before=4),),
     of="CONFIG",
 )
 def config_set(ctx: Context, args: Args) -> Reply:

@@ -11,12 +11,15 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
+from hashslot.node.engine.changes import NewArity, NewOptions
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.key_flags import find_keys_and_flags
-from hashslot.node.engine.registry import Args, Command, CommandGroup, Flag, KeySpec
+from hashslot.node.engine.registry import Args, Command, CommandGroup, CommandTable, Flag, KeySpec
 from hashslot.node.engine.resp import EncodedReply, OrderedSet, Reply, encode2, encode3
+from hashslot.node.runtime.version import Version, is_later
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from hashslot.node.text.glob import compile_glob
+from hashslot.node.text.syntax_matching import omit_tokens
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -24,6 +27,7 @@ if TYPE_CHECKING:
 group = CommandGroup("server")
 
 _HIDDEN_FLAGS = Flag.PROTECTED | Flag.MAY_REPLICATE
+_FLAGS_OF_7_0 = int(Flag.BLOCKING | Flag.NO_MULTI | Flag.ALLOW_BUSY | Flag.NO_MANDATORY_KEYS | Flag.NO_ASYNC_LOADING)
 _FLAG_NAMES = [(int(flag), (flag.name or "").lower()) for flag in Flag if flag & ~_HIDDEN_FLAGS]
 
 
@@ -33,6 +37,8 @@ _FLAG_NAMES = [(int(flag), (flag.name or "").lower()) for flag in Flag if flag &
 def list_flag_names(command: Command) -> list[str]:
     """Return the command's flags as COMMAND INFO names them."""
     flags = int(command.flags)  # IntFlag arithmetic is slow.
+    if is_later("7.0.0", command.as_of):
+        flags &= ~_FLAGS_OF_7_0
     return [name for flag, name in _FLAG_NAMES if flags & flag]
 
 
@@ -81,8 +87,8 @@ def describe_key_spec(spec: KeySpec) -> dict[bytes, object]:
 
 
 def describe_command(command: Command) -> list[object]:
-    """Return the COMMAND INFO entry for `command`, including its subcommands."""
-    return [
+    """Return the COMMAND INFO entry for `command`, including its subcommands. Before Redis 7, it has 7 elements."""
+    entry: list[object] = [
         command.name.encode(),
         command.arity,
         OrderedSet(list_flag_names(command)),
@@ -92,6 +98,7 @@ def describe_command(command: Command) -> list[object]:
         OrderedSet(describe_key_spec(spec) for spec in command.keys),
         OrderedSet(describe_command(subcommand) for subcommand in command.subcommands.values()),
     ]
+    return entry[:7] if is_later("7.0.0", command.as_of) else entry
 
 
 @cache
@@ -100,9 +107,9 @@ def _encode_info_entry(command: Command, protocol: int) -> bytes:
     return (encode3 if protocol == 3 else encode2)(describe_command(command))
 
 
-def encode_command_reply(commands: Iterable[Command], protocol: int) -> EncodedReply:
-    """Return the array of the COMMAND INFO entries of `commands` in RESP version `protocol`."""
-    entries = [_encode_info_entry(entry, protocol) for entry in commands]
+def encode_command_reply(table: CommandTable, protocol: int) -> EncodedReply:
+    """Return the array of the COMMAND INFO entries of all commands of `table` in RESP version `protocol`."""
+    entries = [_encode_info_entry(entry, protocol) for entry in table.list_described()]
     return EncodedReply(b"".join([b"*%d\r\n" % len(entries), *entries]))
 
 
@@ -132,7 +139,7 @@ def command(ctx: Context, args: Args) -> Reply:
 )
 def command_count(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND COUNT: reply with the number of commands."""
-    return len(ctx.node.commands.by_name)
+    return len(ctx.node.commands.list_described())
 
 
 @group.command(
@@ -151,7 +158,7 @@ def command_info(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND INFO: reply with the arity, flags and key specs of the named commands (nil if unknown), or of all."""
     if len(args) == 2:
         return encode_command_reply(ctx.node.commands, ctx.client.resp)
-    commands = [ctx.node.commands.find_by_full_name(name) for name in args[2:]]
+    commands = [ctx.node.commands.find_described(name) for name in args[2:]]
     return [None if entry is None else describe_command(entry) for entry in commands]
 
 
@@ -172,9 +179,12 @@ def build_command_docs(command: Command) -> dict[bytes, object]:
         docs[b"replaced_by"] = command.replaced_by.encode()
     if command.history:
         docs[b"history"] = OrderedSet([version.encode(), change.encode()] for version, change in command.history)
-    arguments = parse_syntax(command.syntax, 2 if "|" in command.name else 1)
-    if arguments:
-        docs[b"arguments"] = _build_argument_docs(arguments, _iter_key_spec_indexes(command))
+    later = [
+        change for change in command.changes if isinstance(change, NewOptions) and is_later(change.since, command.as_of)
+    ]
+    later_tokens = {token for change in later for token in change.tokens.split()}
+    if arguments := omit_tokens(parse_syntax(command.syntax, 2 if "|" in command.name else 1), later_tokens):
+        docs[b"arguments"] = _build_argument_docs(arguments, _iter_key_spec_indexes(command), command.as_of)
     if command.subcommands:
         docs[b"subcommands"] = {
             subcommand.name.encode(): build_command_docs(subcommand) for subcommand in command.subcommands.values()
@@ -200,14 +210,16 @@ def _iter_key_spec_indexes(command: Command) -> Iterator[int]:
         yield len(command.keys) - 1
 
 
-def _build_argument_docs(arguments: Iterable[Argument], specs: Iterator[int]) -> list[dict[bytes, object]]:
-    """Return the `arguments` field of COMMAND DOCS. Each key argument takes its key spec index from `specs`."""
+def _build_argument_docs(
+    arguments: Iterable[Argument], specs: Iterator[int], version: Version | None
+) -> list[dict[bytes, object]]:
+    """Return the `arguments` field of COMMAND DOCS in `version`. Each key takes its key spec index from `specs`."""
     docs = []
     for argument in arguments:
         index = next(specs, None) if argument.type == "key" else None
         kind = "string" if argument.type == "key" and index is None else argument.type
         entry: dict[bytes, object] = {b"name": argument.name.encode(), b"type": kind.encode()}
-        if not argument.arguments:
+        if not argument.arguments and not is_later("7.2.0", version):
             entry[b"display_text"] = argument.name.encode()
         if index is not None:
             entry[b"key_spec_index"] = index
@@ -216,7 +228,7 @@ def _build_argument_docs(arguments: Iterable[Argument], specs: Iterator[int]) ->
         if argument.flags:
             entry[b"flags"] = OrderedSet(argument.flags)
         if argument.arguments:
-            entry[b"arguments"] = _build_argument_docs(argument.arguments, specs)
+            entry[b"arguments"] = _build_argument_docs(argument.arguments, specs, version)
         docs.append(entry)
     return docs
 
@@ -236,10 +248,10 @@ def command_docs(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND DOCS: reply with the documentation of the named commands, or of all. Unknown names are skipped."""
     table, protocol = ctx.node.commands, ctx.client.resp
     if len(args) == 2:
-        entries = [_encode_docs_entry(entry, protocol) for entry in table]
+        entries = [_encode_docs_entry(entry, protocol) for entry in table.list_described()]
         header = b"%%%d\r\n" % len(entries) if protocol == 3 else b"*%d\r\n" % (2 * len(entries))
         return EncodedReply(b"".join([header, *entries]))
-    selected = [entry for name in args[2:] if (entry := table.find_by_full_name(name)) is not None]
+    selected = [entry for name in args[2:] if (entry := table.find_described(name)) is not None]
     return {entry.name.encode(): build_command_docs(entry) for entry in selected}
 
 
@@ -264,7 +276,7 @@ def command_list(ctx: Context, args: Args) -> Reply:
         matches = _build_command_filter(args[3].lower(), args[4])
     elif len(args) != 2:
         raise CommandError(errors.SYNTAX)
-    everything = [entry for parent in ctx.node.commands for entry in (parent, *parent.subcommands.values())]
+    everything = [entry for parent in ctx.node.commands.list_described() for entry in (parent, *parent.subcommands.values())]
     return [entry.name.encode() for entry in everything if matches(entry)]
 
 
@@ -299,6 +311,7 @@ def _build_command_filter(kind: bytes, value: bytes) -> Callable[[Command], bool
     arity=-3,
     flags=Flag.LOADING | Flag.STALE,
     since="2.8.13",
+    changes=(NewArity("7.0.0", before=-3), NewArity("7.2.0", before=-4)),
     summary="Returns the keys that a given command line would use.",
     complexity="O(N) for a request of N arguments.",
     acl=("connection",),
@@ -315,6 +328,7 @@ def command_getkeys(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=Flag.LOADING | Flag.STALE,
     since="7.0.0",
+    changes=(NewArity("7.2.0", before=-4),),
     summary="Returns the keys that a given command line would use, with their access flags.",
     complexity="O(N) for a request of N arguments.",
     acl=("connection",),
@@ -332,7 +346,7 @@ def _find_request_keys(ctx: Context, request: Args) -> list[tuple[int, str]]:
     Raises: CommandError with Redis's message if the command is unknown, has no keys or has invalid arguments.
     """
     try:
-        resolved = ctx.node.commands.resolve(request)
+        resolved = ctx.node.commands.resolve_in_version(request)
     except CommandError:
         raise CommandError("ERR Invalid command specified") from None
     if resolved.find_keys is None and all(spec.flags == "not_key" for spec in resolved.keys):

@@ -35,7 +35,7 @@ group.container("MODULE", since="4.0.0", summary="Lists the built-in modules. Lo
 )
 def module_list(ctx: Context, args: Args) -> Reply:
     """Handle MODULE LIST: reply with the Redis modules whose commands are built in."""
-    return list_modules()
+    return list_modules(ctx.node)
 
 
 @group.command(

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import logging
 
+from hashslot.node.engine.changes import NewOptions
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS
 
 log = logging.getLogger("hashslot")
 
@@ -47,6 +49,7 @@ def save(ctx: Context, args: Args) -> Reply:
     since="1.0.0",
     summary="Writes all data to the RDB file while clients are served.",
     history=(("3.2.2", "Takes `SCHEDULE`."), ("8.1.0", "Takes `CANCEL`, as in Valkey.")),
+    changes=(NewOptions(NOT_IN_REDIS, "CANCEL"),),
 )
 def bgsave(ctx: Context, args: Args) -> Reply:
     """Handle BGSAVE: start writing the RDB file in the background, or stop such a save (CANCEL).

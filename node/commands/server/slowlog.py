@@ -9,6 +9,7 @@ from hashslot.node.commands.help import add_help
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.stats.command_log import ThresholdLog
 from hashslot.node.text.numbers import parse_int
 
@@ -102,7 +103,10 @@ add_help(group, "SLOWLOG", since="6.2.0")
 
 
 group.container(
-    "COMMANDLOG", since="8.1.0", summary="Reads and clears the logs of slow commands, large requests and large replies."
+    "COMMANDLOG",
+    since="8.1.0",
+    redis_since=NOT_IN_REDIS,
+    summary="Reads and clears the logs of slow commands, large requests and large replies.",
 )
 
 

@@ -18,6 +18,7 @@ from hashslot.node.commands.sorted_sets.common import (
     pop_for_zmpop,
     pop_members,
 )
+from hashslot.node.engine.changes import NewArity, NewOptions
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import (
@@ -33,6 +34,7 @@ from hashslot.node.engine.registry import (
     KeySpec,
 )
 from hashslot.node.engine.resp import NULL_ARRAY, Reply
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.text.numbers import LONG_MAX, format_double, format_double_17g
 from hashslot.node.types.field_tables import AnyFieldTable
 from hashslot.node.types.zset import ZSet, ZSetLimits
@@ -378,6 +380,7 @@ def zmscore(ctx: Context, args: Args) -> Reply:
     summary="Reports a member's zero-based rank, counting from the lowest score.",
     complexity="O(log(N))",
     history=(("7.2.0", "Accepts `WITHSCORE`."),),
+    changes=(NewArity("7.2.0", before=3), NewOptions("7.2.0", "WITHSCORE")),
 )
 def zrank(ctx: Context, args: Args) -> Reply:
     """Run ZRANK: reply with a member's zero-based rank from the lowest score, or nil if it is missing."""
@@ -393,6 +396,7 @@ def zrank(ctx: Context, args: Args) -> Reply:
     summary="Reports a member's zero-based rank, counting from the highest score.",
     complexity="O(log(N))",
     history=(("7.2.0", "Accepts `WITHSCORE`."),),
+    changes=(NewArity("7.2.0", before=3), NewOptions("7.2.0", "WITHSCORE")),
 )
 def zrevrank(ctx: Context, args: Args) -> Reply:
     """Run ZREVRANK: reply with a member's zero-based rank from the highest score, or nil if it is missing."""
@@ -465,6 +469,7 @@ def zrandmember(ctx: Context, args: Args) -> Reply:
     keys=KEY_READ,
     hints=_RANDOM,
     since="2.8.0",
+    changes=(NewOptions(NOT_IN_REDIS, "NOSCORES"),),
     summary="Reads a sorted set one page at a time, using a cursor.",
     complexity="O(1) per call, O(N) for a full scan of N elements.",
 )

@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.sorted_sets.common import KEYS_COUNTED, KEYS_STORE, interleave_scores, parse_score, store_result
+from hashslot.node.engine.changes import NewOptions
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
@@ -215,6 +216,7 @@ def _build_sorted_reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
     summary="Computes the union of sorted sets. A member's scores are summed unless AGGREGATE says otherwise.",
     complexity=_UNION_COMPLEXITY,
     history=(("8.8.0", "Accepts `COUNT`."),),
+    changes=(NewOptions("8.8.0", "COUNT"),),
 )
 def zunion(ctx: Context, args: Args) -> Reply:
     """Run ZUNION: reply with the members of any input set, ordered by their aggregated scores."""
@@ -231,6 +233,7 @@ def zunion(ctx: Context, args: Args) -> Reply:
     summary="Computes the union of sorted sets like ZUNION and stores it.",
     complexity=_UNION_STORE_COMPLEXITY,
     history=(("8.8.0", "Accepts `COUNT`."),),
+    changes=(NewOptions("8.8.0", "COUNT"),),
 )
 def zunionstore(ctx: Context, args: Args) -> Reply:
     """Run ZUNIONSTORE: store the union of the input sets in the destination key, and reply with its size."""
@@ -249,6 +252,7 @@ def zunionstore(ctx: Context, args: Args) -> Reply:
     summary="Computes the intersection of sorted sets, aggregating each member's scores.",
     complexity=_INTERSECTION_COMPLEXITY,
     history=(("8.8.0", "Accepts `COUNT`."),),
+    changes=(NewOptions("8.8.0", "COUNT"),),
 )
 def zinter(ctx: Context, args: Args) -> Reply:
     """Run ZINTER: reply with the members that are in all input sets, ordered by their aggregated scores."""
@@ -265,6 +269,7 @@ def zinter(ctx: Context, args: Args) -> Reply:
     summary="Computes the intersection of sorted sets like ZINTER and stores it.",
     complexity=_INTERSECTION_COMPLEXITY,
     history=(("8.8.0", "Accepts `COUNT`."),),
+    changes=(NewOptions("8.8.0", "COUNT"),),
 )
 def zinterstore(ctx: Context, args: Args) -> Reply:
     """Run ZINTERSTORE: store the intersection of the input sets in the destination key, and reply with its size."""

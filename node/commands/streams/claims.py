@@ -19,6 +19,7 @@ from hashslot.node.commands.streams.common import (
     propagate_group_position,
     propagate_new_consumer,
 )
+from hashslot.node.engine.changes import NewReply
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply, encode_bulk, join_encoded_array
@@ -240,6 +241,7 @@ def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:
     summary="Scans for idle pending entries and transfers them to a consumer, a batch per call.",
     complexity="O(1) for a small COUNT.",
     history=(("7.0.0", "The reply ends with the IDs of deleted entries that were dropped from the pending entries list."),),
+    changes=(NewReply("7.0.0", lambda reply: reply[:2]),),
 )
 def xautoclaim(ctx: Context, args: Args) -> Reply:
     """Run XAUTOCLAIM: scan a group's pending entries from a start ID, and give the consumer up to COUNT idle ones.

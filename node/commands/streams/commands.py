@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.streams.common import (
+    INVALID_ID,
     REFERENCE_POLICIES,
     encode_range,
     parse_range_end,
@@ -18,6 +19,7 @@ from hashslot.node.commands.streams.common import (
     release_from_all_groups,
 )
 from hashslot.node.commands.streams.idempotency import record_idempotent_id
+from hashslot.node.engine.changes import NewArity, NewOptions, NewUsage
 from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import KEY_DELETE, KEY_METADATA, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
@@ -176,7 +178,7 @@ def _parse_add_trim_options(ctx: Context, args: Args, adding: bool) -> _AddTrimO
             options.auto_sequence = text.endswith(b"-*")
             options.entry_id = parse_stream_id(text[:-2] if options.auto_sequence else text)
             if options.auto_sequence and parse_id(text[:-1] + b"0") is None:
-                raise CommandError("ERR Invalid stream ID specified as stream command argument")
+                raise CommandError(INVALID_ID)
             break
         else:
             raise CommandError(SYNTAX)
@@ -251,6 +253,11 @@ def _parse_trim_strategy(options: _AddTrimOptions, args: Args, index: int, strat
         ("7.0.0", "An ID can be `<ms>-*`, and the server chooses the sequence number."),
         ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`."),
         ("8.6.0", "Accepts `IDMP` and `IDMPAUTO`."),
+    ),
+    changes=(
+        NewUsage("7.0.0", lambda used: any(text.endswith(b"-*") for text in used.get("id", ())), INVALID_ID, marker="-*"),
+        NewOptions("8.2.0", "KEEPREF DELREF ACKED", INVALID_ID),
+        NewOptions("8.6.0", "IDMP IDMPAUTO", INVALID_ID),
     ),
 )
 def xadd(ctx: Context, args: Args) -> Reply:
@@ -354,6 +361,7 @@ def _choose_entry_id(stream: Stream, options: _AddTrimOptions, now_ms: int) -> t
     summary="Removes a stream's oldest entries, by maximum length or minimum ID.",
     complexity="O(N) for N removed entries, with a small constant because whole nodes are removed at once.",
     history=(("6.2.0", "Accepts `MINID` and `LIMIT`."), ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`.")),
+    changes=(NewOptions("8.2.0", "KEEPREF DELREF ACKED"),),
 )
 def xtrim(ctx: Context, args: Args) -> Reply:
     """Run XTRIM: remove the oldest entries by MAXLEN or MINID, and reply with the number removed."""
@@ -377,6 +385,7 @@ def xtrim(ctx: Context, args: Args) -> Reply:
     since="5.0.0",
     summary="Sets a stream's last ID and counters. Used in replication.",
     history=(("7.0.0", "Accepts `entries_added` and `max_deleted_entry_id`."),),
+    changes=(NewArity("7.0.0", before=3),),
 )
 def xsetid(ctx: Context, args: Args) -> Reply:
     """Run XSETID: set the stream's last ID and, if given, its ENTRIESADDED and MAXDELETEDID values.

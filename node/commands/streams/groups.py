@@ -16,6 +16,8 @@ from hashslot.node.commands.streams.common import (
     parse_range_start,
     parse_stream_id,
 )
+from hashslot.node.engine.changes import NewOptions
+from hashslot.node.engine.emulation import SUBCOMMAND_ERROR_OF_6_2
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.lazy_free import LAZY_FREE_THRESHOLD
 from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
@@ -117,6 +119,7 @@ def no_such_group_error(key: bytes, name: bytes) -> CommandError:
     since="5.0.0",
     summary="Creates a consumer group that receives the entries after an ID.",
     history=(("7.0.0", "Accepts `entries_read`."),),
+    changes=(NewOptions("7.0.0", "ENTRIESREAD", SUBCOMMAND_ERROR_OF_6_2),),
     of="XGROUP",
 )
 def xgroup_create(ctx: Context, args: Args) -> Reply:
@@ -148,6 +151,7 @@ def xgroup_create(ctx: Context, args: Args) -> Reply:
     since="5.0.0",
     summary="Changes the ID after which a group receives entries.",
     history=(("7.0.0", "Accepts `entries_read`."),),
+    changes=(NewOptions("7.0.0", "ENTRIESREAD", SUBCOMMAND_ERROR_OF_6_2),),
     of="XGROUP",
 )
 def xgroup_setid(ctx: Context, args: Args) -> Reply:

@@ -10,6 +10,7 @@ from hashslot.node.commands.help import add_help
 from hashslot.node.commands.streams.common import encode_entry, encode_range
 from hashslot.node.commands.streams.groups import no_such_group_error, wrong_subcommand_error
 from hashslot.node.commands.streams.idempotency import create_producers
+from hashslot.node.engine.changes import declare_new_fields
 from hashslot.node.engine.errors import NO_SUCH_KEY, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import EncodedArray, Reply
@@ -50,6 +51,7 @@ def _require_stream(ctx: Context, key: bytes) -> Stream:
     history=(
         ("7.2.0", "`idle` counts from the last read attempt; the new `inactive` counts from the last successful read."),
     ),
+    changes=(declare_new_fields("7.2.0", "inactive"),),
     of="XINFO",
 )
 def xinfo_consumers(ctx: Context, args: Args) -> Reply:
@@ -79,6 +81,7 @@ def _describe_consumer(consumer: Consumer, now_ms: int) -> dict[bytes, Any]:
     since="5.0.0",
     summary="Describes the groups of a stream.",
     history=(("7.0.0", "Reports `entries-read` and `lag`."),),
+    changes=(declare_new_fields("7.0.0", "entries-read lag"),),
     of="XINFO",
 )
 def xinfo_groups(ctx: Context, args: Args) -> Reply:
@@ -119,6 +122,12 @@ def _get_entries_read(consumer_group: ConsumerGroup) -> int | None:
         ),
         ("8.8.0", "`FULL` reports a group's `nacked-count` if it is not zero."),
     ),
+    changes=(
+        declare_new_fields("7.0.0", "max-deleted-entry-id entries-added recorded-first-entry-id entries-read lag"),
+        declare_new_fields("7.2.0", "active-time"),
+        declare_new_fields("8.6.0", "idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates"),
+        declare_new_fields("8.8.0", "nacked-count"),
+    ),
     of="XINFO",
 )
 def xinfo_stream(ctx: Context, args: Args) -> Reply:
@@ -146,7 +155,7 @@ def xinfo_stream(ctx: Context, args: Args) -> Reply:
         if count < 0:
             count = _DEFAULT_FULL_COUNT
     groups = [
-        _describe_group_in_full(stream, name, consumer_group, count)
+        _describe_group_in_full(ctx, stream, name, consumer_group, count)
         for name, consumer_group in sorted(stream.groups.items())
     ]
     encoded = encode_range(stream, 0, ID_MAX, count)
@@ -189,15 +198,21 @@ def _encode_edge_entry(stream: Stream, last: bool) -> EncodedArray | None:
     return EncodedArray(encoded[0]) if encoded else None
 
 
-def _describe_group_in_full(stream: Stream, name: bytes, consumer_group: ConsumerGroup, count: int) -> dict[bytes, Any]:
-    """Return the XINFO STREAM FULL fields of one group, listing at most `count` pending entries (0: all)."""
+def _describe_group_in_full(
+    ctx: Context, stream: Stream, name: bytes, consumer_group: ConsumerGroup, count: int
+) -> dict[bytes, Any]:
+    """Return the XINFO STREAM FULL fields of one group, listing at most `count` pending entries (0: all).
+
+    Unless a version is emulated, a `nacked-count` of 0 is left out, because older clients reject the field.
+    """
+    nacked_count = len(consumer_group.nack_consumer.pending)
     return {
         b"name": name,
         b"last-delivered-id": format_id(consumer_group.last_id),
         b"entries-read": _get_entries_read(consumer_group),
         b"lag": stream.compute_lag(consumer_group),
         b"pel-count": len(consumer_group.pending),
-        **({b"nacked-count": nacked_count} if (nacked_count := len(consumer_group.nack_consumer.pending)) else {}),
+        **({b"nacked-count": nacked_count} if nacked_count or ctx.node.commands.version else {}),
         b"pending": _describe_pending_entries(consumer_group, None, count),
         b"consumers": [
             _describe_consumer_in_full(consumer_group, consumer_group.consumers[consumer_name], count)

@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer_timeout_ms
 from hashslot.node.commands.streams.common import (
+    INVALID_ID,
     encode_entry,
     encode_range,
     get_or_create_consumer,
@@ -17,6 +18,7 @@ from hashslot.node.commands.streams.common import (
     propagate_group_position,
     propagate_new_consumer,
 )
+from hashslot.node.engine.changes import NewOptions, NewUsage
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply, join_encoded_array
@@ -351,6 +353,7 @@ def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: in
     flags=Flag.READONLY | Flag.BLOCKING | Flag.MOVABLEKEYS,
     keys=(KeySpec("RO access", begin=1, keyword="STREAMS", last=-1, limit=2),),
     since="5.0.0",
+    changes=(NewUsage("7.4.0", lambda used: b"+" in used.get("id", ()), INVALID_ID, marker="+"),),
     summary="Reads the entries after an ID from one or more streams. BLOCK waits for new entries.",
     complexity=(
         "O(N) per stream for N returned entries, so O(1) with a small COUNT. Each XADD costs O(M) for M blocked clients."
@@ -368,6 +371,7 @@ def xread(ctx: Context, args: Args) -> Reply:
     flags=Flag.WRITE | Flag.BLOCKING | Flag.MOVABLEKEYS,
     keys=(KeySpec("RO access", begin=4, keyword="STREAMS", last=-1, limit=2),),
     since="5.0.0",
+    changes=(NewOptions("8.4.0", "CLAIM"),),
     summary="Delivers new entries to a consumer, or redelivers its pending ones. BLOCK waits for new entries.",
     complexity=(
         "O(M) per stream for M returned entries, so O(1) with a small COUNT. Each XADD costs O(N) for N blocked clients."

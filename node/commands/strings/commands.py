@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
+from hashslot.node.engine.changes import NewOptions, NewUsage
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
 from hashslot.node.engine.registry import (
@@ -188,6 +189,10 @@ def is_comparison_met(ctx: Context, key: bytes, comparison: bytes, expected: byt
         ("6.2.0", "Accepts `GET`, `EXAT` and `PXAT`."),
         ("7.0.0", "`NX` and `GET` can be combined."),
         ("8.4.0", "Accepts `IFEQ`, `IFNE`, `IFDEQ` and `IFDNE`."),
+    ),
+    changes=(
+        NewUsage("7.0.0", lambda used: "NX" in used and "GET" in used, marker="GET"),
+        NewOptions("8.4.0", "IFEQ IFNE IFDEQ IFDNE"),
     ),
 )
 def set_(ctx: Context, args: Args) -> Reply:

@@ -13,7 +13,7 @@ from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport SIZE_MAX
 from libc.stdlib cimport malloc, strtol
-from libc.string cimport memmove, memset, strcmp, strlen, strncmp
+from libc.string cimport memcmp, memmove, memset, strcmp, strlen, strncmp
 
 from c_counters cimport *
 from c_engine cimport *

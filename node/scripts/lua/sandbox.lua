@@ -235,12 +235,18 @@ local function merge_tables(...)
   return all
 end
 
+-- Remove from `fields` the names that the emulated Redis version does not have, and return it.
+local function omit_missing(fields)
+  for name in gmatch(host.missing_names, '%S+') do fields[name] = nil end
+  return fields
+end
+
 local function make_api(extra)
-  return read_only(merge_tables(constants, library.redis, extra, {
+  return read_only(omit_missing(merge_tables(constants, library.redis, extra, {
     error_reply = error_reply, status_reply = status_reply, log = library.with_python(log),
     set_repl = library.with_python(set_repl), acl_check_cmd = library.with_python(acl_check_cmd),
     REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
-  }))
+  })))
 end
 
 -- The safe subset of the standard library -------------------------------------------------------------------------------
@@ -330,6 +336,7 @@ globals.redis = make_api({
   end,
 })
 globals.server = globals.redis
+omit_missing(globals)
 globals.KEYS, globals.ARGV = {}, {}
 
 local string_metatable = getmetatable('')
@@ -376,6 +383,7 @@ end
 local library_env, library_globals = new_environment()
 library_globals.redis = make_api({})
 library_globals.server = library_globals.redis
+omit_missing(library_globals)
 
 -- While a library is loading: the names of its functions as keys, and a list with five entries for each of them: name, body,
 -- index, description or false, and flags.
@@ -444,6 +452,7 @@ local loading_globals = setmetatable(merge_tables(constants, {register_function 
   {__index = missing_global})
 loading_globals = setmetatable({redis = read_only(loading_globals)}, {__index = missing_global})
 loading_globals.server = loading_globals.redis
+omit_missing(loading_globals)
 
 -- Restore the state between scripts. Python calls this too, after an error that Lua did not catch.
 function exports.stop()

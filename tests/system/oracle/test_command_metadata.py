@@ -69,7 +69,9 @@ def _collect_sentences(docs: dict[str, Any]) -> set[str]:
 @pytest.mark.parametrize("kind", ["redis", "valkey"])
 def test_no_documentation_sentence_is_copied_from_a_real_server(servers: ReferenceServers, kind: str) -> None:
     theirs = reply_to_python(servers.get_connection(kind, 3).call(b"COMMAND", b"DOCS"))
-    ours = reply_to_python(parse_single_reply(Harness(clustered=True).wire("COMMAND", "DOCS", protocol=3)))
+    node = Harness(clustered=True)
+    node.run("HELLO", 3)
+    ours = reply_to_python(parse_single_reply(node.wire("COMMAND", "DOCS", protocol=3)))
     shared = {
         name: _collect_sentences(ours[name]) & _collect_sentences(docs) for name, docs in theirs.items() if name in ours
     }

@@ -57,7 +57,7 @@ cdef object loaded_commands = None  # the same, once all of them have been loade
 cdef int load_command_metadata(commands) except -1:
     """Copy arity, key positions and flags from the `CommandTable` `commands` to the native command table.
 
-    A command that has been renamed or disabled is left to Python.
+    A command that has been renamed or disabled, or that the emulated version lacks, is left to Python.
     """
     global borrowed_commands, loaded_commands
     global WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS
@@ -68,18 +68,22 @@ cdef int load_command_metadata(commands) except -1:
     clear_command_cache()
     for i in range(command_count):
         command_table[i].python, command_table[i].histogram = NULL, NULL
+    remove_guards()
     borrowed_commands, loaded_commands = commands, None
     for name, declared in commands.by_name.items():
         if declared.name.encode() == name:
-            load_command(declared)
+            load_command(commands, declared)
             for subcommand in declared.subcommands.values():
-                load_command(subcommand)
+                load_command(commands, subcommand)
     loaded_commands = commands
     return 0
 
 
-cdef int load_command(declared) except -1:
-    """Copy the metadata of the Python `Command` `declared` to the native command table."""
+cdef int load_command(commands, declared) except -1:
+    """Copy the metadata of the Python `Command` `declared`, from the table `commands`, to the native command table."""
+    described = commands.describe(declared)
+    if described is None:
+        return 0
     cdef bytes name = declared.name.upper().encode(), keyword
     cdef Command *command = declare_command(name)
     cdef KeySpec *to
@@ -90,11 +94,13 @@ cdef int load_command(declared) except -1:
         Py_INCREF(last_request)
         command.last_request = <PyObject *>last_request
     command.python = <PyObject *>declared
-    command.args_min, command.args_max = declared.min_args, min(declared.max_args, 1 << 30)
+    command.args_min, command.args_max = described.min_args, min(described.max_args, 1 << 30)
     command.key_index, command.is_quick = declared.key_index, declared.is_constant_time
     command.traits, command.reveals = find_traits(declared), declared.reveals
     if command.handler == NULL:
         command.flags = CMD_WRITE if <int>declared.flags & (WRITE_FLAG | MAY_REPLICATE_FLAG) else 0
+    else:
+        add_guard(command, commands.list_markers(declared))
     command.spec_count = 0
     for spec in declared.keys[:1 if command.traits & HAS_UNKNOWN_KEYS else KEY_SPECS_MAX]:
         to, keyword = &command.specs[command.spec_count], spec.keyword.encode()[:sizeof(to.keyword) - 1]
@@ -103,6 +109,56 @@ cdef int load_command(declared) except -1:
         memcpy(to.keyword, PyBytes_AS_STRING(keyword), len(keyword) + 1)
         command.spec_count += 1
     return 0
+
+
+@cython.final
+cdef class HandlerGuard:
+    """The native handler of a command with later options than the emulated version has, and their markers (`NewUsage`)."""
+
+    cdef Handler handler
+    cdef list words, endings
+
+
+cdef dict handler_guards = {}  # by index in the native command table
+
+
+cdef int add_guard(Command *command, list markers) except -1:
+    """Make the handler of `command` decline the requests that have one of `markers`, if there are any."""
+    cdef HandlerGuard guard
+    if markers:
+        guard = HandlerGuard()
+        guard.words = [marker for marker in markers if marker[:1].isalpha()]
+        guard.endings = [marker for marker in markers if not marker[:1].isalpha()]
+        guard.handler, command.handler = command.handler, guarded_command
+        handler_guards[command - command_table] = guard
+    return 0
+
+
+cdef int remove_guards() except -1:
+    """Give all commands their own handlers back."""
+    for index, guard in handler_guards.items():
+        command_table[<int>index].handler = (<HandlerGuard>guard).handler
+    handler_guards.clear()
+    return 0
+
+
+cdef int guarded_command(Call *call, Request *r) noexcept:
+    """Call a command's own handler. Declines if the request has a marker, so that Python checks it against the version."""
+    cdef HandlerGuard guard = <HandlerGuard>handler_guards[r.command - command_table]
+    cdef bytes marker
+    cdef size_t size
+    cdef int i
+    for marker in guard.words:
+        size = len(marker)
+        for i in range(1, r.argc):
+            if r.argv[i].size == size and is_keyword(&r.argv[i], marker):
+                return DECLINED
+    for marker in guard.endings:
+        size = len(marker)
+        for i in range(r.argc):
+            if r.argv[i].size >= size and not memcmp(r.argv[i].data + r.argv[i].size - size, <char *>marker, size):
+                return DECLINED
+    return guard.handler(call, r)
 
 
 cdef int find_traits(declared) except -1:

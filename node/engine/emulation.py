@@ -1,0 +1,272 @@
+"""Emulation of one Redis version (`redis-version`), derived from the `since` and `changes` of each command. No I/O.
+
+Only what clients see changes. The table keeps every command, because this node's primary, its AOF and the source of a
+migration may send any of them. A node without the setting has a plain `CommandTable`, whose requests are not checked.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import cache, reduce, wraps
+from operator import or_
+from typing import TYPE_CHECKING
+
+from hashslot.node.engine.changes import Change, NewArity, NewOptions, NewReply, NewUsage
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.registry import (
+    Args,
+    Command,
+    CommandGroup,
+    CommandTable,
+    Flag,
+    Handler,
+    format_c_string,
+    unknown_subcommand_error,
+)
+from hashslot.node.engine.rehearse_dir import uses_original_names
+from hashslot.node.engine.resp import Reply
+from hashslot.node.runtime.version import MODULES_SINCE, REDIS_7, Version, is_later
+from hashslot.node.text.syntax_matching import match_request
+
+if TYPE_CHECKING:
+    from hashslot.node.engine.context import Context
+
+SUBCOMMAND_ERROR_OF_6_2 = "ERR Unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."
+
+_GO_REDIS_VERSIONS = (((9, 7), (7, 2)), ((9, 18), (7, 4)), ((9, 19), (8, 6)))
+"""Before 9.19, go-redis fails on reply fields that it does not know. Before each release, it knows those of this Redis."""
+_MAJOR_AND_MINOR = re.compile(rb"(\d{1,4})\.(\d{1,4})")
+_MARKER_LENGTH_MAX = 64
+
+
+# The version that applies to a client ---------------------------------------------------------------------------------
+
+
+def get_client_version(ctx: Context) -> Version | None:
+    """Return the version that is emulated for the running request, or None if there is none or its client is exempt."""
+    version = ctx.node.commands.version
+    return None if version is None or uses_original_names(ctx.client, ctx.node.config) else version
+
+
+def _choose_reply_version(ctx: Context) -> Version | None:
+    """Return the version whose reply fields the running request gets, or None for all fields.
+
+    That is the emulated version, or an older one if the client's library cannot read later fields.
+    """
+    version, client = get_client_version(ctx), ctx.client
+    if client.lib_name.startswith(b"go-redis") and (match := _MAJOR_AND_MINOR.match(client.lib_version)):
+        for release, known in _GO_REDIS_VERSIONS:
+            if (int(match[1]), int(match[2])) < release:
+                return min(known, version or known)
+    return version
+
+
+def add_reply_changes(groups: Iterable[CommandGroup]) -> None:
+    """Make each command in `groups` that declares a `NewReply` reply as the version that applies to its client."""
+    for group in groups:
+        for parent in group.commands:
+            for command in (parent, *parent.subcommands.values()):
+                if changes := [change for change in reversed(command.changes) if isinstance(change, NewReply)]:
+                    command.handler = _add_reply_conversion(command.handler, changes)
+
+
+def _add_reply_conversion(handler: Handler, changes: list[NewReply]) -> Handler:
+    """Return `handler` with a last step that undoes those of `changes`, newest first, that the client must not see."""
+
+    @wraps(handler)
+    def handle_and_convert(ctx: Context, args: Args) -> Reply:
+        reply, version = handler(ctx, args), _choose_reply_version(ctx)
+        for change in changes:
+            if is_later(change.since, version):
+                reply = change.undo(reply)
+        return reply
+
+    return handle_and_convert
+
+
+# A command in one version ---------------------------------------------------------------------------------------------
+
+
+def _list_later_changes(command: Command, version: Version) -> list[Change]:
+    """Return the changes of `command` that `version` does not have."""
+    return [change for change in command.changes if is_later(change.since, version)]
+
+
+def _list_markers(changes: Iterable[Change]) -> list[bytes]:
+    """Return the markers (see `NewUsage`) of the requests to which `changes` may apply. b"" stands for all requests."""
+    markers: list[str] = []
+    for change in changes:
+        if isinstance(change, NewOptions):
+            markers += change.tokens.split()
+        elif not isinstance(change, NewArity):
+            markers.append(change.marker if isinstance(change, NewUsage) else "")
+    return [marker.encode() for marker in markers]
+
+
+def _format_error(template: str, args: Args, option: bytes = b"") -> CommandError:
+    """Return the error `template` with the names of the request `args`, and the rejected `option`, filled in."""
+    names = {"command": args[0].upper(), "subcommand": b"".join(args[1:2]), "option": option}
+    return CommandError(template.format(**{name: format_c_string(text, 128) for name, text in names.items()}))
+
+
+def _reject_later_arguments(command: Command, changes: list[NewOptions | NewUsage], args: Args) -> None:
+    """Raise CommandError, with an older server's text, if the request `args` uses one of the `changes` of `command`."""
+    matches = match_request(command.syntax, 1 + command.name.count("|"), args, set(command.find_key_positions(args)))
+    for change in changes:
+        if isinstance(change, NewUsage):
+            if change.is_used(matches):
+                raise _format_error(change.error, args)
+        elif token := next((token for token in change.tokens.split() if token in matches), ""):
+            raise _format_error(change.error, args, matches[token][0])
+
+
+def _add_argument_check(command: Command, changes: list[NewOptions | NewUsage]) -> Handler:
+    """Return the handler of `command` with a first step that rejects `changes`.
+
+    As in Redis, such a request is queued in MULTI, and fails when it runs.
+    """
+    handler, markers = command.handler, _list_markers(changes)
+    words = frozenset(marker for marker in markers if marker[:1].isalpha())
+    endings = tuple(set(markers) - words)
+
+    @wraps(handler)
+    def check_and_handle(ctx: Context, args: Args) -> Reply:
+        for arg in args:
+            if (len(arg) <= _MARKER_LENGTH_MAX and arg.upper() in words) or arg.endswith(endings):
+                if get_client_version(ctx) is not None:
+                    _reject_later_arguments(command, changes, args)
+                break
+        return handler(ctx, args)
+
+    return check_and_handle
+
+
+def _add_subcommand_error(handler: Handler) -> Handler:
+    """Return a container's `handler` for Redis 6.2, in which it also gets the requests with an invalid subcommand."""
+
+    @wraps(handler)
+    def reject_or_handle(ctx: Context, args: Args) -> Reply:
+        if len(args) > 1:
+            raise _format_error(SUBCOMMAND_ERROR_OF_6_2, args)
+        return handler(ctx, args)
+
+    return reject_or_handle
+
+
+@cache
+def _adapt_command(command: Command, version: Version) -> Command:
+    """Return the command that runs in place of `command` under `version`. It is `command` itself if nothing differs."""
+    subcommands = {name: _adapt_command(subcommand, version) for name, subcommand in command.subcommands.items()}
+    changes = [change for change in _list_later_changes(command, version) if isinstance(change, (NewOptions, NewUsage))]
+    handler, flags = _add_argument_check(command, changes) if changes else command.handler, command.flags
+    if subcommands and version < REDIS_7:
+        handler, flags = _add_subcommand_error(handler), flags | Flag.LOADING | Flag.STALE
+    if handler is command.handler and subcommands == command.subcommands:
+        return command
+    return replace(command, handler=handler, flags=flags, subcommands=subcommands, histogram=None)
+
+
+@cache
+def _describe_command(command: Command, version: Version) -> Command | None:
+    """Return a copy of `command` with the metadata that it has in `version`, or None if that does not have it."""
+    if is_later(command.redis_since or command.since, version) or (
+        command.group == "module" and is_later(MODULES_SINCE, version)
+    ):
+        return None
+    changes = _list_later_changes(command, version)
+    described = replace(
+        command,
+        as_of=version,
+        arity=next((change.before for change in changes if isinstance(change, NewArity)), command.arity),
+        history=tuple(entry for entry in command.history if not is_later(entry[0], version)),
+        deprecated_since="" if is_later(command.deprecated_since or "0.0", version) else command.deprecated_since,
+        subcommands={
+            name: entry
+            for name, subcommand in command.subcommands.items()
+            if (entry := _describe_command(subcommand, version))
+        },
+    )
+    return _merge_subcommands(described) if described.subcommands and version < REDIS_7 else described
+
+
+def _merge_subcommands(container: Command) -> Command:
+    """Return `container` with the flags, categories and keys of its subcommands, which had no metadata before Redis 7."""
+    parts = [subcommand for name, subcommand in container.subcommands.items() if name != b"help"]
+    flags = reduce(or_, (part.flags for part in parts)) & ~Flag.FAST
+    has_keys = [bool(part.keys) for part in parts]
+    return replace(
+        container,
+        flags=flags | Flag.MOVABLEKEYS if any(has_keys) and not all(has_keys) else flags,
+        keys=parts[0].keys if all(has_keys) else (),
+        acl=tuple(dict.fromkeys(name for part in parts for name in part.acl)),
+    )
+
+
+class EmulatedCommandTable(CommandTable):
+    """The command table of a node that emulates the Redis `version`."""
+
+    version: Version
+
+    def __init__(self, groups: Iterable[CommandGroup], version: Version) -> None:
+        """Index the commands of all `groups`, each adapted to `version`."""
+        self.version = version
+        adapted = CommandGroup("all")
+        adapted.commands.extend(_adapt_command(command, version) for group in groups for command in group.commands)
+        super().__init__([adapted])
+
+    def describe(self, command: Command) -> Command | None:
+        """Return `command` with the metadata that it has in the version, or None if that does not have it."""
+        return _describe_command(command, self.version)
+
+    def list_markers(self, command: Command) -> list[bytes]:
+        """Return the markers (see `NewUsage`) of the requests that the native handler of `command` must leave to Python."""
+        return _list_markers(_list_later_changes(command, self.version))
+
+    def resolve_in_version(self, args: Args) -> Command:
+        """Like `resolve`, but only for what the version has. The caller must check the arity of the result.
+
+        A request with an arity that is invalid only in this version gets the description, with which that check fails.
+        """
+        command = self.find(args[0])
+        if command is None or not self._accepts(command):
+            raise self.make_unknown_command_error(args)
+        if command.subcommands and len(args) > 1:
+            subcommand = command.subcommands.get(args[1].lower())
+            if subcommand is None or not self._accepts(subcommand):
+                if self.version < REDIS_7:
+                    return command
+                raise unknown_subcommand_error(args)
+            if self.version < REDIS_7 and not self._has_valid_arity(subcommand, args):
+                return command
+            command = subcommand
+        described = self.describe(command)
+        return described if described and described.arity != command.arity and not described.allows(args) else command
+
+    def _accepts(self, command: Command) -> bool:
+        """Return whether clients may send `command`."""
+        return command.is_always_accepted or self.describe(command) is not None
+
+    def _has_valid_arity(self, command: Command, args: Args) -> bool:
+        """Return whether `command` takes as many arguments in the version as the request `args` has."""
+        return (self.describe(command) or command).allows(args)
+
+    def _needs_resolving(self, command: Command) -> bool:
+        """Return whether `command` has subcommands, is missing from the version, or has another arity there."""
+        described = self.describe(command)
+        return bool(command.subcommands) or described is None or described.arity != command.arity
+
+    def make_unknown_command_error(self, args: Args) -> CommandError:
+        """Return the version's "unknown command" error."""
+        name = format_c_string(args[0], 128)
+        if self.version >= (8, 6) and len(args) == 1:
+            return CommandError(f"ERR unknown command '{name}'")
+        if self.version >= REDIS_7:
+            return super().make_unknown_command_error(args)
+        quoted_args = ""
+        for arg in args[1:]:
+            if len(quoted_args) >= 128:
+                break
+            quoted_args += f"`{format_c_string(arg, 128 - len(quoted_args))}`, "
+        return CommandError(f"ERR unknown command `{name}`, with args beginning with: {quoted_args}")

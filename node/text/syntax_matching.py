@@ -1,0 +1,114 @@
+"""Matches a request with the argument tree of its syntax line, to tell options from keys and values that look like them.
+
+It validates nothing, and stops at the first argument that does not fit. As in Redis, options may come in any order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Sequence
+
+from msgspec.structs import replace
+
+from hashslot.node.text.command_syntax import Argument, parse_syntax
+
+Matches = dict[str, list[bytes]]
+"""The arguments of a request as sent, by the token ("NX") or the name ("key") that they have in the syntax line."""
+
+
+def match_request(syntax: str, words: int, args: Sequence[bytes], key_positions: Container[int]) -> Matches:
+    """Return the arguments of the request `args` by their place in `syntax`, whose first `words` words name the command."""
+    arguments = parse_syntax(syntax, words)
+    matcher = _RequestMatcher(args, key_positions, {token.encode() for token in list_tokens(arguments)})
+    matcher.match_sequence(arguments, words)
+    return matcher.matches
+
+
+def list_tokens(arguments: Iterable[Argument]) -> list[str]:
+    """Return the tokens of `arguments`, at any depth."""
+    return [token for argument in arguments for token in (argument.token, *list_tokens(argument.arguments)) if token]
+
+
+def omit_tokens(arguments: Iterable[Argument], tokens: Container[str]) -> list[Argument]:
+    """Return `arguments` without those that one of `tokens` introduces, and without the groups that become empty."""
+    kept = []
+    for argument in arguments:
+        children = omit_tokens(argument.arguments, tokens)
+        if argument.token not in tokens and (children or not argument.arguments):
+            kept.append(replace(argument, arguments=children))
+    return kept
+
+
+def _starts_with_token(argument: Argument) -> bool:
+    """Return whether every form of `argument` starts with a token."""
+    if argument.token or not argument.arguments:
+        return bool(argument.token)
+    return all(map(_starts_with_token, argument.arguments if argument.type == "oneof" else argument.arguments[:1]))
+
+
+class _RequestMatcher:
+    """Each `match` method takes an index in the request, and returns the index after its match, or 0 if there is none."""
+
+    def __init__(self, args: Sequence[bytes], key_positions: Container[int], tokens: Container[bytes]) -> None:
+        """Prepare to match `args`. A list of keys ends with `key_positions`, and any other list at one of `tokens`."""
+        self._args, self._key_positions, self._tokens = args, key_positions, tokens
+        self.matches: Matches = {}
+
+    def match_sequence(self, arguments: Iterable[Argument], index: int) -> int:
+        """Match `arguments`: the positional ones in order, and the options between them in any order."""
+        options: list[Argument] = []
+        for argument in arguments:
+            if argument.optional or _starts_with_token(argument):
+                options.append(argument)
+                continue
+            index, options = self._match_options(options, index), []
+            index = index and self._match_argument(argument, index)
+            if not index:
+                return 0
+        return self._match_options(options, index)
+
+    def _match_options(self, options: list[Argument], index: int) -> int:
+        """Match `options` in any order: the optional ones any number of times, and each of the others once."""
+        while True:
+            for option in options:
+                if (end := self._match_argument(option, index)) > index:
+                    index, options = end, [other for other in options if other.optional or other is not option]
+                    break
+            else:
+                return index if all(option.optional for option in options) else 0
+
+    def _match_argument(self, argument: Argument, index: int) -> int:
+        """Match the token of `argument` and its value, with the repetitions of that."""
+        args = self._args
+        if argument.token:
+            if index >= len(args) or not _is_token(args[index], (argument.token.encode(),)):
+                return 0
+            self.matches.setdefault(argument.token, []).append(args[index])
+            index += 1
+        if argument.type == "pure-token":
+            return index
+        index = self._match_value(argument, index)
+        while index and argument.multiple and self._continues_list(argument, index):
+            index = self._match_value(argument, index)
+        return index
+
+    def _continues_list(self, argument: Argument, index: int) -> bool:
+        """Return whether the request has another value of the repeatable `argument` at `index`."""
+        if argument.type == "key":
+            return index in self._key_positions
+        return index < len(self._args) and not _is_token(self._args[index], self._tokens)
+
+    def _match_value(self, argument: Argument, index: int) -> int:
+        """Match what follows the token of `argument`: one value, a block, or the longest of its alternatives."""
+        if argument.type == "block":
+            return self.match_sequence(argument.arguments, index)
+        if argument.type == "oneof":
+            return max(self._match_argument(alternative, index) for alternative in argument.arguments)
+        if index >= len(self._args):
+            return 0
+        self.matches.setdefault(argument.name, []).append(self._args[index])
+        return index + 1
+
+
+def _is_token(arg: bytes, tokens: Container[bytes]) -> bool:
+    """Return whether `arg` is one of the upper-case `tokens`, ignoring case. A long value is not copied."""
+    return arg[:64].upper() in tokens
