@@ -24,6 +24,7 @@ _LAZY_COMMANDS = {
     "aof": "hashslot.cli.aof",
     "cluster": "hashslot.admin.cli",
     "lab": "hashslot.lab.cli",
+    "plan": "hashslot.plan.cli",
     "rdb": "hashslot.cli.rdb",
     "simulate": "hashslot.simulation.cli",
     "verify": "hashslot.verify.cli",
@@ -92,6 +93,7 @@ def main() -> None:
       hashslot cluster --help         create, check, repair, grow and shrink running clusters
       hashslot aof check PATH         check an append-only file for corruption
       hashslot rdb info dump.rdb      summarize an RDB file from hashslot, Redis or Valkey
+      hashslot plan monitor.log       will your workload run on a cluster, and on how many shards?
       hashslot simulate               simulate failures and rebalancing
       hashslot verify                 inject faults, and check for lost writes and stale reads
 

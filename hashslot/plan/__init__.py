@@ -1,1 +1,60 @@
-"""Read an application's workload, and replay it on a cluster. `sources.py` is the reader, and `replay.py` the replayer."""
+"""Plan a cluster for an application's own workload. docs/plan.md describes the sources and the report.
+
+Example:
+    from hashslot import plan
+
+    report = plan.run("shop.log", "dump.rdb", shards=[3, 5], tags=["user:{*}:*"])  # a notebook displays it
+    assert report.runs_on_cluster, report.text()
+    report.layouts[0].busiest_to_mean
+
+Other modules are imported on first use, because `hashslot --help` imports this package.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
+
+from hashslot.plan.options import DEFAULT_MONITOR_S, DEFAULT_SHARDS, PlanError
+
+if TYPE_CHECKING:
+    from hashslot.client.options import ConnectOptions
+    from hashslot.plan.report import PlanReport
+
+
+def run(
+    *sources: str | os.PathLike[str],
+    shards: int | Iterable[int] = DEFAULT_SHARDS,
+    tags: str | Iterable[str] = (),
+    monitor_s: float = DEFAULT_MONITOR_S,
+    connect_options: ConnectOptions | None = None,
+    on_progress: Callable[[str, float | None], None] | None = None,
+) -> PlanReport:
+    """Read `sources` as one workload, and report whether it runs on a cluster, what would fix it, and each shard's load.
+
+    Args:
+        sources: MONITOR logs, key lists, RDB files, AOFs, saved slot statistics, or running servers (HOST:PORT, or a
+            `redis://` or `rediss://` URL with a login).
+        shards: The numbers of shards to compare.
+        tags: Report as if keys had these hash tags, such as "user:{*}:*".
+        monitor_s: How long to run MONITOR on a running server, which slows it down. With 0, only its keys are measured.
+        connect_options: The login and TLS options for running servers.
+        on_progress: Receives the name of a source and the fraction that has been read, or None if that is unknown.
+
+    Raises: PlanError if a source cannot be read or understood, or an argument is invalid.
+    """
+    from hashslot.plan.analysis import analyze_sources
+    from hashslot.plan.sources import WorkloadSource
+
+    return analyze_sources(
+        [
+            WorkloadSource(name, connect_options=connect_options, monitor_s=monitor_s, on_progress=on_progress)
+            for name in sources
+        ],
+        [shards] if isinstance(shards, int) else list(shards),
+        [tags] if isinstance(tags, str) else list(tags),
+    )
+
+
+__all__ = ["PlanError", "run"]

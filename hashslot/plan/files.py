@@ -18,7 +18,7 @@ from hashslot.plan.records import PlanError
 
 STANDARD_INPUT = "-"
 BLOCK_BYTES = 1 << 18
-_DECOMPRESSORS = {b"\x1f\x8b": "gzip", b"BZh91AY": "bz2", b"\xfd7zXZ\0": "lzma"}
+_DECOMPRESSORS = {b"\x1f\x8b": "gzip", **{b"BZh%d1AY" % level: "bz2" for level in range(1, 10)}, b"\xfd7zXZ\0": "lzma"}
 """The first bytes of a compressed file -> the module that reads it."""
 _OTHER_COMPRESSORS = {b"\x28\xb5\x2f\xfd": "zstd -dc", b"\x04\x22\x4d\x18": "lz4 -dc", b"PK\x03\x04": "unzip -p"}
 

@@ -25,8 +25,10 @@ _KEY_COLUMNS = ("key", "keys", "key name", "keyname")
 _COUNT_COLUMNS = ("count", "counts", "requests", "hits", "calls", "accesses", "frequency", "freq", "weight", "n")
 _SIZE_COLUMNS = ("size", "bytes", "memory", "size in bytes")
 _DELIMITERS = ("\t", ",", ";", "|", " ")
-_QUOTED = re.compile(rb' *(?:\d+\) )?"(.*")\s*')
+_QUOTED = re.compile(rb' *(?:\d+\) )?(".*")\s*')
 _COUNT_FIRST = re.compile(rb" *(\d+) (.+)")
+_ANY_NUMBER = rb'"?[-+]?\d[\d., \x27\xc2\xa0\xe2\x80\xaf]{0,24}(?:[eE][-+]\d+)?"?'
+"""A number as any program may write it. Only plain ones are accepted, but the others must not be taken for keys."""
 _CONTROL_BYTES = bytes(set(range(32)) - set(b"\t"))
 _USE_HEADER = "If each line is a key, add a first line that says: key"
 
@@ -58,7 +60,7 @@ def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     if _holds_for_most(lines, lambda line: b" " in line and find_command(line.replace(b'"', b"").split() or [b""])):
         raise PlanError(f"{first} is a command without MONITOR's time and client. Record with `redis-cli monitor > FILE`.")
     for delimiter in _DELIMITERS:
-        ends_in_number = re.compile(rb"""\S *%b *"?[-+]?\d[\d.,' ]*"?[\s,;]*$""" % re.escape(delimiter.encode()))
+        ends_in_number = re.compile(rb"\S *%b *%b[\s,;]*$" % (re.escape(delimiter.encode()), _ANY_NUMBER))
         if _holds_for_most(lines, ends_in_number.search):
             return _detect_counts(lines, delimiter, first)
     if _holds_for_most(lines, _QUOTED.fullmatch):
@@ -121,7 +123,7 @@ def _detect_counts(lines: Sequence[bytes], delimiter: str, first: str) -> KeyLis
     keys = [line.rpartition(delimiter.encode())[0] for line in lines]
     if delimiter in " |" and len(set(keys)) < len(keys):
         raise PlanError(f"{first} may be a key, or a key and its count. For counts, write key,count. {_USE_HEADER}")
-    has_header = re.fullmatch(rb"[^%b]+%b[^\d]+" % ((re.escape(delimiter.encode()),) * 2), lines[0])
+    has_header = lines[0].decode("latin-1").rpartition(delimiter)[2].strip(' "').lower() in _COUNT_COLUMNS
     return KeyListForm("key list with counts", _Columns(delimiter, 2, 0, 1, None).parse, lines[0] if has_header else None)
 
 
@@ -135,7 +137,7 @@ def _parse_bare(line: bytes) -> list[KeyCount]:
 def _parse_quoted(line: bytes) -> list[KeyCount]:
     """Return one request for the quoted key on `line`."""
     match = _QUOTED.fullmatch(line)
-    if match is None or len(keys := split_quoted(match[1])) != 1:
+    if match is None or len(keys := split_quoted(match[1])[1]) != 1:
         raise ValueError("Expected one key in double quotes, as on the other lines.")
     return [KeyCount(keys[0], 1)]
 

@@ -50,7 +50,7 @@ def parse_server_address(text: str, options: ConnectOptions) -> tuple[HostPort, 
             raise ValueError(f"{url.scheme}:// is not supported")
         host = HostPort(url.hostname or "127.0.0.1", url.port or 6379)
     except ValueError as error:
-        raise PlanError(f"Invalid address: {error}. Use HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT.") from None
+        raise PlanError(f"{error}. Give a file, HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT.") from None
     user, password = unquote(url.username or "") or options.user, unquote(url.password or "") or options.password
     tls = options.tls or (TlsOptions() if url.scheme == "rediss" else None)
     return host, replace(options, user=user, password=password, tls=tls)

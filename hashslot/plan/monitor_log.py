@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import re
+from codecs import escape_decode
 from collections.abc import Iterator, Sequence
 
 from hashslot.node.text.encodings import explain_invisible_character
@@ -20,6 +21,7 @@ _CLIENT_LINE = re.compile(
 )
 """The lines that redis-cli and valkey-cli print themselves."""
 _REFUSAL = re.compile(rb"(\(error\) |-)?(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR|AUTH failed:|Could not connect) ")
+_LINE_START = re.compile(rb"\+?\d+(\.\d*( \[|\s*$)|$)")
 _INVALID_ESCAPE = re.compile(rb"\\[^xnrtab]")
 _MAX_ORIGINS = 50_000
 _MAX_SHOWN_BYTES = 40
@@ -41,16 +43,16 @@ def parse_monitor_log(lines: Iterator[bytes], notes: list[str]) -> Iterator[Logg
     origins: dict[bytes, tuple[int, bytes]] = {}
     request = None
     for number, line in enumerate(lines, 1):
-        head, _, quoted = line.partition(b'] "')
-        stamp, _, origin = head.partition(b" [")
         try:
+            head, args = split_quoted(line)
+            stamp, _, origin = head.partition(b" [")
             database, client = origins.get(origin) or _parse_origin(origin, origins)
-            request = LoggedRequest(number, float(stamp), database, client, split_quoted(quoted))
+            request = LoggedRequest(number, float(stamp), database, client, args)
         except ValueError:
             if _CLIENT_LINE.fullmatch(line.strip()):
                 continue
             # Stopping redis-cli can cut off the line that it is writing.
-            if request is not None and stamp.lstrip(b"+")[:1].isdigit() and next(lines, None) is None:
+            if request is not None and _LINE_START.match(line) and next(lines, None) is None:
                 notes.append(f"the last line, {number:,}, is incomplete and was left out")
                 return
             raise PlanError(_explain_line(number, line)) from None
@@ -58,12 +60,12 @@ def parse_monitor_log(lines: Iterator[bytes], notes: list[str]) -> Iterator[Logg
 
 
 def _parse_origin(origin: bytes, known: dict[bytes, tuple[int, bytes]]) -> tuple[int, bytes]:
-    """Return the database and the client in `origin`, such as `0 127.0.0.1:50092`, and add them to `known`.
+    """Return the database and the client in `origin`, such as "0 127.0.0.1:50092] ", and add them to `known`.
 
     Raises: ValueError if it has another form.
     """
-    database, _, client = origin.partition(b" ")
-    if not database.isdigit() or not client:
+    database, _, client = origin.removesuffix(b"] ").partition(b" ")
+    if not database.isdigit() or not client or not origin.endswith(b"] "):
         raise ValueError(origin)
     if len(known) >= _MAX_ORIGINS:
         known.clear()
@@ -71,25 +73,24 @@ def _parse_origin(origin: bytes, known: dict[bytes, tuple[int, bytes]]) -> tuple
     return known[origin]
 
 
-def split_quoted(text: bytes) -> list[bytes]:
-    """Return the arguments in `text`, which are quoted as by Redis, except that the first quote is missing.
+def split_quoted(text: bytes) -> tuple[bytes, list[bytes]]:
+    """Return what precedes the first quote in `text`, and the arguments from there on, which are quoted as by Redis.
 
     This is many times faster than `split_arguments`, which also accepts bare arguments and goes byte by byte.
 
-    Raises: ValueError if the quotes or escapes are invalid.
+    Raises: ValueError if there is no argument, or the quotes or escapes are invalid.
     """
     has_escapes = 92 in text  # 92 is the backslash.
     if has_escapes:
         text = text.replace(b"\\\\", b"\\x5c").replace(b'\\"', b"\\x22")
-    args = text.split(b'" "')
-    args[-1], quote, rest = args[-1].partition(b'"')
-    if not quote or text.count(34) != 2 * len(args) - 1 or (rest and rest.strip() not in (b"", b"^C")):
-        raise ValueError("unbalanced quotes")
+    parts = text.split(b'"')
+    if 2 * parts[2:-1:2].count(b" ") + 3 != len(parts) or (parts[-1] and parts[-1].strip() not in (b"", b"^C")):
+        raise ValueError("Expected arguments in double quotes.")
     if not has_escapes:
-        return args
+        return parts[0], parts[1::2]
     if _INVALID_ESCAPE.search(text):
-        raise ValueError("invalid escape")
-    return [arg.decode("unicode_escape").encode("latin-1") if 92 in arg else arg for arg in args]
+        raise ValueError("It has an invalid escape.")
+    return parts[0], [escape_decode(arg)[0] if 92 in arg else arg for arg in parts[1::2]]
 
 
 def _explain_line(number: int, line: bytes) -> str:

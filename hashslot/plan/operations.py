@@ -53,6 +53,15 @@ class LoggedOperation(Struct, gc=False):
         """The number of requests that the client sent. A transaction has MULTI and EXEC besides its commands."""
         return len(self.parts or ()) + 2 if self.name == "multi" else 1
 
+    def list_used_keys(self) -> list[bytes]:
+        """Return each key once: those that the client has named, and then any others that a script has used."""
+        if not self.parts:
+            return list(dict.fromkeys(self.keys))
+        used = list(self.keys)
+        for part in self.parts:
+            used += part.list_used_keys() if part.parts else part.keys
+        return list(dict.fromkeys(used))
+
     def flatten(self) -> list[LoggedOperation]:
         """Return this operation, followed by all commands that ran as part of it."""
         found = [self]
@@ -97,10 +106,15 @@ def group_operations(
         command = commands.get(args[0]) or find_command(args)
         if command is None:
             operation = LoggedOperation(record, None, "", [])
-        elif len(args) < command.min_args and command.key_index:
+        elif 0 < (index := command.key_index) < len(args):
+            operation = LoggedOperation(record, command, command.name, [args[index]])
+            if script is None and not transactions.open:  # The most common case.
+                yield operation
+                continue
+        elif index and len(args) < command.min_args:
             raise PlanError(f"line {record.line:,} has too few arguments for {command.name.upper()}, so no server ran it.")
         else:
-            operation = LoggedOperation(record, command, command.name, command.get_keys(args) if command.key_index else [])
+            operation = LoggedOperation(record, command, command.name, command.get_keys(args) if index else [])
         if script is not None:
             if record.client == SCRIPT_CLIENT:
                 assert script.parts is not None

@@ -45,7 +45,7 @@ KINDS = {
     ),
     SINGLE_NODE: ProblemKind(
         "Commands that would reach only one node",
-        "Send such commands to every primary. Many cluster clients can do that for you.",
+        "Send {commands} to every primary, and combine the replies.",
     ),
     UNDECLARED_IN_SLOT: ProblemKind(
         "Scripts that use undeclared keys in their own slot, which is safe except while that slot moves", "", True
@@ -61,14 +61,15 @@ Finding = tuple[str, LoggedOperation, Sequence[bytes]]
 """The kind of a problem, the operation or the part of it that has it, and the keys concerned."""
 
 
-def find_problems(operation: LoggedOperation, find_slot: Callable[[bytes], int]) -> list[Finding]:
-    """Return the problems of `operation`, if keys are placed by `find_slot`. Each kind occurs at most once."""
-    commands = operation.flatten()
-    used = [key for command in commands for key in command.keys] if operation.parts else operation.keys
+def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Callable[[bytes], int]) -> list[Finding]:
+    """Return the problems of `operation`, if keys are placed by `find_slot`. Each kind occurs at most once.
+
+    `used` are its keys, including those that its scripts have not declared.
+    """
     found: dict[str, Finding] = {}
     if kind := _find_slot_problem(operation, used, find_slot):
         found[kind] = kind, operation, [*used, *operation.watched]
-    for command in commands:
+    for command in operation.flatten():
         if not command.keys:
             if command.command is None:
                 found.setdefault(UNKNOWN_COMMAND, (UNKNOWN_COMMAND, command, ()))
@@ -82,7 +83,7 @@ def find_problems(operation: LoggedOperation, find_slot: Callable[[bytes], int])
 
 
 def _find_slot_problem(operation: LoggedOperation, used: Sequence[bytes], find_slot: Callable[[bytes], int]) -> str:
-    """Return the kind of problem that the slots of `operation` cause, or "". `used` includes the keys of its scripts."""
+    """Return the kind of problem that the slots of `operation` cause, or ""."""
     slots = set(map(find_slot, operation.keys))
     if len(slots) > 1:
         return CROSS_SLOT

@@ -1,18 +1,15 @@
-"""The records that a workload source yields, its errors, and how keys are shown. No I/O."""
+"""The records that a workload source yields, its error, and how keys are shown. No I/O."""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
 from hashslot.node.persistence.records import FunctionRecord
+from hashslot.plan.options import PlanError as PlanError
 
 SCRIPT_CLIENT = b"lua"
 """What MONITOR shows in place of the client's address if a script runs the command."""
 _MAX_SHOWN_BYTES = 80
-
-
-class PlanError(Exception):
-    """A source cannot be read, or an option is invalid. The message names the source and line, and says what to do."""
 
 
 class LoggedRequest(Struct, gc=False):

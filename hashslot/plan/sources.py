@@ -26,10 +26,10 @@ from hashslot.plan.files import STANDARD_INPUT, convert_to_utf8, read_blocks, sp
 from hashslot.plan.key_list import detect_key_list, parse_key_list
 from hashslot.plan.live import parse_server_address, read_server
 from hashslot.plan.monitor_log import is_monitor_log, parse_monitor_log
+from hashslot.plan.options import DEFAULT_MONITOR_S
 from hashslot.plan.records import PlanError, SourceRecord
 from hashslot.plan.slot_statistics import parse_slot_statistics
 
-DEFAULT_MONITOR_S = 10.0
 AOF = "AOF"
 _SAMPLE_LINES = 200
 _MAX_STATISTICS_BYTES = 1 << 24

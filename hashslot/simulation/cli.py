@@ -193,8 +193,9 @@ def _print_report(report: Report) -> None:
     console.print(table)
     for line in _format_events(report):
         print_line(line)
-    for run in report.runs[:_MAX_RUNS_WITH_TEXT]:
-        for line in (line for text in run.figures.values() if isinstance(text, str) for line in text.splitlines()):
+    texts = [text for run in report.runs[:_MAX_RUNS_WITH_TEXT] for text in run.figures.values() if isinstance(text, str)]
+    for text in dict.fromkeys(texts):
+        for line in text.splitlines():
             excess = len(line) - _MAX_LINE_LENGTH
             print_line(
                 line if excess <= 0 else f"{line[:_MAX_LINE_LENGTH]} ... {excess:,} more characters (-o FILE.jsonl has all)"

@@ -1,24 +1,111 @@
-"""Key sets for scenarios: generated, read from a file, or returned by a user's function. Performs I/O: reads files.
+"""Key sets for scenarios: generated, read from a source, or returned by a user's function. Performs I/O: files, sockets.
 
 Each key has a weight. A key that occurs twice in the input is requested twice as often.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import cached_property
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from hashslot.plan.options import DEFAULT_MONITOR_S, PlanError, format_monitor_warning
 from hashslot.released.scenario_files import execute_user_file
 from hashslot.simulation.values import ScenarioError
 
-MAX_FILE_BYTES = 1 << 28
+if TYPE_CHECKING:
+    from hashslot.plan.workload import WorkloadTotals
+
 ZIPF_EXPONENT = 1.0
 KEYS_PER_TAG = 10
 GENERATED_KEY_SETS = ("uniform", "zipf", "tagged")
-_BYTE_ORDER_MARKS = ((b"\xff\xfe", "utf-16"), (b"\xfe\xff", "utf-16"), (b"\xef\xbb\xbf", "utf-8-sig"))
+
+
+class KeySource:
+    """A source of `hashslot plan`, such as a MONITOR log, as the value of a scenario's parameter.
+
+    It is read only once. Being callable, it keeps all runs in this process, and results show its `__name__`.
+    """
+
+    def __init__(self, name: str) -> None:
+        """Prepare to read the file or server `name`.
+
+        Raises: ScenarioError if it is neither.
+        """
+        from hashslot.plan.sources import WorkloadSource
+
+        with convert_plan_errors():
+            self._source = WorkloadSource(name)
+        self.__name__ = self._source.name
+
+    @cached_property
+    def workload(self) -> WorkloadTotals:
+        """The source's totals. Raises: ScenarioError if it cannot be read or understood."""
+        from hashslot.plan.tags import TagRules
+        from hashslot.plan.workload import WorkloadTotals
+
+        if self._source.is_server:
+            print(format_monitor_warning(DEFAULT_MONITOR_S), file=sys.stderr)
+        workload = WorkloadTotals(TagRules())
+        with convert_plan_errors():
+            workload.add_source(self._source)
+        return workload
+
+    @cached_property
+    def description(self) -> str:
+        """The source's format, its numbers of requests and keys, and its hottest keys and hash tags."""
+        from hashslot.plan.analysis import build_report, summarize_source
+        from hashslot.plan.text_report import format_limits, format_sources
+
+        with convert_plan_errors():
+            report = build_report(self.workload, [summarize_source(self._source)], [1])
+        return "\n".join([*format_sources(report), *format_limits(report)])
+
+    @cached_property
+    def _weights(self) -> dict[bytes, float]:
+        """The result of calling this source."""
+        table = self.workload.keys
+        usages = table.usage if table.is_exact else table.draw_representatives(table.sum_slots())
+        for metric in ("requests", "memory"):
+            if any(getattr(usage, metric) for usage in usages.values()):
+                return {key: float(getattr(usage, metric)) for key, usage in usages.items()}
+        raise ScenarioError(f"No keys found in {self.__name__}. Give a MONITOR log, a list of keys or an RDB file.")
+
+    def __call__(self) -> Mapping[bytes, float]:
+        """Return the requests of each key, or its memory if there are none. A sample stands for very many keys.
+
+        Raises: ScenarioError if the source cannot be read, or names no key.
+        """
+        return self._weights
+
+
+@contextmanager
+def convert_plan_errors() -> Iterator[None]:
+    """Raise a ScenarioError in place of any PlanError, with the same message."""
+    try:
+        yield
+    except PlanError as error:
+        raise ScenarioError(str(error)) from None
+
+
+def wrap_key_source(keys: Any) -> Any:
+    """Return the value of a parameter `keys` as a `KeySource` if it names a file or a server, and otherwise as it is."""
+    is_source = isinstance(keys, str) and keys not in GENERATED_KEY_SETS and ".py:" not in keys
+    return _open_key_source(keys) if is_source else keys
+
+
+def _open_key_source(name: str) -> KeySource:
+    """Return the source `name`. Raises: ScenarioError, with everything that `keys` accepts, if there is none."""
+    try:
+        return KeySource(name)
+    except ScenarioError as error:
+        choices = f"{', '.join(GENERATED_KEY_SETS)}, a MONITOR log, a file with one key per line, or FILE.py:FUNCTION"
+        raise ScenarioError(f"{error} keys can be {choices}.") from None
 
 
 def zipf_weights(count: int, skew: float) -> list[float]:
@@ -33,11 +120,13 @@ def load_key_weights(source: str | Callable[[], Iterable[str | bytes]], count: i
 
     `source` is one of:
     - `uniform`, `zipf` or `tagged` (keys share hash tags of uneven popularity), which generate `count` keys;
-    - the path of a file with one key per line;
+    - a source of `hashslot plan`, such as a MONITOR log or a list of keys;
     - a function that returns keys, or its name as `FILE.py:FUNCTION`.
 
-    Raises: ScenarioError if the source does not exist, is empty or is too large.
+    Raises: ScenarioError if the source does not exist, is empty or is not understood.
     """
+    if isinstance(source, KeySource):
+        return source()
     if callable(source):
         return count_keys(source(), "the function")
     if source == "uniform":
@@ -50,23 +139,7 @@ def load_key_weights(source: str | Callable[[], Iterable[str | bytes]], count: i
         return {b"{user:%d:%d}:%d" % (seed, tag, index): 1.0 for index, tag in enumerate(drawn)}
     if ".py:" in source:
         return count_keys(load_function(source)(), source)
-    path = Path(source)
-    if not path.is_file():
-        choices = ", ".join(GENERATED_KEY_SETS)
-        raise ScenarioError(f"Unknown keys {source!r}. Use {choices}, a file with one key per line, or FILE.py:FUNCTION.")
-    if path.stat().st_size > MAX_FILE_BYTES:
-        raise ScenarioError(f"{source} is larger than {MAX_FILE_BYTES >> 20} MB. Use a sample of it (head -n 1000000).")
-    return count_keys(split_key_lines(path.read_bytes()), source)
-
-
-def split_key_lines(data: bytes) -> Iterable[bytes]:
-    """Yield the non-blank lines of a key file without their line endings. UTF-16 is converted to UTF-8."""
-    for mark, encoding in _BYTE_ORDER_MARKS:
-        if data.startswith(mark):
-            data = data.decode(encoding, "replace").encode()
-    for line in data.replace(b"\r\n", b"\n").replace(b"\r", b"\n").split(b"\n"):
-        if line.strip():
-            yield line
+    return _open_key_source(source)()
 
 
 def count_keys(keys: Iterable[str | bytes], source_name: str) -> Mapping[bytes, float]:
@@ -76,7 +149,7 @@ def count_keys(keys: Iterable[str | bytes], source_name: str) -> Mapping[bytes, 
     """
     counts = Counter(key if isinstance(key, bytes) else str(key).encode() for key in keys)
     if not counts:
-        raise ScenarioError(f"No keys found in {source_name}. A key file has one key per line.")
+        raise ScenarioError(f"No keys found in {source_name}. It must return at least one.")
     return {key: float(number) for key, number in counts.items()}
 
 

@@ -71,6 +71,8 @@ class Scenario:
     chart: ChartSpec = field(default_factory=ChartSpec)
     in_process: bool = False
     """Whether all runs must be done in the calling process."""
+    select_parameters: Callable[[dict[str, list[Any]], set[str]], None] | None = None
+    """Edits the values to simulate, given the names that the user has set: drops parameters that do not apply to them."""
 
     def __reduce__(self) -> tuple[type[Scenario], tuple[Any, ...]]:
         """Return the data that `pickle` stores for this scenario, leaving out functions that a user has written.
@@ -83,7 +85,8 @@ class Scenario:
             name: tuple(map(_name_if_callable, value)) if isinstance(value, tuple) else _name_if_callable(value)
             for name, value in self.defaults.items()
         }
-        return Scenario, (self.source, self.question, function, defaults, self.chart, self.in_process)
+        select = self.select_parameters if self.source in READY else None
+        return Scenario, (self.source, self.question, function, defaults, self.chart, self.in_process, select)
 
     @property
     def has_cluster(self) -> bool:
@@ -104,6 +107,8 @@ class Scenario:
             if not given_values:
                 raise ScenarioError(f"{given_name} has no value. Example: {given_name}={example}")
             resolved[name] = [coerce_parameter(name, value, example) for value in given_values]
+        if self.select_parameters is not None:
+            self.select_parameters(resolved, {resolve_name(name, list(self.defaults), "parameter") for name in given})
         return resolved
 
     def run_once(self, parameters: dict[str, Any], seed: int, *, record_timeline: bool = False) -> ScenarioRun:
@@ -185,7 +190,8 @@ def scenario_from_function(function: Callable[..., Any], module: Any = None, sou
         if name not in ("cluster", "seed"):
             defaults[name] = None if parameter.default is parameter.empty else parameter.default
     chart, in_process = ChartSpec(**getattr(module, "CHART", {})), getattr(module, "HERE", False)
-    return Scenario(source, docstring.split("\n")[0], function, defaults, chart, in_process)
+    select = getattr(module, "select_parameters", None)
+    return Scenario(source, docstring.split("\n")[0], function, defaults, chart, in_process, select)
 
 
 def _scenario_from_module(module: Any, source: str) -> Scenario:

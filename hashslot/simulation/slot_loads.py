@@ -1,4 +1,4 @@
-"""Per-slot load statistics of a real cluster, fetched with CLUSTER SLOT-STATS or read from a file.
+"""The load of each slot: fetched from a cluster with CLUSTER SLOT-STATS, or summed from a source of `hashslot plan`.
 
 Performs I/O: sockets and files.
 """
@@ -6,21 +6,24 @@ Performs I/O: sockets and files.
 from __future__ import annotations
 
 import json
-import os
 from dataclasses import dataclass, field
 from pathlib import Path
-from urllib.parse import unquote, urlsplit
 
-from hashslot.admin.connection import AdminError, parse_host_port
-from hashslot.admin.load_sampler import CPU_USEC, KEY_COUNT, merge_slot_metrics, query_slot_metrics
-from hashslot.admin.options import AUTH_VARIABLES
+from hashslot.admin.connection import AdminError
+from hashslot.admin.load_sampler import CPU_USEC, KEY_COUNT, MEMORY_BYTES, merge_slot_metrics, query_slot_metrics
 from hashslot.admin.remote_cluster import RemoteCluster
-from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.plan.live import is_cluster_node, parse_server_address
+from hashslot.plan.sources import get_default_connect_options
+from hashslot.plan.workload import SLOT_METRICS
 from hashslot.released.scenario_files import with_old_names
+from hashslot.simulation.keys import KeySource, convert_plan_errors
 from hashslot.simulation.values import ScenarioError
+
+STANDALONE = NodeId("standalone")
+"""The owner of all slots if the loads are not those of a cluster."""
 
 
 @with_old_names
@@ -35,8 +38,9 @@ class SlotLoads:
     costs: dict[str, list[int]] = field(default_factory=dict)
 
     def choose_default_metric(self) -> str:
-        """Return the most informative metric: CPU time if the cluster has counted it, otherwise the number of keys."""
-        return CPU_USEC if any(self.costs.get(CPU_USEC, ())) else KEY_COUNT
+        """Return the best metric: a cluster's CPU time, a log's requests or a data set's memory, or else keys."""
+        preferred = ("requests", MEMORY_BYTES) if STANDALONE in self.slots else (CPU_USEC,)
+        return next((metric for metric in preferred if any(self.costs.get(metric, ()))), KEY_COUNT)
 
 
 def save_slot_loads(path: Path, loads: SlotLoads) -> None:
@@ -53,51 +57,42 @@ def save_slot_loads(path: Path, loads: SlotLoads) -> None:
 
 
 def read_slot_loads(path: Path) -> SlotLoads:
-    """Read slot statistics from a file that `save_slot_loads` has written.
+    """Read the loads from a file that `save_slot_loads` has written, or from any other file that `hashslot plan` reads.
 
-    Raises: ScenarioError if the file has another format.
+    Raises: ScenarioError if the file is not understood.
     """
-    try:
-        document = json.loads(path.read_bytes())
-        slots = {
-            NodeId(node): [slot for first, last in ranges for slot in range(first, last + 1)]
-            for node, ranges in document["slots"].items()
-        }
-        costs = {name: [int(row.get(str(slot), 0)) for slot in range(SLOT_COUNT)] for name, row in document["costs"].items()}
-    except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
-        causes = {KeyError: f"{error} is missing", json.JSONDecodeError: str(error)}
-        cause = causes.get(type(error), "slots and costs must be whole numbers")
-        raise ScenarioError(
-            f"{path} has no slot statistics. Save those of a running cluster with save=FILE. ({cause})"
-        ) from None
-    return SlotLoads(slots, costs)
+    return _sum_source(KeySource(str(path)))
 
 
 def fetch_slot_loads(entry: str) -> SlotLoads:
-    """Fetch slot statistics from the cluster at `entry`: HOST:PORT, or a `redis://` or `rediss://` URL with credentials.
+    """Fetch the loads from the server at `entry`: HOST:PORT, or a `redis://` or `rediss://` URL with credentials.
 
-    Raises: ScenarioError if the address is invalid or the cluster cannot be queried.
+    A cluster is asked for its slot statistics. A standalone server has none, and is monitored.
+
+    Raises: ScenarioError if the address is invalid or the server cannot be queried.
     """
-    access = ConnectOptions(password=next((os.environ[name] for name in AUTH_VARIABLES if name in os.environ), ""))
-    if "://" in entry:
-        url = urlsplit(entry)
-        if url.scheme not in ("redis", "rediss"):
-            raise ScenarioError(f"Invalid cluster address {entry}. Use HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT.")
-        access = ConnectOptions(
-            unquote(url.username or ""),
-            unquote(url.password or "") or access.password,
-            tls=TlsOptions() if url.scheme == "rediss" else None,
-        )
-        entry = url.netloc.rpartition("@")[2]
+    with convert_plan_errors():
+        host, access = parse_server_address(entry, get_default_connect_options())
     try:
-        host = parse_host_port(entry)
-    except ValueError as error:
-        raise ScenarioError(str(error)) from None
-    try:
+        if not is_cluster_node(host, access):
+            return _sum_source(KeySource(entry if "://" in entry else str(host)))
         with RemoteCluster(host, access) as cluster:
             return _collect_slot_loads(cluster)
     except AdminError as error:
         raise ScenarioError(str(error)) from None
+
+
+def _sum_source(source: KeySource) -> SlotLoads:
+    """Return the loads of `source`. Unless it has saved statistics, all slots belong to `STANDALONE`."""
+    workload = source.workload
+    if workload.saved_statistics is not None:
+        saved = workload.saved_statistics
+        return SlotLoads({NodeId(node): owned for node, owned in saved.slots.items()}, saved.costs)
+    totals = workload.add_unnamed(workload.keys.sum_slots())
+    costs = {SLOT_METRICS.get(name, name): list(map(round, row)) for name, row in totals.items() if any(row)}
+    if not costs:
+        raise ScenarioError(f"No keys found in {source.__name__}. Give a MONITOR log, a list of keys or an RDB file.")
+    return SlotLoads({STANDALONE: list(range(SLOT_COUNT))}, costs)
 
 
 def _collect_slot_loads(cluster: RemoteCluster) -> SlotLoads:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from collections import Counter
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -14,8 +15,9 @@ from click.testing import CliRunner
 from hashslot.cluster.admin.load_plan import plan_by_load
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.simulate import run
 from hashslot.simulation.cli import simulate
-from hashslot.simulation.keys import load_key_weights, split_key_lines
+from hashslot.simulation.keys import load_key_weights
 from hashslot.simulation.placement import SCHEMES, HashedKeys, jump_hash
 from hashslot.simulation.ready import gossip, hot_key, placement, what_if
 from hashslot.simulation.scripted_cluster import ScriptedCluster
@@ -25,6 +27,7 @@ from tests.support.tools import ROOT
 from tests.support.up import UpProcess
 
 WORDS = ["user:1", "cafe\u0301", "{a}b", "two words"]
+ZIPF_KEYS = [f"user:{rank}" for rank in Random(1).choices(range(300), [(n + 1) ** -1.1 for n in range(300)], k=2000)]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -36,7 +39,8 @@ def test_key_files_load_in_every_encoding_and_line_ending(tmp_path: Path, encodi
 
 
 def test_keys_can_be_binary_or_come_from_a_function(tmp_path: Path) -> None:
-    assert list(split_key_lines(b"\xff\x00a\n\x80")) == [b"\xff\x00a", b"\x80"]
+    (tmp_path / "binary.txt").write_bytes(b"\xff\x00a\n\x80")
+    assert list(load_key_weights(str(tmp_path / "binary.txt"), 0, 1)) == [b"\xff\x00a", b"\x80"]
     text = "def some():\n    return ['a', b'b', 'a']\ndef last(key, nodes):\n    return nodes[-1]\n"
     (tmp_path / "own.py").write_text(text)
     assert load_key_weights(f"{tmp_path}/own.py:some", 0, 1) == {b"a": 2.0, b"b": 1.0}
@@ -142,3 +146,44 @@ def test_what_if_queries_a_running_cluster_without_changing_it(tmp_path: Path) -
     what_if._get_slot_loads.cache_clear()
     with pytest.raises(ScenarioError, match="has no slot statistics"):
         what_if.scenario(of=str(saved), plan="as it is")
+
+
+@pytest.fixture(params=["keys", "monitor", "counts"])
+def zipf_file(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """A file with `ZIPF_KEYS` in one of three forms."""
+    lines = {
+        "keys": ZIPF_KEYS,
+        "monitor": ["OK", *(f'{1e9 + at:.6f} [0 10.0.0.1:{at}] "GET" "{key}"' for at, key in enumerate(ZIPF_KEYS))],
+        "counts": [f"{key},{count}" for key, count in Counter(ZIPF_KEYS).items()],
+    }
+    (tmp_path / "requests").write_text("\n".join(lines[request.param]))
+    return tmp_path / "requests"
+
+
+def test_scenarios_give_the_true_load_for_every_form_of_a_log(zipf_file: Path) -> None:
+    busiest = max(Counter(key_slot(key.encode()) * 4 // SLOT_COUNT for key in ZIPF_KEYS).values()) / len(ZIPF_KEYS)
+    (placed,) = run("placement", keys=zipf_file, scheme="slots", nodes=4).rows()
+    assert placed["largest_over_mean"] == pytest.approx(4 * busiest, abs=1e-4) and "count" not in placed
+    assert (
+        "2,000 requests" in placed["source"] and f"{len(set(ZIPF_KEYS))} keys\n  Hottest keys: user:0 (" in placed["source"]
+    )
+    plain, split = run("hot-key", keys=zipf_file, cure=["none", "split key"], nodes=4).rows()
+    even, balanced = run("what-if", of=zipf_file, shards=4).rows()
+    assert plain["busiest_percent"] == even["busiest_percent"] == pytest.approx(100 * busiest, abs=0.01)
+    assert split["busiest_percent"] < plain["busiest_percent"] and balanced["busiest_percent"] < 27
+
+
+def test_placement_of_a_source_reports_the_keys_that_move_between_sizes(tmp_path: Path) -> None:
+    (tmp_path / "keys").write_text("\n".join(f"key:{number}" for number in range(2000)))
+    rows = run("placement", keys=tmp_path / "keys", scheme="slots", nodes=[4, 5, 2]).rows()
+    assert [row["moved_from_start_percent"] for row in rows] == pytest.approx([0, 20, 50], abs=3)
+
+
+@pytest.mark.parametrize("shards", [2, 3, 5])
+def test_what_if_adds_or_removes_nodes_to_reach_a_number_of_shards(shards: int) -> None:
+    by_slots, by_load = run("what-if", of=ROOT / "docs" / "simulation" / "shop.json", shards=shards).rows()
+    assert by_slots["slots_moved"] == {2: 5461, 3: 0, 5: 6553}[shards]
+    assert by_load["busiest_percent"] < min(by_slots["busiest_percent"], 105 / shards)
+    for row in (by_slots, by_load):
+        assert row["shares"].count("%") == shards
+        assert row["commands"].count("add-node") - row["commands"].count("del-node") == shards - 3

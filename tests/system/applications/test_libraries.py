@@ -3,21 +3,34 @@
     HASHSLOT_APPS=all python -m pytest tests/system/applications
 
 runs all of them (the first run installs them, which takes a few minutes), and `HASHSLOT_APPS=celery,bullmq` runs a
-selection. Without the variable only `DEFAULT_APPS` run: always in CI, and elsewhere only if their environments are
-already cached.
+selection. Without the variable only `DEFAULT_APPS` run, and `PLANNED_APPS` for `hashslot plan`: always in CI, and elsewhere
+only if their environments are already cached.
 """
 
 from __future__ import annotations
 
+import asyncio
+import math
 import os
 import shutil
 import subprocess
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
+from hashslot import plan
+from hashslot.plan.operations import group_operations
+from hashslot.plan.problems import find_problems
+from hashslot.plan.replay import LogReplay
+from hashslot.plan.sources import WorkloadSource
+from hashslot.plan.tags import TagRules
+from tests.support.cluster import ProcessCluster
 from tests.support.environments import ensure_node_modules, ensure_python_environment, is_installed
+from tests.support.monitor_logs import record_monitor_log
 from tests.support.servers import start
 from tests.support.six_nodes import SixNodes
 
@@ -26,6 +39,7 @@ pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 HERE = Path(__file__).parent
 RUN_TIMEOUT_S = 240
 DEFAULT_APPS = ("lock", "rq", "redlock")
+PLANNED_APPS = ("rq", "bullmq", "django-redis")
 
 
 @dataclass(frozen=True)
@@ -57,17 +71,17 @@ APPS = {
 }
 
 
-def is_selected(name: str) -> bool:
-    """Return whether HASHSLOT_APPS, or the default selection, includes the application `name`."""
+def is_selected(name: str, default: Sequence[str]) -> bool:
+    """Return whether HASHSLOT_APPS, or else the `default` selection, includes the application `name`."""
     wanted = os.environ.get("HASHSLOT_APPS", "")
-    return name in wanted.split(",") or wanted == "all" if wanted else name in DEFAULT_APPS
+    return name in wanted.split(",") or wanted == "all" if wanted else name in default
 
 
-def run_app(name: str, url: str, *, clustered: bool = False) -> None:
+def run_app(name: str, url: str, *, clustered: bool = False, default: Sequence[str] = DEFAULT_APPS) -> None:
     """Run the script of the application `name` against `url`, and fail with its output if a check fails."""
     app = APPS[name]
     is_node = app.script.endswith(".mjs")
-    if not is_selected(name):
+    if not is_selected(name, default):
         pytest.skip(f"HASHSLOT_APPS={name} or HASHSLOT_APPS=all runs it")
     may_install = os.environ.get("CI") or os.environ.get("HASHSLOT_APPS")
     if not (may_install or is_installed("node" if is_node else "python", app.packages)):
@@ -97,3 +111,61 @@ def test_app_works_on_a_standalone_server(name: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", [name for name, app in APPS.items() if app.clustered])
 def test_app_works_on_a_cluster(name: str, six_nodes: SixNodes) -> None:
     run_app(name, f"redis://127.0.0.1:{six_nodes.port}/0", clustered=True)
+
+
+@pytest.fixture(scope="module")
+def redis_cluster_of_three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    with ProcessCluster(tmp_path_factory.mktemp("redis"), ["redis8"] * 3, formed_by="files") as cluster:
+        yield cluster
+
+
+def predict_problem_lines(log: Path, tags: list[str]) -> dict[int, str]:
+    """Return the line of each operation in `log` that plan expects a cluster to reject, with the kind of problem."""
+    return {
+        operation.request.line: kind
+        for operation in group_operations(WorkloadSource(log).read())
+        for kind, _, _ in find_problems(operation, operation.list_used_keys(), TagRules(tags).find_slot)
+        if kind in ("cross-slot", "undeclared-keys")
+    }
+
+
+def to_percentages(counts: Sequence[int]) -> list[float]:
+    return [round(100 * count / sum(counts), 1) for count in counts]
+
+
+def compare_plan_with_replay(cluster: ProcessCluster, log: Path, tags: list[str]) -> dict[int, str]:
+    """Assert that a replay of `log` agrees with its plan, and return the kind of each rejected line."""
+    report, rejected = plan.run(log, shards=3, tags=tags), dict[int, str]()
+    node_logs = [log.with_name(f"node{node}.log") for node in cluster.all]
+    with ExitStack() as stack:
+        for node, node_log in zip(cluster.servers, node_logs, strict=True):
+            node.execute("FLUSHALL")
+            stack.enter_context(record_monitor_log(node, node_log))
+        options = {"speed": math.inf, "timeout_s": 30, "tags": tags, "on_rejected": rejected.__setitem__}
+        stats = asyncio.run(LogReplay(log, [cluster.addresses[0]], **options).run())
+    predicted = predict_problem_lines(log, tags)
+    counted = sum((Counter({problem.kind: problem.count}) for problem in report.problems), Counter())
+    assert Counter(predicted.values()).items() <= counted.items()
+    # A script's undeclared key is served if it happens to be on the same shard.
+    assert {line: kind for line, kind in predicted.items() if kind == "cross-slot" or line in rejected} == rejected
+    planned = to_percentages([shard.requests for shard in report.layouts[0].per_shard])
+    answered = to_percentages([stats.by_node[cluster.addresses[node]] for node in cluster.all])
+    # The nodes' own logs lack what they rejected, so they are comparable only if that is nothing.
+    logged = to_percentages([plan.run(node_log, shards=1).layouts[0].per_shard[0].requests for node_log in node_logs])
+    print(f"{tags}: {report.requests} requests; predicted {dict(counted)}, rejected {dict(stats.rejected)}")
+    print(f"  shares: planned {planned}, answered {answered}, in the nodes' logs {logged}; {stats.error_replies}")
+    assert not stats.errors and planned == pytest.approx(answered, abs=2)
+    assert rejected or planned == pytest.approx(logged, abs=2)
+    return rejected
+
+
+@pytest.mark.parametrize("name", PLANNED_APPS)
+def test_plan_agrees_with_a_replay_on_a_redis_cluster(
+    name: str, redis_cluster_of_three: ProcessCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("BULLMQ_PREFIX", "bull")  # Its default, which has no hash tag.
+    log = tmp_path / "monitor.log"
+    with start("redis", tmp_path) as server, record_monitor_log(server, log):
+        run_app(name, f"redis://127.0.0.1:{server.port}/0", default=PLANNED_APPS)
+    assert compare_plan_with_replay(redis_cluster_of_three, log, [])
+    assert not compare_plan_with_replay(redis_cluster_of_three, log, plan.run(log).proposals[-1].tags)

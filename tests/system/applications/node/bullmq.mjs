@@ -5,7 +5,7 @@ import { client, ok } from './checks.mjs'
 
 const Redis = createRequire(import.meta.url)('ioredis')
 const connection = () => client(Redis, { maxRetriesPerRequest: null })
-const options = { prefix: '{bull}' }
+const options = { prefix: process.env.BULLMQ_PREFIX ?? '{bull}' }
 
 const queue = new Queue('jobs', { ...options, connection: connection() })
 const events = new QueueEvents('jobs', { ...options, connection: connection() })

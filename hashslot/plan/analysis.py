@@ -1,0 +1,199 @@
+"""Build the report of a workload from its totals."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from heapq import nlargest
+from itertools import count
+from operator import attrgetter
+
+from hashslot.cluster.admin.load_plan import plan_by_load
+from hashslot.cluster.admin.moves import Move, SlotsByNode
+from hashslot.cluster.slots import hash_tag, key_slot
+from hashslot.plan.groups import OperationGroup
+from hashslot.plan.key_table import METRICS, KeyUsage, SlotTotals, add_to_slots, create_slot_totals
+from hashslot.plan.layouts import apply_moves, compute_busiest_to_mean, divide_evenly, plan_resize, sum_costs
+from hashslot.plan.options import MAX_SHARDS, PlanError
+from hashslot.plan.problems import KINDS
+from hashslot.plan.proposals import TagSearch
+from hashslot.plan.records import format_key
+from hashslot.plan.report import (
+    BalancedLayout,
+    ClusterProblem,
+    HotSpot,
+    PlanReport,
+    ShardLayout,
+    ShardLimit,
+    ShardLoad,
+    SourceSummary,
+    TagProposal,
+)
+from hashslot.plan.sources import WorkloadSource
+from hashslot.plan.tags import TagRules
+from hashslot.plan.workload import WorkloadTotals
+
+_TOP_COUNT = 10
+_MAX_KEY_BYTES = 256
+_PREFERRED_METRICS = ("requests", "memory", "bytes", "keys")
+_ESTIMATED_FIELDS = ("distinct_keys", "hot_keys", "hot_tags")
+
+
+def analyze_sources(sources: Sequence[WorkloadSource], shards: Sequence[int], tags: Sequence[str]) -> PlanReport:
+    """Read `sources`, and return the report for each number of `shards`, as if keys had the hash `tags`.
+
+    Raises: PlanError if a source cannot be read or understood, or an argument is invalid.
+    """
+    if not sources:
+        raise PlanError("Give at least one source, such as a MONITOR log or HOST:PORT.")
+    if not shards or not all(1 <= each <= MAX_SHARDS for each in shards):
+        raise PlanError(f"Each number of shards must be between 1 and {MAX_SHARDS:,}.")
+    workload = WorkloadTotals(TagRules(tags))
+    for source in sources:
+        workload.add_source(source)
+    return build_report(workload, list(map(summarize_source, sources)), list(dict.fromkeys(shards)))
+
+
+def summarize_source(source: WorkloadSource) -> SourceSummary:
+    """Return what the report says about `source`, which has been read."""
+    return SourceSummary(_format_path(source.name), source.format, source.notes)
+
+
+def _format_path(name: str) -> str:
+    """Return the file name `name` as printable text."""
+    return format_key(os.fsencode(name), 4096)
+
+
+def build_report(workload: WorkloadTotals, sources: list[SourceSummary], shards: Sequence[int]) -> PlanReport:
+    """Return the report of `workload`, which was read from `sources`, for each number of `shards`.
+
+    Raises: PlanError if it has neither requests nor keys.
+    """
+    table, tags = workload.keys, workload.tags
+    named = table.sum_slots()
+    totals = workload.add_unnamed(named)
+    metric = next((metric for metric in _PREFERRED_METRICS if any(totals[metric])), "requests" if workload.requests else "")
+    if not metric:
+        names = ", ".join(source.name for source in sources)
+        raise PlanError(f"{names}: there are no requests and no keys. Record while the application is busy.")
+    representatives = table.draw_representatives(named)
+    layouts = list(map(divide_evenly, shards))
+
+    def compute_balance(rules: Sequence[str]) -> list[float]:
+        """Return the `busiest_to_mean` of each layout if keys had the tags `rules`."""
+        placed = create_slot_totals()
+        add_to_slots(placed, representatives.items(), TagRules(rules).find_slot)
+        costs = workload.add_unnamed(placed)[metric]
+        return [compute_busiest_to_mean(slots, costs) for slots in layouts]
+
+    groups = workload.groups.finish()
+    proposals = TagSearch(groups, workload.groups.patterns.find, tags.rules).propose()
+    problems = [_describe_group(group) for group in groups if group.kind in KINDS]
+    blocking = [problem for problem in problems if not KINDS[problem.kind].is_warning]
+    by_tag = _sum_by_tag((table.usage if table.is_exact else representatives).items(), tags)
+    is_sampled = not table.is_exact or (any(workload.unnamed["keys"]) and bool(table.usage))
+    return PlanReport(
+        sources=sources,
+        requests=workload.requests,
+        checked_requests=workload.checked,
+        duration_s=round(workload.duration_s, 3),
+        distinct_keys=round(sum(totals["keys"])),
+        memory=round(sum(totals["memory"])),
+        estimated=list(_ESTIMATED_FIELDS[: 1 if table.is_exact else None]) if is_sampled else [],
+        runs_on_cluster=not blocking,
+        problems=blocking,
+        warnings=[problem for problem in problems if KINDS[problem.kind].is_warning],
+        tags=tags.rules,
+        untagged_busiest_to_mean=compute_balance([]) if tags.rules else [],
+        proposals=[TagProposal(rules, fixes, compute_balance(rules)) for rules, fixes in proposals],
+        metric=metric,
+        layouts=[
+            _describe_layout(slots, previous, totals, metric)
+            for slots, previous in zip(layouts, [None, *layouts], strict=False)
+        ],
+        hot_keys=_find_top(table.usage, "uses", tags.rename),
+        hot_tags=_find_top(by_tag, "uses" if metric == "requests" else "memory", lambda tag: tag),
+        large_keys=_find_top(table.usage, "memory", tags.rename),
+        limits=[
+            _find_limit(each, totals[each], representatives, by_tag, tags)
+            for each in dict.fromkeys((metric, "memory"))
+            if any(totals[each])
+        ],
+    )
+
+
+def _describe_group(group: OperationGroup) -> ClusterProblem:
+    """Return the problem that the operations of `group` have."""
+    patterns = [format_key(pattern, _MAX_KEY_BYTES) for pattern in sorted(group.patterns)]
+    source = _format_path(group.source)
+    return ClusterProblem(group.kind, group.count, group.command, patterns, group.example, source, group.line)
+
+
+def _describe_layout(slots: SlotsByNode, previous: SlotsByNode | None, totals: SlotTotals, metric: str) -> ShardLayout:
+    """Return the load of each shard that owns `slots`, also if balanced by `metric`, and the moves from `previous`."""
+
+    def sum_slots(owned: Sequence[int]) -> ShardLoad:
+        """Return the totals of the `owned` slots."""
+        return ShardLoad(len(owned), *(round(sum_costs(owned, totals[each])) for each in METRICS))
+
+    def sum_moves(moves: Iterable[Move]) -> ShardLoad:
+        """Return the totals of the slots in `moves`."""
+        return sum_slots([slot for move in moves for slot in move.slots])
+
+    moves = plan_by_load(slots, totals[metric], threshold=0).moves
+    balanced = apply_moves(slots, moves)
+    return ShardLayout(
+        shards=len(slots),
+        busiest_to_mean=compute_busiest_to_mean(slots, totals[metric]),
+        per_shard=list(map(sum_slots, slots.values())),
+        moved=None if previous is None else sum_moves(plan_resize(previous, list(slots))),
+        balanced=BalancedLayout(
+            compute_busiest_to_mean(balanced, totals[metric]), list(map(sum_slots, balanced.values())), sum_moves(moves)
+        ),
+    )
+
+
+def _sum_by_tag(usages: Iterable[tuple[bytes, KeyUsage]], tags: TagRules) -> dict[bytes, KeyUsage]:
+    """Return the usage of the keys that have each hash tag, by the tag in its braces. `uses` are its requests."""
+    by_tag: dict[bytes, KeyUsage] = {}
+    for key, usage in usages:
+        name = tags.rename(key) if tags.rules else key
+        if 123 in name and (tag := hash_tag(name)) != name:  # 123 is "{".
+            total = by_tag.get(tag := b"{%b}" % tag) or by_tag.setdefault(tag, KeyUsage(keys=0))
+            total.uses = total.requests = total.requests + usage.requests
+            total.keys += usage.keys
+            total.memory += usage.memory
+    return by_tag
+
+
+def _find_top(usages: Mapping[bytes, KeyUsage], field: str, rename: Callable[[bytes], bytes]) -> list[HotSpot]:
+    """Return the entries of `usages` with the highest value of `field`, under the names that `rename` gives them."""
+    top = nlargest(
+        _TOP_COUNT, zip(map(attrgetter(field), usages.values()), count(0, -1), usages, usages.values(), strict=False)
+    )
+    return [
+        HotSpot(
+            format_key(name := rename(key), _MAX_KEY_BYTES),
+            key_slot(name),
+            *map(round, (usage.uses, usage.keys, usage.memory)),
+        )
+        for value, _, key, usage in top
+        if value
+    ]
+
+
+def _find_limit(
+    metric: str, costs: list[float], keys: Mapping[bytes, KeyUsage], by_tag: Mapping[bytes, KeyUsage], tags: TagRules
+) -> ShardLimit:
+    """Return the limit that the slot with the highest of `costs` sets, and which of `keys` or `by_tag` is its cause."""
+    highest = max(costs)
+    slot = costs.index(highest)
+    causes = [
+        f"{kind} {format_key(tags.rename(name) if usages is keys else name)}"
+        for kind, usages in (("hash tag", by_tag), ("key", keys))
+        for name, usage in usages.items()
+        if 2 * getattr(usage, metric) > highest and (tags.find_slot(name) if usages is keys else key_slot(name)) == slot
+    ]
+    share = highest / sum(costs)
+    return ShardLimit(metric, slot, round(share, 6), "".join(causes[:1]), math.ceil(1 / share - 1e-9))

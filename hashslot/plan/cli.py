@@ -1,0 +1,152 @@
+"""The `hashslot plan` command: argument parsing and output. Performs I/O: terminal and files."""
+
+from __future__ import annotations
+
+import io
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from hashslot.admin.options import with_connection_options
+from hashslot.plan import run
+from hashslot.plan.options import DEFAULT_MONITOR_S, DEFAULT_SHARDS, PlanError, format_monitor_warning
+
+if TYPE_CHECKING:
+    from hashslot.client.options import ConnectOptions
+
+
+def _parse_shards(_context: click.Context, _option: click.Parameter, text: str) -> list[int]:
+    """Parse a list of numbers such as "3,5,8" (a click callback)."""
+    try:
+        return [int(part) for part in text.split(",") if part.strip()]
+    except ValueError:
+        raise click.BadParameter(f"{text!r} is not a list of whole numbers, such as 3,5,8") from None
+
+
+def _parse_seconds(_context: click.Context, _option: click.Parameter, text: str) -> float:
+    """Parse a duration such as "30s" or "2min", or a number of seconds (a click callback)."""
+    from hashslot.simulation.values import ScenarioError, parse_exact_duration_ms
+
+    text = text.strip()
+    try:
+        return parse_exact_duration_ms(text + {"m": "in"}.get(text[-1:], "" if text[-1:].isalpha() else "s")) / 1000
+    except ScenarioError:
+        raise click.BadParameter(f"{text!r} is not a duration, such as 30s or 2min") from None
+
+
+@click.command()
+@with_connection_options
+@click.argument("sources", nargs=-1, required=True, metavar="SOURCE...")
+@click.option(
+    "--shards",
+    default=",".join(map(str, DEFAULT_SHARDS)),
+    show_default=True,
+    metavar="N,N...",
+    callback=_parse_shards,
+    help="The numbers of shards to compare.",
+)
+@click.option("--tag", "tags", multiple=True, metavar="PATTERN", help="Try a hash tag, such as 'user:{*}:*'. Repeatable.")
+@click.option(
+    "--for",
+    "monitor_s",
+    default=f"{DEFAULT_MONITOR_S:g}s",
+    show_default=True,
+    metavar="TIME",
+    callback=_parse_seconds,
+    help="How long to run MONITOR on a running server. With 0, only its keys are measured.",
+)
+@click.option("--check", is_flag=True, help="Exit with status 1 if something would not run on a cluster.")
+@click.option("--json", "as_json", is_flag=True, help="Print the full report as JSON.")
+@click.option(
+    "--out",
+    "-o",
+    "page",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE.html",
+    help="Write the full report as a web page with charts.",
+)
+def plan(
+    connect_options: ConnectOptions,
+    sources: tuple[str, ...],
+    shards: list[int],
+    tags: tuple[str, ...],
+    monitor_s: float,
+    check: bool,
+    as_json: bool,
+    page: Path | None,
+) -> None:
+    """Plan a cluster for your own workload.
+
+    Reports whether it will run on a cluster, which hash tags would fix it, and how it spreads over shards.
+
+    \b
+      hashslot plan shop.log                          a log from `redis-cli monitor > shop.log`
+      hashslot plan shop.log dump.rdb -o report.html  load and memory, with charts
+      hashslot plan shop.log --tag 'user:{*}:*'       as if the keys had these hash tags
+      hashslot plan 127.0.0.1:6379 --for 30s          a running server or cluster, which is only read
+
+    A SOURCE is a MONITOR log, a list of keys with or without counts, an RDB file, an AOF, saved slot statistics, or
+    HOST:PORT. Files may be compressed, and - is standard input. An error has the exit status 2.
+    """
+    from hashslot.plan.sources import is_server_address
+    from hashslot.plan.text_report import format_text
+
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")  # A key may not fit the terminal's encoding.
+    try:
+        if page is not None and (page.suffix.lower() not in (".html", ".htm") or not page.parent.is_dir()):
+            raise PlanError(f"Cannot write {page}: the name must end in .html, and its directory must exist.")
+        if monitor_s and any(map(is_server_address, sources)):
+            click.echo(format_monitor_warning(monitor_s), err=True)
+        with _show_progress() as on_progress:
+            report = run(
+                *sources,
+                shards=shards,
+                tags=tags,
+                monitor_s=monitor_s,
+                connect_options=connect_options,
+                on_progress=on_progress,
+            )
+        click.echo(report.json() if as_json else format_text(report, lambda text: click.style(text, bold=True)))
+        if page is not None:
+            _write_page(page, report.html())
+    except PlanError as error:
+        click.echo(f"hashslot plan: {error}", err=True)
+        sys.exit(2)
+    if check and not report.runs_on_cluster:
+        sys.exit(1)
+
+
+def _write_page(path: Path, html: str) -> None:
+    """Write the page `html` to `path`. Raises: PlanError if that fails."""
+    try:
+        path.write_text(html, encoding="utf-8", errors="backslashreplace", newline="\n")
+    except OSError as error:
+        raise PlanError(f"Cannot write {path}: {error.strerror}") from None
+    click.echo(f"Wrote {path}", err=True)
+
+
+@contextmanager
+def _show_progress() -> Iterator[Callable[[str, float | None], None] | None]:
+    """Show a progress bar if stderr is a terminal, and yield the callback that receives a source and its fraction."""
+    if not sys.stderr.isatty():
+        yield None
+        return
+    from rich.console import Console
+    from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
+
+    columns = TextColumn("{task.description}", markup=False), BarColumn(), TaskProgressColumn(), TimeElapsedColumn()
+    with Progress(*columns, console=Console(stderr=True), transient=True, refresh_per_second=4) as bar:
+        known, unknown = bar.add_task("", total=1, visible=False), bar.add_task("Reading", total=None)
+
+        def update(name: str, fraction: float | None) -> None:
+            """Move the bar to `fraction` of the source `name`. Without one, or at the end, the bar only pulses."""
+            is_known = fraction is not None and fraction < 1
+            bar.update(known, description=name, completed=fraction, visible=is_known)
+            bar.update(unknown, description=name, visible=not is_known)
+
+        yield update

@@ -1,0 +1,111 @@
+"""Group operations by their problem, command and key patterns, with a count, an example and a sample of keys. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from random import Random
+
+from hashslot.plan.operations import LoggedOperation
+from hashslot.plan.patterns import KeyPatterns
+from hashslot.plan.records import format_key
+
+SAMPLES = 24
+_MAX_SAMPLE_KEYS = 64
+_MAX_GROUPS = 1000
+_MAX_PATTERNS = 32
+_MAX_EXAMPLE_KEYS = 4
+_MAX_EXAMPLE_COMMANDS = 4
+
+_GroupName = tuple[str, str, frozenset[bytes]]
+
+
+@dataclass(slots=True)
+class OperationGroup:
+    """The operations that have the same `kind` of problem, `command` and key `patterns`.
+
+    `example` is the first of them, on `line` of `source`. `samples` has the keys of a few that were drawn at random.
+    """
+
+    kind: str
+    command: str
+    patterns: frozenset[bytes]
+    source: str
+    line: int
+    example: str
+    count: int = 0
+    samples: list[tuple[bytes, ...]] = field(default_factory=list)
+
+
+class OperationGroups:
+    """At most about `_MAX_GROUPS` groups. Operations that would start more are grouped without their patterns."""
+
+    def __init__(self) -> None:
+        """Start with no group."""
+        self.patterns = KeyPatterns()
+        self._groups: dict[_GroupName, OperationGroup] = {}
+        self._overflow_count = 0
+        self._random = Random(0)
+
+    def add(self, kind: str, operation: LoggedOperation | None, keys: Sequence[bytes], source: str) -> None:
+        """Count `operation`, which concerns `keys`, or with None a stored key."""
+        command = "" if operation is None else _format_command(operation)
+        patterns = frozenset(map(self.patterns.find, keys))
+        name = kind, command, patterns if len(patterns) <= _MAX_PATTERNS else frozenset()
+        if name not in self._groups and len(self._groups) >= _MAX_GROUPS:
+            if not self._overflow_count % (10 * _MAX_GROUPS):
+                self._merge()
+            self._overflow_count += 1
+            name = name if len(self._groups) < _MAX_GROUPS else (kind, command if keys else "", frozenset())
+        group = self._groups.get(name)
+        if group is None:
+            line, example = (
+                (operation.request.line, describe_operation(operation)) if operation else (0, format_key(keys[0]))
+            )
+            group = self._groups[name] = OperationGroup(*name, source, line, example)
+        group.count += 1
+        index = int(self._random.random() * group.count) if len(group.samples) == SAMPLES else len(group.samples)
+        if index < SAMPLES:
+            group.samples[index : index + 1] = [tuple(dict.fromkeys(keys))[:_MAX_SAMPLE_KEYS]]
+
+    def _merge(self) -> None:
+        """Bring the patterns up to date, and merge the groups that then have the same."""
+        groups, self._groups = self._groups, {}
+        for group in groups.values():
+            group.patterns = frozenset(map(self.patterns.find, group.patterns))
+            first = self._groups.setdefault((group.kind, group.command, group.patterns), group)
+            if first is not group:
+                first.count += group.count
+                size = min(SAMPLES, len(first.samples) + len(group.samples))
+                taken = min(len(group.samples), max(size - len(first.samples), round(size * group.count / first.count)))
+                first.samples = first.samples[: size - taken] + group.samples[:taken]
+
+    def finish(self) -> list[OperationGroup]:
+        """Return all groups, the largest first."""
+        self._merge()
+        self.patterns.generalize()
+        self._merge()
+        return sorted(self._groups.values(), key=lambda group: -group.count)
+
+
+def _format_command(operation: LoggedOperation) -> str:
+    """Return the name of the command of `operation`, as users write it."""
+    return operation.name.upper().replace("|", " ") or format_key(operation.request.args[0].upper(), 32)
+
+
+def describe_operation(operation: LoggedOperation) -> str:
+    """Return the commands and keys of `operation`. Its other arguments are left out, because they may be secrets."""
+    keys = [format_key(key) for key in operation.keys]
+    text = " ".join([_format_command(operation), *_shorten(keys, _MAX_EXAMPLE_KEYS)])
+    if operation.name == "multi":
+        commands = _shorten([describe_operation(part) for part in operation.parts or ()], _MAX_EXAMPLE_COMMANDS)
+        watched = [" ".join(["WATCH", *_shorten(list(map(format_key, operation.watched)), _MAX_EXAMPLE_KEYS)])]
+        return "; ".join([*(watched if operation.watched else ()), "MULTI", *commands, "EXEC"])
+    if undeclared := [call for call in operation.parts or () if not set(call.keys) <= set(operation.keys)]:
+        return f"{text}, which runs {describe_operation(undeclared[0])}"
+    return f"{text} (database {operation.request.database})" if operation.request.database else text
+
+
+def _shorten(items: list[str], limit: int) -> list[str]:
+    """Return the first `limit` of `items`, followed by "..." if there are more."""
+    return items if len(items) <= limit else [*items[:limit], "..."]

@@ -1,0 +1,104 @@
+"""Find the pattern of a key, such as `user:*:cart` for user:7:cart. No I/O.
+
+Numbers, hashes and UUIDs are recognized by their form. Other IDs, such as user names, are recognized by their variety:
+the patterns seen so far form a tree of segments, and a node with many children gets a `*` in their place.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+
+_ID = re.compile(
+    rb"(?<![^\W_])(?:[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}|[0-9a-f]{12,}+(?![^\W_])"
+    rb"|[A-Za-z]*+\d++[A-Za-z][^\W_]*+)|\d+"
+)
+_JOINED_IDS = re.compile(rb"\*(?:[-.]?\*)+")
+_SEPARATORS = b":/|#{}"
+_SEGMENT = re.compile(rb"([^%b]*)([%b]|\Z)" % (_SEPARATORS, _SEPARATORS))
+_DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
+_MAX_PREFIXES = 200
+_MAX_CHILDREN = 32
+_MIN_ALIKE_CHILDREN = 3
+_MAX_SEGMENTS = 10
+_MAX_SEGMENT_BYTES = 64
+_MAX_KEY_BYTES = 512
+_MAX_NODES = 50_000
+_MAX_CACHED = 20_000
+
+
+@dataclass(slots=True)
+class _PatternNode:
+    """The segments, with their separators, that have followed one prefix. If it `has_ids`, they are all `*`."""
+
+    children: dict[tuple[bytes, bytes], _PatternNode] = field(default_factory=dict)
+    has_ids: bool = False
+
+
+class KeyPatterns:
+    """Learns the patterns of keys. A pattern may become more general later: `find` also brings one up to date."""
+
+    def __init__(self) -> None:
+        """Start with no key."""
+        self._root = _PatternNode()
+        self._node_count = 0
+        self._cache: dict[bytes, bytes] = {}
+
+    def find(self, key: bytes) -> bytes:
+        """Return the pattern of `key`."""
+        shape = key.translate(_DIGITS_TO_ZERO) if len(key) <= _MAX_KEY_BYTES else key[:_MAX_KEY_BYTES] + b"*"
+        pattern = self._cache.get(shape)
+        if pattern is None:
+            if len(self._cache) >= _MAX_CACHED:
+                self._cache.clear()
+            masked = _JOINED_IDS.sub(b"*", _ID.sub(b"*", shape))
+            pattern = self._cache[shape] = self._cache.get(masked) or self._cache.setdefault(masked, self._learn(masked))
+        return pattern
+
+    def _learn(self, masked: bytes) -> bytes:
+        """Add `masked`, a key with a `*` for each number, to the tree, and return its pattern."""
+        node, pattern = self._root, b""
+        for depth, (text, separator) in enumerate(_SEGMENT.findall(masked)):
+            if depth == _MAX_SEGMENTS:
+                return pattern + b"*"
+            if text and (node.has_ids or not _is_name(text)):
+                text = b"*"
+            if (text, separator) not in node.children:
+                if not node.has_ids and len(node.children) >= (_MAX_CHILDREN if depth else _MAX_PREFIXES):
+                    self._mark_as_ids(node)
+                    return self._learn(masked)
+                if self._node_count >= _MAX_NODES:
+                    return pattern + b"*"
+                self._node_count += 1
+                node.children[text, separator] = _PatternNode()
+            node, pattern = node.children[text, separator], pattern + text + separator
+            if not separator:
+                break
+        return pattern
+
+    def _mark_as_ids(self, node: _PatternNode) -> None:
+        """Replace the children of `node` by `*`."""
+        node.children, node.has_ids = {}, True
+        self._cache.clear()
+
+    def generalize(self) -> None:
+        """Treat even a few segments as IDs if the same names follow each, as in user:ann:cart and user:bob:cart."""
+        nodes = list(self._root.children.values())
+        while nodes:
+            node = nodes.pop()
+            followers = [frozenset(child.children) for child in node.children.values()]
+            are_alike = len(followers) >= _MIN_ALIKE_CHILDREN and len(set(followers)) == 1
+            if are_alike and any(text.strip(b"*") for text, _ in followers[0]):
+                self._mark_as_ids(node)
+            nodes += node.children.values()
+
+
+def _is_name(segment: bytes) -> bool:
+    """Return whether `segment` may be a fixed part of keys: it is short, printable text and no email address."""
+    text = segment.decode("utf-8", "surrogateescape")
+    return len(segment) <= _MAX_SEGMENT_BYTES and text.isprintable() and "@" not in text
+
+
+def list_prefixes(pattern: bytes) -> list[bytes]:
+    """Return the starts of `pattern` that end with a separator, the longest first."""
+    return [pattern[: at + 1] for at in reversed(range(1, len(pattern))) if pattern[at] in _SEPARATORS + b"._-"]

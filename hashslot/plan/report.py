@@ -1,0 +1,146 @@
+"""The result of `hashslot plan`. Its fields are those of `--json`, and keys in it are printable text. No I/O."""
+
+from __future__ import annotations
+
+import json
+
+from msgspec import Struct, to_builtins
+
+
+class SourceSummary(Struct):
+    """A source's `name` and detected `format`, and `notes` on what was left out or estimated."""
+
+    name: str
+    format: str
+    notes: list[str]
+
+
+class ClusterProblem(Struct):
+    """`count` operations with the same `kind` of problem, `command` and key `patterns`. A transaction or script is one.
+
+    `example` is the first of them, on `line` of `source`. For stored keys, `command` is "" and `line` is 0.
+    """
+
+    kind: str
+    count: int
+    command: str
+    patterns: list[str]
+    example: str
+    source: str
+    line: int
+
+
+class TagProposal(Struct):
+    """Hash `tags`, about how many operations they fix, and the `busiest_to_mean` of each layout with them."""
+
+    tags: list[str]
+    fixes: int
+    busiest_to_mean: list[float]
+
+
+class ShardLoad(Struct):
+    """The totals of some `slots`. `bytes` are the arguments of the `requests`, and `memory` is in bytes."""
+
+    slots: int
+    requests: int
+    bytes: int
+    keys: int
+    memory: int
+
+
+class BalancedLayout(Struct):
+    """The balancer's best placement, and what has `moved` to get there from even ranges."""
+
+    busiest_to_mean: float
+    per_shard: list[ShardLoad]
+    moved: ShardLoad
+
+
+class ShardLayout(Struct):
+    """A number of `shards` with even slot ranges. `moved` is what a rebalance moves to get here from the layout before."""
+
+    shards: int
+    busiest_to_mean: float
+    per_shard: list[ShardLoad]
+    moved: ShardLoad | None
+    balanced: BalancedLayout
+
+
+class HotSpot(Struct):
+    """A key or a hash tag. The `requests` of a key are the commands, transactions and scripts that use it."""
+
+    name: str
+    slot: int
+    requests: int
+    keys: int
+    memory: int
+
+
+class ShardLimit(Struct):
+    """The `slot` with the largest `share` of a `metric`. It cannot be split, so more than `shards` shards do not help.
+
+    `cause` is the key or the hash tag that makes up most of it, or "".
+    """
+
+    metric: str
+    slot: int
+    share: float
+    cause: str
+    shards: int
+
+
+class PlanReport(Struct):
+    """Whether a workload runs on a cluster, which hash tags would fix it, and how it spreads over shards.
+
+    Attributes:
+        requests: The requests that clients sent. MULTI and EXEC count, and the commands that a script runs do not.
+        checked_requests: The part of them that was checked for problems. A key list has no commands.
+        estimated: The names of the fields that are estimates, because there were too many keys to count.
+        runs_on_cluster: Whether there are no `problems`.
+        warnings: Like problems, but they do not keep the workload from running.
+        tags: The hash tags that were assumed. `untagged_busiest_to_mean` has each layout's balance without them.
+        metric: What `busiest_to_mean` compares: "requests", or else the first of "memory", "bytes" and "keys" that is known.
+        limits: The limit that `metric` sets, and that of the memory too if it is known.
+    """
+
+    sources: list[SourceSummary]
+    requests: int
+    checked_requests: int
+    duration_s: float
+    distinct_keys: int
+    memory: int
+    estimated: list[str]
+    runs_on_cluster: bool
+    problems: list[ClusterProblem]
+    warnings: list[ClusterProblem]
+    tags: list[str]
+    untagged_busiest_to_mean: list[float]
+    proposals: list[TagProposal]
+    metric: str
+    layouts: list[ShardLayout]
+    hot_keys: list[HotSpot]
+    hot_tags: list[HotSpot]
+    large_keys: list[HotSpot]
+    limits: list[ShardLimit]
+
+    def json(self) -> str:
+        """Return the report as a JSON object."""
+        return json.dumps(to_builtins(self), indent=2)
+
+    def text(self) -> str:
+        """Return the short report that the command prints."""
+        from hashslot.plan.text_report import format_text
+
+        return format_text(self)
+
+    def html(self) -> str:
+        """Return the full report as one self-contained web page."""
+        from hashslot.plan.html_report import format_html
+
+        return format_html(self)
+
+    def _repr_html_(self) -> str:
+        """Return what Jupyter displays: the page, in a frame that keeps its styles to itself."""
+        from html import escape
+
+        return f'<iframe title="hashslot plan" srcdoc="{escape(self.html())}" width="100%" height="720"></iframe>'

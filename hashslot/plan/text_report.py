@@ -1,0 +1,121 @@
+"""The short report for the terminal. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import accumulate
+
+from hashslot.plan import wording
+from hashslot.plan.problems import KINDS
+from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport
+
+_MAX_PROBLEMS = 3
+_MAX_HOT_SPOTS = 3
+_MAX_WIDTH = 110
+
+
+def format_text(report: PlanReport, emphasize: Callable[[str], str] = str) -> str:
+    """Return `report` as text. `emphasize` styles the three questions."""
+    lines = format_sources(report)
+    if report.tags:
+        balance = [layout.busiest_to_mean for layout in report.layouts]
+        lines.append(f"With the tags {' '.join(report.tags)}")
+        lines.append(f"  {wording.describe_balance(report, balance, report.untagged_busiest_to_mean)}")
+    lines += ["", f"{emphasize('Will it run on a cluster?')} {wording.state_verdict(report)}", *_format_problems(report)]
+    if report.problems:
+        lines += ["", emphasize("What would fix it?"), *_format_fixes(report)]
+    return "\n".join([*lines, "", emphasize("How many shards?"), *_format_layouts(report), "", *format_limits(report)])
+
+
+def format_sources(report: PlanReport) -> list[str]:
+    """Return the lines that name the sources of `report` and give their totals."""
+    return [
+        ", ".join(f"{source.name} ({source.format})" for source in report.sources),
+        wording.summarize_workload(report),
+        *(f"Note: {note}" for note in wording.list_notes(report)),
+    ]
+
+
+def _shorten(text: str, width: int = _MAX_WIDTH) -> str:
+    """Return `text`, cut to `width` characters."""
+    return text if len(text) <= width else f"{text[: width - 3]}..."
+
+
+def _format_problems(report: PlanReport) -> Iterator[str]:
+    """Yield the largest problems of each kind, and a line for each kind of warning."""
+    for kind, problems in wording.group_by_kind(report.problems).items():
+        yield f"  {KINDS[kind].title}:"
+        for problem in problems[:_MAX_PROBLEMS]:
+            yield from _format_problem(problem)
+        if others := problems[_MAX_PROBLEMS:]:
+            count = sum(problem.count for problem in others)
+            yield f"  {count:>9,}  in {wording.format_count(len(others), 'more group')}, which -o report.html lists"
+    for kind, warnings in wording.group_by_kind(report.warnings).items():
+        commands = _shorten(", ".join(dict.fromkeys(warning.command for warning in warnings)), 60)
+        yield f"  {KINDS[kind].title}:"
+        yield f"  {sum(warning.count for warning in warnings):>9,}  {commands}"
+
+
+def _format_problem(problem: ClusterProblem) -> Iterator[str]:
+    """Yield the count, command and patterns of `problem`, and its example if that says more."""
+    heading = _shorten(f"  {problem.count:>9,}  {problem.command or 'stored keys'} {' '.join(problem.patterns)}".rstrip())
+    place = f"line {problem.line:,}" if problem.line else "such as"
+    if problem.example == problem.command:
+        yield f"{heading} ({place})"
+    else:
+        yield heading
+        yield _shorten(f"{'':13}{place}: {problem.example}")
+
+
+def _format_fixes(report: PlanReport) -> Iterator[str]:
+    """Yield the proposed tags with their cost, and the remedies for other problems."""
+    before = [layout.busiest_to_mean for layout in report.layouts]
+    for index, proposal in enumerate(report.proposals):
+        balance = wording.describe_balance(report, proposal.busiest_to_mean, before)
+        yield f"  {'or ' if index else ''}{wording.format_tag_options(proposal.tags)}"
+        yield f"    {wording.describe_fixes(report, proposal)}; {balance}"
+    yield from (f"  {remedy}" for remedy in wording.list_remedies(report))
+
+
+def _format_layouts(report: PlanReport) -> Iterator[str]:
+    """Yield a table with one row for each number of shards."""
+    metrics = wording.list_known_metrics(report)
+    rows = [["shards", "busiest / mean", "balanced", *metrics, "moved from above"]]
+    for layout in report.layouts:
+        rows.append(
+            [
+                str(layout.shards),
+                f"{layout.busiest_to_mean:.2f}",
+                f"{layout.balanced.busiest_to_mean:.2f}",
+                *(wording.format_metric(each, max(getattr(shard, each) for shard in layout.per_shard)) for each in metrics),
+                "" if layout.moved is None else wording.describe_moved(report, layout.moved),
+            ]
+        )
+    columns = list(zip(*rows, strict=True))[: None if len(report.layouts) > 1 else -1]
+    widths = [max(map(len, column)) for column in columns]
+    yield from (f"  {'  '.join(map(str.rjust, row, widths))}".rstrip() for row in rows)
+    metric = wording.METRIC_NAMES[report.metric]
+    yield f"  The ratios compare {metric}, with even slot ranges and after balancing. Totals are the most on one shard."
+    yield from (f"  {caveat}" for caveat in wording.list_layout_caveats(report))
+
+
+def format_limits(report: PlanReport) -> Iterator[str]:
+    """Yield the hottest keys and tags, the largest keys, and the limits that they set."""
+
+    def describe_share(spot: HotSpot) -> str:
+        """Return the share of the requests that `spot` has, or its memory if there are none."""
+        return wording.format_share(spot.requests / report.requests) if spot.requests else wording.format_bytes(spot.memory)
+
+    about = " (estimated)" if "hot_keys" in report.estimated else ""
+    yield from _format_spots(f"Hottest keys{about}", report.hot_keys, describe_share)
+    yield from _format_spots(f"Busiest tags{about}", report.hot_tags, describe_share)
+    yield from _format_spots("Largest keys", report.large_keys, lambda spot: wording.format_bytes(spot.memory))
+    yield from (f"  {wording.describe_limit(limit)}" for limit in report.limits)
+
+
+def _format_spots(title: str, spots: Sequence[HotSpot], describe: Callable[[HotSpot], str]) -> Iterator[str]:
+    """Yield one line with as many of the first `spots` as fit, unless there are none."""
+    if spots:
+        entries = (f"{_shorten(spot.name, 60)} ({describe(spot)})" for spot in spots[:_MAX_HOT_SPOTS])
+        first, *longer = (f"  {title}: {text}" for text in accumulate(entries, "{}, {}".format))
+        yield [first, *(line for line in longer if len(line) <= _MAX_WIDTH)][-1]

@@ -1,0 +1,142 @@
+"""The sentences and numbers that the terminal report and the web page share. No I/O."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Sequence
+
+from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS
+from hashslot.plan.proposals import SPLIT_BY_CLIENTS
+from hashslot.plan.report import ClusterProblem, PlanReport, ShardLimit, ShardLoad, TagProposal
+from hashslot.plan.sources import AOF
+
+METRIC_NAMES = {"requests": "requests", "bytes": "request bytes", "keys": "keys", "memory": "memory"}
+_FAR_LIMIT_SHARDS = 100
+
+
+def format_count(count: int, noun: str) -> str:
+    """Return `count` with `noun`, in the plural unless it is 1."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def format_bytes(size: float) -> str:
+    """Return `size` with a decimal unit, such as "1.2 MB"."""
+    for unit in ("B", "kB", "MB", "GB"):
+        if size < 999.5:
+            return f"{size:.3g} {unit}"
+        size /= 1000
+    return f"{size:,.1f} TB"
+
+
+def format_metric(metric: str, value: int) -> str:
+    """Return the `value` of `metric`, with a unit if it is a size."""
+    return format_bytes(value) if metric in ("bytes", "memory") else f"{value:,}"
+
+
+def format_share(fraction: float) -> str:
+    """Return `fraction` as a percentage, with decimals only if it is small."""
+    return f"{fraction:.0%}" if fraction >= 0.095 else f"{100 * fraction:.2g}%"
+
+
+def list_known_metrics(report: PlanReport) -> list[str]:
+    """Return the metrics that the sources of `report` have."""
+    return [metric for metric in METRIC_NAMES if any(getattr(shard, metric) for shard in report.layouts[0].per_shard)]
+
+
+def group_by_kind(problems: Iterable[ClusterProblem]) -> dict[str, list[ClusterProblem]]:
+    """Return `problems` by their kind, in the order of `KINDS`."""
+    listed = list(problems)
+    return {kind: found for kind in KINDS if (found := [problem for problem in listed if problem.kind == kind])}
+
+
+def summarize_workload(report: PlanReport) -> str:
+    """Return the totals of `report`, such as "20,000 requests in 12 s, 4,210 keys"."""
+    duration = f" in {report.duration_s:,.{0 if report.duration_s >= 10 else 1}f} s" if report.duration_s >= 0.1 else ""
+    parts = [format_count(report.requests, "request") + duration] if report.requests else []
+    parts.append(("about " if report.estimated else "") + format_count(report.distinct_keys, "key"))
+    return ", ".join([*parts, *([f"about {format_bytes(report.memory)} of memory"] if report.memory else [])])
+
+
+def list_notes(report: PlanReport) -> list[str]:
+    """Return what a reader must know about the sources of `report`."""
+    notes = [f"{source.name}: {note}." for source in report.sources for note in source.notes]
+    if any(source.format == AOF for source in report.sources):
+        notes.append("An AOF has only writes, and shows a script as a transaction. A MONITOR log has all requests.")
+    if "hot_keys" in report.estimated:
+        notes.append("There are too many keys to count each, so key counts, hot keys and hot tags are estimates.")
+    return notes
+
+
+def state_verdict(report: PlanReport) -> str:
+    """Return the answer to "Will it run on a cluster?"."""
+    with_tags = ", with these tags" if report.tags else ""
+    if report.problems:
+        return f"Not yet{', even with these tags' if report.tags else ''}."
+    if not report.checked_requests:
+        return "Unknown: these sources have no commands. Add a MONITOR log."
+    return f"Yes{with_tags}: none of the {format_count(report.checked_requests, 'request')} needs a change."
+
+
+def format_tag_options(tags: Iterable[str]) -> str:
+    """Return the command-line options that try `tags`."""
+    return " ".join(f"--tag {shlex.quote(tag)}" for tag in tags)
+
+
+def describe_fixes(report: PlanReport, proposal: TagProposal) -> str:
+    """Return how many of the problems with slots `proposal` fixes."""
+    total = _count_slot_problems(report)
+    return f"should fix all {total:,}" if proposal.fixes == total else f"should fix {proposal.fixes:,} of {total:,}"
+
+
+def _count_slot_problems(report: PlanReport) -> int:
+    """Return the number of operations whose problem is that their keys are in different slots."""
+    return sum(problem.count for problem in report.problems if problem.kind in SLOT_KINDS)
+
+
+def describe_balance(report: PlanReport, tagged: Sequence[float], untagged: Sequence[float]) -> str:
+    """Return the `busiest_to_mean` of each layout with some tags, and without them."""
+    after, before = (", ".join(f"{ratio:.2f}" for ratio in ratios) for ratios in (tagged, untagged))
+    return f"busiest / mean of {', '.join(str(layout.shards) for layout in report.layouts)} shards: {after} (was {before})"
+
+
+def list_remedies(report: PlanReport) -> list[str]:
+    """Return what to do about the problems that no proposal fixes."""
+    split = [each for each in report.problems if each.kind == CROSS_SLOT and each.command in SPLIT_BY_CLIENTS]
+    unfixed = _count_slot_problems(report) - max((proposal.fixes for proposal in report.proposals), default=0)
+    remedies = []
+    if split and unfixed > 0:
+        remedies.append(f"Send {_join_commands(split)} once per slot. Many cluster clients can do that for you.")
+    for kind, problems in group_by_kind(each for each in report.problems if each not in split).items():
+        if kind not in SLOT_KINDS or unfixed > sum(problem.count for problem in split):
+            remedies.append(KINDS[kind].remedy.format(commands=_join_commands(problems)))
+    return remedies
+
+
+def _join_commands(problems: Iterable[ClusterProblem]) -> str:
+    """Return the commands of `problems`, such as "DEL, MGET and MSET"."""
+    *others, last = sorted({problem.command for problem in problems})
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def list_layout_caveats(report: PlanReport) -> list[str]:
+    """Return what a reader must know about the load of the shards."""
+    if not _count_slot_problems(report):
+        return []
+    return ["Requests that span slots count for their first key, so these figures change once they are fixed."]
+
+
+def describe_moved(report: PlanReport, moved: ShardLoad) -> str:
+    """Return the keys in `moved`, and their memory if it is known."""
+    return format_count(moved.keys, "key") + (f", {format_bytes(moved.memory)}" if report.memory else "")
+
+
+def describe_limit(limit: ShardLimit) -> str:
+    """Return the number of shards beyond which more do not help, and why."""
+    metric = METRIC_NAMES[limit.metric]
+    cause = f"the slot of {limit.cause}" if limit.cause else f"slot {limit.slot}"
+    if limit.shards > _FAR_LIMIT_SHARDS:
+        return f"No slot has over {format_share(limit.share)} of the {metric}: there is room for {limit.shards:,} shards."
+    verdict = "More shards do not help" if limit.shards == 1 else f"More than {limit.shards} shards do not help"
+    if limit.metric == "memory":
+        return f"{verdict} with memory: {cause} has {format_share(limit.share)} of it."
+    return f"{verdict}: {cause} has {format_share(limit.share)} of the {metric}."

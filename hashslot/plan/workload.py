@@ -1,0 +1,126 @@
+"""Add up the records of sources: the load of each key and slot, and the problems. No I/O. Hot: runs once per request."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from functools import lru_cache
+
+from hashslot.admin.load_sampler import BYTES_IN, KEY_COUNT, MEMORY_BYTES
+from hashslot.cluster.slots import key_slot
+from hashslot.plan.groups import OperationGroups
+from hashslot.plan.key_table import MAX_KEYS, KeyTable, SlotTotals, create_slot_totals
+from hashslot.plan.operations import LoggedOperation, group_operations
+from hashslot.plan.problems import CHECKED_WITH_ONE_KEY, DATABASE, SLOT_KINDS, find_problems
+from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, StoredKey
+from hashslot.plan.sources import WorkloadSource
+from hashslot.plan.tags import TagRules
+
+WORKING = ""
+"""The kind of the groups of operations whose keys share a slot now. New hash tags must not separate those."""
+SLOT_METRICS = {"bytes": BYTES_IN, "keys": KEY_COUNT, "memory": MEMORY_BYTES}
+"""The metrics that CLUSTER SLOT-STATS has too, with their names there."""
+_WORKING_SAMPLED_FROM = 2000
+_WORKING_SAMPLE_STEP = 17
+
+
+class WorkloadTotals:
+    """The sum of any number of sources, with keys placed as if they had the hash `tags`.
+
+    Attributes:
+        requests: The requests that clients sent. MULTI and EXEC count, and the commands that a script runs do not.
+        checked: The part of those whose commands are known, unlike those of a key list.
+        duration_s: The time that the longest log covers.
+    """
+
+    def __init__(self, tags: TagRules, max_keys: int = MAX_KEYS) -> None:
+        """Start with no load. Counts are exact for up to `max_keys` keys."""
+        self.tags = tags
+        self.find_slot = lru_cache(4096)(tags.find_slot) if tags.rules else key_slot
+        self.keys = KeyTable(self.find_slot, max_keys)
+        self.groups = OperationGroups()
+        self.requests = self.checked = 0
+        self.duration_s = 0.0
+        self.unnamed = create_slot_totals()
+        """The totals of keys whose names are unknown."""
+        self.saved_statistics: SlotStatistics | None = None
+        """The last slot statistics that came with the slots of a cluster's primaries."""
+        self._working_count = 0
+
+    def add_source(self, source: WorkloadSource) -> None:
+        """Read `source` to its end, and add it.
+
+        Raises: PlanError if it cannot be read or understood.
+        """
+        first_s = last_s = None
+        try:
+            for item in group_operations(source.read()):
+                if isinstance(item, LoggedOperation):
+                    last_s = item.request.time_s
+                    first_s = first_s or last_s
+                    self._add_operation(item, source.name)
+                elif isinstance(item, KeyCount):
+                    usage = self.keys.usage.get(item.key) or self.keys.add(item.key)
+                    usage.uses += item.requests
+                    usage.requests += item.requests
+                    self.requests += item.requests
+                elif isinstance(item, StoredKey):
+                    (self.keys.usage.get(item.key) or self.keys.add(item.key)).memory += item.memory
+                    if item.database:
+                        self.groups.add(DATABASE, None, [item.key], source.name)
+                elif isinstance(item, SlotStatistics):
+                    self._add_statistics(item)
+        except PlanError as error:
+            raise source.locate_error(error) from None
+        if first_s and last_s and math.isfinite(last_s - first_s):
+            self.duration_s = max(self.duration_s, last_s - first_s)
+
+    def _add_operation(self, operation: LoggedOperation, source: str) -> None:
+        """Count `operation` for its keys, and its problems. Its requests count for the slot of its first key."""
+        request, keys = operation.request, operation.keys
+        if request.client == SCRIPT_CLIENT:  # The log lacks the request that ran the script.
+            return
+        count, size = 1, len(b"".join(request.args))
+        if len(keys) != 1 or request.database or operation.name in CHECKED_WITH_ONE_KEY:
+            if operation.name == "multi":
+                count = operation.request_count
+                size += len(b"EXEC") + sum([len(arg) for part in operation.parts or () for arg in part.request.args])
+            keys = operation.list_used_keys()
+            self._check(operation, keys, source)
+            for key in keys[1:]:
+                (self.keys.usage.get(key) or self.keys.add(key)).uses += 1
+        self.requests += count
+        self.checked += count
+        if keys:
+            usage = self.keys.usage.get(keys[0]) or self.keys.add(keys[0])
+            usage.uses += 1
+            usage.requests += count
+            usage.bytes += size
+
+    def _check(self, operation: LoggedOperation, keys: list[bytes], source: str) -> None:
+        """Add the problems of `operation`, which uses `keys`, to the groups."""
+        is_working = len(keys) > 1
+        for kind, culprit, concerned in find_problems(operation, keys, self.find_slot):
+            self.groups.add(kind, culprit, concerned, source)
+            is_working &= kind not in SLOT_KINDS
+        if is_working:
+            self._working_count += 1
+            if self._working_count < _WORKING_SAMPLED_FROM or not self._working_count % _WORKING_SAMPLE_STEP:
+                self.groups.add(WORKING, operation, keys, source)
+
+    def _add_statistics(self, statistics: SlotStatistics) -> None:
+        """Add the slot `statistics`."""
+        if statistics.slots:
+            self.saved_statistics = statistics
+        for metric, name in SLOT_METRICS.items():
+            if name in statistics.costs:
+                self.unnamed[metric] = _add_lists(self.unnamed[metric], statistics.costs[name])
+
+    def add_unnamed(self, totals: SlotTotals) -> SlotTotals:
+        """Return the sum of `totals` and those of the keys whose names are unknown."""
+        return {metric: _add_lists(values, self.unnamed[metric]) for metric, values in totals.items()}
+
+
+def _add_lists(first: Iterable[float], second: Iterable[float]) -> list[float]:
+    """Return the sums of the elements of `first` and `second`."""
+    return [one + other for one, other in zip(first, second, strict=True)]

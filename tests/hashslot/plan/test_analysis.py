@@ -1,0 +1,189 @@
+"""What `plan` concludes from a workload: its problems, the tags that fix them, and the load of each shard."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from pathlib import Path
+from random import Random
+
+import pytest
+from redis.crc import key_slot
+
+from hashslot import plan
+from hashslot.plan.analysis import build_report
+from hashslot.plan.patterns import KeyPatterns
+from hashslot.plan.sources import WorkloadSource
+from hashslot.plan.tags import TagRules
+from hashslot.plan.workload import WorkloadTotals
+from tests.hashslot.plan.logs import write_log
+
+
+def checkout(user: object) -> list[str]:
+    return ["MULTI", f"HSET user:{user}:cart item 1", f"RPUSH user:{user}:orders 1", "EXEC"]
+
+
+def write_keys(directory: Path, keys: list[str]) -> Path:
+    (directory / "keys.txt").write_text("\n".join(keys))
+    return directory / "keys.txt"
+
+
+def draw_zipf_keys(count: int, distinct: int) -> list[str]:
+    return [f"key:{rank}" for rank in Random(1).choices(range(distinct), [1 / (n + 1) for n in range(distinct)], k=count)]
+
+
+@pytest.mark.parametrize(
+    ("requests", "kinds"),
+    [
+        (["GET a", "MSET {t}a b {t}b c", "PING", "SELECT 0", "PUBLISH a b", "INFO", "[1 x:1] PING"], []),
+        (["MGET a b"], ["cross-slot"]),
+        (["xread COUNT 1 streams a b 0 0"], ["cross-slot"]),
+        (["ZUNIONSTORE {t}a 1 {t}b WEIGHTS 2", "SORT {t}a BY {t}w:* GET # STORE {t}b", "SORT a BY nosort"], []),
+        (["SORT a BY weight:*"], ["cross-slot"]),
+        (["MULTI", "MGET a b", "GET c", "EVAL s 1 d", "[0 lua] GET e", "EXEC"], ["cross-slot"]),
+        (["MULTI", "[0 x:1] MULTI", "[0 x:1] GET b", "[0 x:1] EXEC", "[0 x:2] GET c", "GET a", "EXEC"], []),
+        (["MULTI", "DISCARD", "GET a", "GET b", "EXEC"], []),
+        (["MULTI", "GET a", "GET b"], ["cross-slot"]),
+        (["EVALSHA sha 2 a b", "[0 lua] GET a", "[0 lua] GET c"], ["cross-slot"]),
+        (["EVAL s 1 a", "[0 lua] GET a", "[0 lua] GET b", "[0 lua] GET c"], ["undeclared-keys"]),
+        (["FCALL f 0", "[0 lua] GET a"], ["undeclared-keys"]),
+        (["MULTI", "EVAL s 1 a", "[0 lua] GET b", "EXEC"], ["undeclared-keys"]),
+        (["EVAL s 1 a b", "[0 lua] GET a", "GET b"], []),
+        (["WATCH a", "MULTI", "SET b 1", "EXEC"], ["watch"]),
+        (["WATCH a", "UNWATCH", "MULTI", "SET b 1", "EXEC", "WATCH b", "MULTI", "SET b 1", "EXEC"], []),
+        (["[1 x:1] SELECT 1"], ["database"]),
+        (["[1 x:1] GET a", "MOVE a 1", "COPY {t}a {t}b DB 1", "SWAPDB 0 1"], ["database"] * 4),
+        (["[1 x:1] MGET a b"], ["cross-slot", "database"]),
+        (["KEYS *", "SCAN 0", "FLUSHALL", "FLUSHDB", "DBSIZE", "RANDOMKEY", "PSUBSCRIBE __key*"], ["single-node"] * 7),
+        (["EVAL s 0", "[0 lua] KEYS *"], ["single-node"]),
+    ],
+)
+def test_each_operation_counts_once_for_its_problem(tmp_path: Path, requests: list[str], kinds: list[str]) -> None:
+    report = plan.run(write_log(tmp_path, *requests), shards=1)
+    assert sorted(problem.kind for problem in report.problems for _ in range(problem.count)) == kinds
+    assert report.runs_on_cluster == (not kinds)
+
+
+def test_warnings_do_not_keep_a_workload_from_running(tmp_path: Path) -> None:
+    report = plan.run(write_log(tmp_path, "EVAL s 1 {t}a", "[0 lua] GET {t}b", "FT.SEARCH index query"), shards=1)
+    assert report.runs_on_cluster and (report.requests, report.distinct_keys) == (2, 2)
+    assert [each.kind for each in report.warnings] == ["undeclared-in-slot", "unknown-command"]
+
+
+def test_request_that_no_server_would_log_is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(plan.PlanError, match=r"monitor\.log: line 3 has too few arguments for GET"):
+        plan.run(write_log(tmp_path, "GET a", "GET"))
+
+
+@pytest.mark.parametrize(
+    ("key", "pattern"),
+    [
+        (b"user:123:cart", b"user:*:cart"),
+        (b"{user:7}:cache_12", b"{user:*}:cache_*"),
+        (b"job:550e8400-e29b-41d4-a716-446655440000", b"job:*"),
+        (b"session:9f86d081884c7d65/dX9a7Qz", b"session:*/*"),
+        (b"hits:2026-01-31:10.0.0.1", b"hits:*:*"),
+        (b"login:ann@example.org:\xff\x00", b"login:*:*"),
+        ("größe:7".encode(), "größe:*".encode()),
+    ],
+)
+def test_ids_in_a_key_become_wildcards(key: bytes, pattern: bytes) -> None:
+    assert KeyPatterns().find(key) == pattern
+
+
+@pytest.mark.parametrize("count", [3, 300])
+def test_names_are_grouped_like_numbers_and_get_a_tag(tmp_path: Path, count: int) -> None:
+    names = ["".join(Random(seed).choices("ghijklmnop", k=7)) for seed in range(count)]
+    log = write_log(tmp_path, *(request for name in names for request in checkout(name)))
+    report = plan.run(log, shards=3)
+    (problem,), (proposal,) = report.problems, report.proposals
+    assert (problem.command, problem.patterns, problem.count, problem.line) == (
+        "MULTI",
+        ["user:*:cart", "user:*:orders"],
+        count,
+        2,
+    )
+    assert (proposal.tags, proposal.fixes) == (["user:{*}:*"], count)
+    tagged = plan.run(log, shards=3, tags=proposal.tags)
+    assert tagged.runs_on_cluster and [tagged.layouts[0].busiest_to_mean] == proposal.busiest_to_mean
+    assert tagged.untagged_busiest_to_mean == [report.layouts[0].busiest_to_mean]
+
+
+def test_ids_are_tagged_before_prefixes_and_unrelated_keys_not_at_all(tmp_path: Path) -> None:
+    requests = [f"RENAME v1:cart:{n} v1:shop:7:order:{n}" for n in range(100, 130)]
+    requests += ["RPOPLPUSH queue:mail:wait queue:mail:busy"] * 50 + [f"MGET item:{n} item:{n + 1}" for n in range(20)]
+    report = plan.run(write_log(tmp_path, *requests), shards=4)
+    by_id, by_prefix = report.proposals
+    assert (by_id.tags, by_id.fixes) == (["v*:cart:{*}", "v*:shop:*:order:{*}"], 30)
+    assert (by_prefix.tags, by_prefix.fixes) == ([*by_id.tags, "{queue:mail}:*"], 80)
+    assert "Send MGET once per slot" in report.text()
+
+
+def test_proposal_does_not_separate_keys_that_share_a_tag(tmp_path: Path) -> None:
+    working = [f"SMOVE {{shop}}:user:{n}:cart {{shop}}:stock x" for n in range(5)]
+    log = write_log(tmp_path, *working, *(f"RENAME {{shop}}:user:{n}:cart wish:{n}" for n in range(20)))
+    assert plan.run(log, shards=1).proposals == []
+
+
+def test_longest_rule_renames_a_key() -> None:
+    rules = TagRules(["user:{*}", "user:{*}:*", "{a.b}*"])
+    renamed = {b"user:7": b"user:{7}", b"user:7:a:b": b"user:{7}:a:b", b"{user:7}:\n": b"user:{7}:\n", b"axb": b"axb"}
+    assert {key: rules.rename(key) for key in renamed} == renamed
+    assert TagRules(["*a" * 30 + "{b}"]).rename(b"a" * 10_000) == b"a" * 10_000  # Without backtracking.
+
+
+def test_load_of_each_shard_equals_an_independent_count(tmp_path: Path) -> None:
+    keys = draw_zipf_keys(5000, 1000)
+    report = plan.run(write_log(tmp_path, *(f"GET {key}" for key in keys)), shards=[2, 4, 2, 32])
+    two, four, many = report.layouts
+    by_shard = [[key for key in keys if key_slot(key.encode()) // 4096 == shard] for shard in range(4)]
+    expected = [(len(own), len(set(own)), sum(3 + len(key) for key in own)) for own in by_shard]
+    assert [(shard.requests, shard.keys, shard.bytes) for shard in four.per_shard] == expected
+    assert four.busiest_to_mean == pytest.approx(max(map(len, by_shard)) / 1250, abs=1e-4)
+    assert two.moved is None and (four.moved.slots, four.moved.keys) == (8192, expected[1][1] + expected[3][1])
+    hottest, count = Counter(keys).most_common(1)[0]
+    assert (report.hot_keys[0].name, report.hot_keys[0].requests, report.distinct_keys) == (hottest, count, len(set(keys)))
+    assert (report.limits[0].cause, report.limits[0].shards) == (f"key {hottest}", -(-5000 // count))
+    assert four.balanced.busiest_to_mean < 1.01
+    assert count <= max(shard.requests for shard in many.balanced.per_shard) <= 1.01 * count
+
+
+def test_hash_tag_that_sets_the_limit_is_named(tmp_path: Path) -> None:
+    report = plan.run(write_keys(tmp_path, [f"{{big}}:{n}" for n in range(500)] + [f"k{n}" for n in range(500)]), shards=3)
+    assert (report.hot_tags[0].name, report.hot_tags[0].keys) == ("{big}", 500)
+    assert "More than 2 shards do not help: the slot of hash tag {big} has 50% of the requests." in report.text()
+    assert "Unknown: these sources have no commands" in report.text()
+
+
+def test_memory_is_compared_if_there_are_no_requests(tmp_path: Path) -> None:
+    costs = {"key-count": {"0": 1, "16000": 9}, "memory-bytes": {"0": 300, "16000": 100}}
+    (tmp_path / "slots.json").write_text(json.dumps({"slots": {"a": [[0, 16383]]}, "costs": costs}))
+    report = plan.run(tmp_path / "slots.json", shards=2)
+    assert (report.metric, report.layouts[0].busiest_to_mean, report.distinct_keys, report.estimated) == (
+        "memory",
+        1.5,
+        10,
+        [],
+    )
+
+
+def test_full_key_table_keeps_slot_loads_exact_and_marks_its_estimates(tmp_path: Path) -> None:
+    keys = draw_zipf_keys(30_000, 50_000) + [f"{{big}}:{n}" for n in range(15_000)]
+    Random(2).shuffle(keys)
+    path = write_keys(tmp_path, keys)
+    workload = WorkloadTotals(TagRules(), max_keys=9000)
+    workload.add_source(WorkloadSource(path))
+    exact, small = plan.run(path, shards=3), build_report(workload, [], [3])
+    assert len(workload.keys.usage) <= 9000 and exact.estimated == []
+    assert small.estimated == ["distinct_keys", "hot_keys", "hot_tags"] and "(estimated)" in small.text()
+    assert [shard.requests for shard in small.layouts[0].per_shard] == [each.requests for each in exact.layouts[0].per_shard]
+    assert small.hot_keys[:5] == exact.hot_keys[:5]
+    assert small.distinct_keys == pytest.approx(exact.distinct_keys, rel=0.08)
+    assert small.hot_tags[0].requests == pytest.approx(15_000, rel=0.1)
+
+
+def test_number_of_groups_is_bounded_and_no_problem_is_lost(tmp_path: Path) -> None:
+    random, names = Random(1), [first + second for first in "ghijklmnop" for second in "ghijklmnop"]
+    requests = [f"RENAME {random.choice(names)}:a {random.choice(names)}:b" for _ in range(2500)]
+    report = plan.run(write_log(tmp_path, *requests), shards=1)
+    assert len(report.problems) <= 1001 and sum(problem.count for problem in report.problems) == 2500

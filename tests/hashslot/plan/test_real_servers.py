@@ -1,0 +1,158 @@
+"""`plan` reads the logs and files that real servers write, and running servers and clusters."""
+
+from __future__ import annotations
+
+import gzip
+import itertools
+import json
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from hashslot import plan
+from hashslot.cli.main import main
+from hashslot.plan import live
+from hashslot.plan.records import LoggedRequest, StoredKey
+from hashslot.plan.sources import WorkloadSource
+from tests.support.certificates import CertificateSet
+from tests.support.cluster import ProcessCluster, key_in_shard
+from tests.support.monitor_logs import record_monitor_log
+from tests.support.ports import free_port
+from tests.support.servers import ServerProcess, start
+
+pytestmark = pytest.mark.real
+REAL_KINDS = ["redis", "redis8", "valkey"]
+BINARY_KEY = bytes(range(256)) + b'\\" "\\x41'
+
+
+def run_application(server: ServerProcess) -> None:
+    server.client.set(BINARY_KEY, "x" * 100_000)
+    server.client.pipeline().hset("user:1:cart", "book", 1).rpush("user:1:orders", *range(1000)).execute()
+    server.client.eval("redis.call('incr', KEYS[1]); return redis.call('incr', 'undeclared')", 1, "declared")
+    server.client.keys("*")
+    with server.connect(db=1) as other:
+        other.set("elsewhere", 1)
+
+
+def count_problems(report: Any) -> dict[tuple[str, str], int]:
+    return Counter((problem.kind, problem.command) for problem in report.problems for _ in range(problem.count))
+
+
+@pytest.mark.parametrize("kind", [*REAL_KINDS, "hashslot"])
+def test_log_and_rdb_file_give_problems_load_and_memory(kind: str, tmp_path: Path) -> None:
+    log = tmp_path / "monitor.log"
+    with start(kind, tmp_path, password="secret") as server:
+        with record_monitor_log(server, log):
+            run_application(server)
+        server.execute("SAVE")
+        memory = server.client.memory_usage(BINARY_KEY)
+    assert log.read_text().startswith("Warning: Using a password")
+    assert BINARY_KEY in [arg for request in WorkloadSource(log).read() for arg in request.args]
+    (tmp_path / "dump.gz").write_bytes(gzip.compress((server.directory / "dump.rdb").read_bytes()))
+    report = plan.run(log, tmp_path / "dump.gz", shards=3)
+    assert [source.format for source in report.sources] == ["MONITOR log", "RDB file"]
+    assert count_problems(report) == {
+        ("cross-slot", "MULTI"): 1,
+        ("undeclared-keys", "EVAL"): 1,
+        ("single-node", "KEYS"): 1,
+        **{("database", command): 1 for command in ("SELECT", "SET", "")},
+    }
+    assert report.distinct_keys == 6 and report.large_keys[0].memory == pytest.approx(memory, rel=0.2)
+
+
+@pytest.mark.parametrize("preamble", ["yes", "no"])
+@pytest.mark.parametrize("kind", REAL_KINDS)
+def test_aof_gives_its_base_as_keys_and_the_rest_as_requests(kind: str, preamble: str, tmp_path: Path) -> None:
+    with start(kind, tmp_path, "--aof-use-rdb-preamble", preamble, "--aof-timestamp-enabled", "yes") as server:
+        server.client.set("old", "value")
+        server.client.config_set("appendonly", "yes")
+        server.until(
+            lambda: server.info("persistence")["aof_rewrites"] > server.info("persistence")["aof_rewrite_in_progress"],
+            "rewritten",
+        )
+        run_application(server)
+    first, *requests = WorkloadSource(server.directory / "appendonlydir").read()
+    assert isinstance(first, StoredKey) and first.key == b"old"
+    assert all(isinstance(request, LoggedRequest) and request.time_s for request in requests)
+    assert (requests[0].args[1], requests[-1].database) == (BINARY_KEY, 1)
+    files = sorted((server.directory / "appendonlydir").glob("*.[ar][od][fb]"))
+    (tmp_path / "single.aof").write_bytes(b"".join(file.read_bytes() for file in files)[:-3])  # As before Redis 7, and cut.
+    report = plan.run(tmp_path / "single.aof", shards=1)
+    assert count_problems(report) == {("cross-slot", "MULTI"): 2} and report.distinct_keys == 6
+    assert "ends in the middle of command" in report.text() and "An AOF has only writes" in report.text()
+
+
+@contextmanager
+def keep_sending(*requests: tuple[Any, tuple[Any, ...]]) -> Iterator[None]:
+    """Send each (client, request) again and again inside the block."""
+    stop = threading.Event()
+
+    def send() -> None:
+        for client, request in itertools.takewhile(lambda _: not stop.wait(0.002), itertools.cycle(requests)):
+            client.execute_command(*request)
+
+    thread = threading.Thread(target=send)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+@pytest.mark.parametrize("kind", ["redis", "valkey", "hashslot"])
+def test_running_server_is_monitored_with_a_warning_and_not_changed(kind: str, tmp_path: Path) -> None:
+    with start(kind, tmp_path, password="secret") as server:
+        run_application(server)
+        changes = server.info("persistence")["rdb_changes_since_last_save"]
+        with keep_sending((server.client, ("MGET", "declared", "undeclared"))):
+            result = CliRunner().invoke(main, ["plan", server.address, "-a", "secret", "--for", "0.5s", "--json"])
+        assert server.info("persistence")["rdb_changes_since_last_save"] == changes
+        with pytest.raises(plan.PlanError, match="requires a password"):
+            plan.run(server.address)
+        server.execute("ACL", "SETUSER", "reader", "on", ">pass", "~*", "+@all", "-monitor")
+        with pytest.raises(plan.PlanError, match=r"refused MONITOR: NOPERM.*--for 0"):
+            plan.run(f"redis://reader:pass@{server.address}", monitor_s=600)
+        assert plan.run(f"redis://reader:pass@{server.address}", monitor_s=0, shards=1).distinct_keys == 6
+    report = json.loads(result.stdout)
+    assert "MONITOR runs for 0.5 s" in result.stderr and report["distinct_keys"] == 6 and report["memory"] > 100_000
+    assert {problem["command"]: problem["count"] for problem in report["problems"]} == {"MGET": report["requests"], "": 1}
+
+
+def test_every_primary_of_a_cluster_is_read_and_unmeasured_keys_are_estimated(tmp_path: Path, monkeypatch: Any) -> None:
+    monkeypatch.setattr(live, "_SCAN_COUNT", 10)
+    with ProcessCluster(tmp_path, ["redis8"] * 3, formed_by="files") as cluster:
+        for shard, node in enumerate(cluster.servers):
+            node.client.mset({key_in_shard(shard, number): 1 for number in range(100 * shard + 100)})
+        with keep_sending(*((node.client, ("GET", key_in_shard(shard))) for shard, node in enumerate(cluster.servers))):
+            full = plan.run(cluster.servers[0].address, monitor_s=0.5, shards=3)
+        monkeypatch.setattr(live, "_MIN_SCAN_S", 0)
+        partial = plan.run(cluster.servers[0].address, monitor_s=0, shards=3)
+    assert all(shard.requests for shard in full.layouts[0].per_shard) and (full.estimated, partial.estimated) == (
+        [],
+        ["distinct_keys"],
+    )
+    for report in (full, partial):
+        assert [shard.keys for shard in report.layouts[0].per_shard] == [100, 200, 300]
+    assert partial.memory == pytest.approx(full.memory, rel=0.1)
+
+
+def test_unmeasured_keys_of_a_standalone_server_are_estimated(tmp_path: Path, monkeypatch: Any) -> None:
+    monkeypatch.setattr(live, "_MIN_SCAN_S", 0)
+    with start("redis", tmp_path) as server:
+        server.client.mset({f"key:{number}": 1 for number in range(3000)})
+        report = plan.run(server.address, monitor_s=0, shards=2)
+    assert report.distinct_keys == 3000 and "of 3,000 keys" in report.text() and report.layouts[0].busiest_to_mean < 1.25
+
+
+def test_server_is_monitored_over_tls(good: CertificateSet, tmp_path: Path) -> None:
+    port = free_port()
+    with start("redis", tmp_path, *good.build_server_options(port)) as server, keep_sending((server.client, ("GET", "a"))):
+        arguments = ["plan", f"127.0.0.1:{port}", "--tls", "--cacert", good.authority, "--for", "500ms", "--json"]
+        assert json.loads(CliRunner().invoke(main, arguments).stdout)["hot_keys"][0]["name"] == "a"

@@ -1,0 +1,153 @@
+"""The reader detects each format, gives the same records however a file was saved, and names a line that it cannot read."""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import json
+import lzma
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from hashslot.node.text.quoting import quote_bytes
+from hashslot.plan.files import split_lines
+from hashslot.plan.monitor_log import split_quoted
+from hashslot.plan.records import KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey
+from hashslot.plan.sources import WorkloadSource
+from tests.hashslot.plan.logs import format_log
+
+LOG = format_log("SET café 'a \"b\" c'", "[2 [::1]:5000] GET ' '", "[0 lua] get x", "[0 unix:/tmp/my redis.sock] PING")
+Read = Callable[[str | bytes], list[Any]]
+
+
+@pytest.fixture
+def read(tmp_path: Path) -> Read:
+    def write_and_read(data: str | bytes) -> list[Any]:
+        (tmp_path / "input").write_bytes(data.encode() if isinstance(data, str) else data)
+        return list(WorkloadSource(tmp_path / "input").read())
+
+    return write_and_read
+
+
+def test_log_gives_time_database_client_and_arguments(read: Read) -> None:
+    requests = read(LOG)
+    assert requests[0] == LoggedRequest(1, 1_700_000_000, 0, b"127.0.0.1:5000", [b"SET", "café".encode(), b'a "b" c'])
+    assert (requests[1].database, requests[1].client, requests[1].args) == (2, b"[::1]:5000", [b"GET", b" "])
+    assert [request.is_from_script for request in requests] == [False, False, True, False]
+
+
+@settings(max_examples=300, deadline=None)
+@given(st.lists(st.binary(max_size=6) | st.text('\\" xn0]', max_size=6).map(str.encode), min_size=1, max_size=4))
+def test_any_arguments_survive_quoting(args: list[bytes]) -> None:
+    assert split_quoted(b"head " + b" ".join(map(quote_bytes, args))) == (b"head ", args)
+
+
+@pytest.mark.parametrize(
+    "save",
+    [
+        lambda text: gzip.compress(text.encode()),
+        lambda text: bz2.compress(text.encode(), 1),
+        lambda text: lzma.compress(text.encode()),
+        lambda text: gzip.compress(text.replace("\n", "\r\n").encode("utf-16")),
+        lambda text: text.encode("utf-16-be"),
+        lambda text: text.encode("utf-8-sig"),
+        lambda text: text.replace("\n", "\r"),
+        lambda text: text.replace("\n", " \n\n").rstrip(),
+        lambda text: "+OK\r\n" + "".join(f"+{line}\r\n" for line in text.splitlines()),
+        lambda text: f"127.0.0.1:6379> monitor\nOK\n{text}^C\n(12.50s)\nError: Server closed the connection\n",
+    ],
+)
+def test_log_gives_the_same_requests_however_it_was_saved(read: Read, save: Callable[[str], str | bytes]) -> None:
+    assert [request.args for request in read(save(LOG))] == [request.args for request in read(LOG)]
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 5])
+def test_lines_do_not_depend_on_where_blocks_end(size: int) -> None:
+    data = b"one\r\ntwo\n\nthree\rfour\r\r\nfive"
+    assert list(split_lines(data[at : at + size] for at in range(0, len(data), size))) == data.splitlines()
+
+
+def test_last_line_that_was_cut_off_is_left_out_with_a_note(tmp_path: Path) -> None:
+    (tmp_path / "log").write_text(LOG[:-4])
+    source = WorkloadSource(tmp_path / "log")
+    assert len(list(source.read())) == 3 and source.notes == ["the last line, 4, is incomplete and was left out"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a:1\na:1\nb c\n",
+        'key\n"a:1"\n"a:1"\n"b c"\n',
+        '1) "a:1"\n2) "a\\x3a1"\n3) "b c"\n',
+        "a:1,2\nb c,1\n",
+        "a:1\t2\n\nb c\t1",
+        'Key; Count\n"a:1"; 2\nb c;1\n;\n',
+        "name,hits\na:1,1\nb c,1\na:1,1\n",
+        "count,type,key\n2,hash,a:1\n1,set,b c\n",
+        'a:1 2\n"b c" 1\n',
+        "      2 a:1\n      1 b c\n",
+    ],
+)
+def test_key_list_gives_the_same_counts_in_every_form(read: Read, text: str) -> None:
+    assert sorted(record.key for record in read(text) for _ in range(record.requests)) == [b"a:1", b"a:1", b"b c"]
+
+
+def test_header_declares_sizes_or_keys_that_look_like_counts(read: Read) -> None:
+    assert read("database,key,size_in_bytes\n0,a,70\n") == [StoredKey(0, b"a", 70)]
+    assert read("key\nroom 1\nroom 2\n") == [KeyCount(b"room 1", 1), KeyCount(b"room 2", 1)]
+    assert read("{a}b\nREDIS0011:x\n") == [KeyCount(b"{a}b", 1), KeyCount(b"REDIS0011:x", 1)]
+
+
+def test_slot_statistics_are_detected(read: Read) -> None:
+    (record,) = read(json.dumps({"slots": {"a": [[0, 1]]}, "costs": {"key-count": {"1": 5}}}, indent=1))
+    assert isinstance(record, SlotStatistics) and (record.slots, record.costs["key-count"][:3]) == ({"a": [0, 1]}, [0, 5, 0])
+
+
+@pytest.mark.parametrize(
+    ("data", "message"),
+    [
+        (f"{LOG}something else\n{LOG}", "line 5 is not a line of MONITOR"),
+        (LOG[:-4] + "\n" + LOG, "line 4 is not a line of MONITOR"),
+        (LOG.replace('"GET" ', '"GET"\xa0'), "line 2 .*no-break space"),
+        (LOG.replace('"x"', '"\\q"'), "line 3 is not"),
+        ("".join(f"redis-1 | {line}\n" for line in LOG.splitlines()), "line 1 is not a line of MONITOR"),
+        ("NOAUTH Authentication required.\n", "line 1 shows that MONITOR did not run: NOAUTH"),
+        ("GET a\nSET b c\n", "line 1 is a command without MONITOR's time"),
+        ("1:M 01 Jan 2026 10:00:00.000 * Ready to accept connections\n", "line 1 is neither"),
+        ("a,1\nb,2\nc\nd,4\n", "line 3 does not fit a key list with counts"),
+        ("a,1\nb,1,234\n", "line 2 does not fit"),
+        ("a;1.234\nb;2.000\n", "line 1 does not fit"),
+        ("a,-1\n", "line 1 does not fit"),
+        ("a,n/a\nb,2\nc,3\n", "line 1 does not fit"),
+        ("a;1\xa0250\nb;1.2E+04\n", "line 1 does not fit"),
+        ("room 1\nroom 2\n", "line 1 may be a key, or a key and its count"),
+        ("5,a\n7,b\n", "table without a header"),
+        ("key,type\na,hash\n", "names no column `count` or `size`"),
+        ("a\n" * 300 + LOG, "line 301 does not fit a key list"),
+        (Random(1).randbytes(5000), "binary data"),
+        ('{"command": "GET"}\n{"command": "SET"}\n', "no slot statistics .*line 2"),
+        ('{"slots": {"a": [[0, 99999999999]]}, "costs": {}}', "slots below 16384"),
+        (gzip.compress(LOG.encode())[:-10], "cannot be read"),
+        (b"\x28\xb5\x2f\xfd....", "zstd -dc"),
+        (b"REDIS0011\xfa\x09redis", "RDB ends too early"),
+        (b"*1\r\n$4\r\nPING\r\nnonsense\r\n", "corrupt after command 1"),
+    ],
+    ids=lambda value: value[:30] if isinstance(value, str) else "binary",
+)
+def test_input_that_is_not_understood_is_an_error_that_names_the_cause(read: Read, data: str | bytes, message: str) -> None:
+    with pytest.raises(PlanError, match=f"input: .*{message}"):
+        read(data)
+
+
+def test_missing_file_and_password_in_an_address(tmp_path: Path) -> None:
+    with pytest.raises(PlanError, match="no such file"):
+        WorkloadSource(tmp_path / "missing.log")
+    with pytest.raises(PlanError, match="not an AOF"):
+        list(WorkloadSource(tmp_path).read())
+    assert WorkloadSource("redis://me:secret@127.0.0.1:7000/0").name == "127.0.0.1:7000"
