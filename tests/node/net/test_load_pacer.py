@@ -12,10 +12,11 @@ MS = 1_000_000
 STEP_NS = 2 * MS
 
 
-def load(steps: int, others_ns: int) -> list[int]:
+def load(steps: int, others_ns: int, is_suspended: bool = False) -> list[int]:
     """Run `steps` steps on an event loop whose other work takes `others_ns` per iteration. Return each turn's duration."""
     now_ns, scheduled, turns_ns = 0, [], []
-    pacer = LoadPacer(scheduled.append, lambda: now_ns)
+    suspended_ns = 0
+    pacer = LoadPacer(scheduled.append, lambda: now_ns, lambda: now_ns - suspended_ns)
 
     def step() -> None:
         nonlocal now_ns, steps
@@ -26,13 +27,14 @@ def load(steps: int, others_ns: int) -> list[int]:
     pacer.submit(step)
     while scheduled:
         began_ns = now_ns = now_ns + others_ns
+        suspended_ns += others_ns * is_suspended
         scheduled.pop()()
         assert len(scheduled) == bool(steps)
         turns_ns.append(now_ns - began_ns)
     return turns_ns
 
 
-@pytest.mark.parametrize("others_ms", [1, 10, 100, 500])
+@pytest.mark.parametrize("others_ms", [1, 10, 100, 500, 2500])
 def test_loading_keeps_most_of_the_time_however_long_clients_take(others_ms: int) -> None:
     turns_ns = load(5000, others_ms * MS)
     assert sum(turns_ns) >= 2 * len(turns_ns) * others_ms * MS
@@ -43,7 +45,7 @@ def test_node_with_few_clients_answers_after_every_step() -> None:
 
 
 def test_suspended_process_does_not_stop_answering_for_as_long_again() -> None:
-    assert max(load(5000, 60_000 * MS)) == MAX_TURN_NS
+    assert max(load(5000, 60_000 * MS, is_suspended=True)) == MAX_TURN_NS
 
 
 def test_aof_rdb_file_and_full_sync_are_paced(tmp_path, monkeypatch: pytest.MonkeyPatch) -> None:
