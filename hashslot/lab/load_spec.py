@@ -117,6 +117,8 @@ def parse_load(text: str) -> LoadSpec:
         return LoadSpec(replay=_parse_replay(pairs))
     _refuse_parameters(pairs, _REPLAY_PARAMETERS, "applies only to the replay of a log. Example: file=shop.log,speed=10")
     key_source = given.pop("keys") if _parse_number(given.get("keys", "1")) is None else ""
+    if "://" in key_source and "@" in key_source:  # The load's text is shown on the page, and recorded.
+        raise InvalidLoadError("Invalid --load: give keys=HOST:PORT, and the password in HASHSLOT_AUTH.")
     if key_source:
         _refuse_parameters(pairs, _KEY_SHAPE_PARAMETERS, f"does not apply to the keys of {key_source}. Leave it out")
     values = {}

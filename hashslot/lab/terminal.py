@@ -87,6 +87,7 @@ class TerminalView:
             table.add_column(name, justify="left" if name in _LEFT_ALIGNED else "right", no_wrap=True)
         names = {node["id"]: node["name"].removeprefix(host_prefix) for node in frame["nodes"]}
         nodes, faults = {node["id"]: node for node in frame["nodes"]}, frame.get("faults", {})
+        has_room = columns == _COLUMNS or not any(node.get("zone") for node in frame["nodes"])
         for node in (nodes[member] for shard in frame["shards"] for member in shard["nodes"]):
             is_replica = node["role"] == "replica"
             state = next((name for name in ("killed", "paused") if node["id"] in faults.get(name, ())), node["state"])
@@ -95,7 +96,7 @@ class TerminalView:
                 Text(label, self._colors[node["id"]]),
                 Text(state, "" if state == "up" else "red"),
                 # In a plain string, rich would take the brackets of an IPv6 address for markup.
-                Text(f"replica of {names.get(node['follows'], '?')}" if is_replica else "primary"),
+                Text(f"replica of {names.get(node['follows'], '?')}" if is_replica and has_room else node["role"]),
                 f"{node['slots']:,} {node['slots'] / SLOT_COUNT:4.0%}" if node["slots"] else "",
                 f"{node['requests']:,}",
                 f"{node['cpu']:.1f} %",

@@ -52,6 +52,7 @@ def test_load_descriptions_parse_and_round_trip(text: str, load: LoadSpec) -> No
         ("file=a.log,speed=0", "speed must be between 0.01 and 10,000"),
         ("file=a.log,repeat=2", "repeat must be yes or no"),
         ("zipf:1.4,keys=keys.txt", "skew does not apply to the keys of keys.txt"),
+        ("keys=redis://:secret@127.0.0.1:1", "the password in HASHSLOT_AUTH"),
         ("keys=0", "keys must be between 1 and"),
         ("rate=inf", "rate must be between 0 and"),
         ("reads=nan", "reads must be between"),
