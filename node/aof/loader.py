@@ -140,6 +140,7 @@ class AofLoader:
             return
         client = self._client = self._node.new_client()
         client.mark_as_primary()
+        self._node.meters.set_suspended(True)
         self._node.io.continue_loading(self._load_slice)
 
     def info(self, now_ms: int) -> dict[str, object]:
@@ -488,6 +489,7 @@ class AofLoader:
         """
         node = self._node
         self._release_resources()
+        node.meters.set_suspended(False)
         if error is None:
             node.loading.end()
             node.stats.keyspace_hits = node.stats.keyspace_misses = 0

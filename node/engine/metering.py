@@ -43,12 +43,22 @@ class RequestMeters(list[RequestMeter]):
     def __init__(self, flags: NodeFlags) -> None:
         """Start with no meter."""
         self._flags = flags
+        self._is_suspended = False
+
+    def set_suspended(self, is_suspended: bool) -> None:
+        """Stop or resume measuring. The commands of an AOF are not load, and measuring them rules out the fast path."""
+        self._is_suspended = is_suspended
+        self._update_flag()
 
     def set_metering(self, meter: RequestMeter, enabled: bool) -> None:
         """Add `meter` if `enabled` is true, and otherwise remove it. Repeating either has no effect."""
         if enabled != (meter in self):
             (self.append if enabled else self.remove)(meter)
-        self._flags.set(SlowPathFlags.MEASURED, bool(self))
+        self._update_flag()
+
+    def _update_flag(self) -> None:
+        """Make requests take the slow path while they are measured."""
+        self._flags.set(SlowPathFlags.MEASURED, bool(self) and not self._is_suspended)
 
 
 class RequestMetering:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -289,3 +290,19 @@ def test_full_disk_refuses_writes_but_serves_reads(tmp_path: Path) -> None:
         assert answered == ["OK"]
         assert write(server, "SET", "k", 5)
     assert dataset(start(tmp_path)) == dataset(server)
+
+
+def test_loading_is_not_measured_as_load_on_a_slot(tmp_path: Path) -> None:
+    measured = []
+    meter = SimpleNamespace(record_request=lambda command, args, *cost: measured.append(args))
+
+    class MeteredWorld(World):
+        def node(self, port: int, **settings: str) -> WorldNode:
+            member = super().node(port, **settings)
+            member.node.meters.set_metering(meter, True)
+            return member
+
+    write(start(tmp_path), "SET", "a", 1)
+    close_all_nodes()
+    write(start(tmp_path, MeteredWorld()), "INCR", "a")
+    assert measured == [[b"INCR", b"a"]]
