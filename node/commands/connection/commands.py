@@ -11,6 +11,7 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.settings.setting_types import to_bytes
 from hashslot.node.stats.info import list_modules
 from hashslot.node.text.numbers import parse_int
 
@@ -95,6 +96,7 @@ def describe_server(node: Node, client: Client) -> Reply:
         b"mode": b"cluster" if node.clustered else b"standalone",
         b"role": b"replica" if node.flags.mask & SlowPathFlags.REPLICA else b"master",
         b"modules": list_modules(node),
+        **({b"availability_zone": to_bytes(zone)} if (zone := node.config.availability_zone) else {}),
     }
 
 
