@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from hashslot.testing.cluster import Cluster
     from hashslot.testing.external import ExternalCluster
     from hashslot.testing.isolation import SessionServers
+    from hashslot.testing.options import Version
     from hashslot.testing.sentinel import SentinelGroup
     from hashslot.testing.servers import ManagedServers, Server
     from hashslot.testing.state import DataLoader
@@ -40,11 +41,13 @@ _COMMON_OPTIONS = {
 OPTIONS = {
     "redis": {
         "follow_time": "Make the servers' clock follow freezegun and time-machine.",
+        "version": "The Redis version that the servers behave as: 6.2, 7.0, 7.2, 7.4 or 8.",
         "no_isolation": "Reset a server only for tests that use one of its client fixtures.",
     },
     "redis_cluster": {
         "nodes": "Number of cluster nodes.  [default: 6]",
         "replicas": "Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]",
+        "zones": "Number of availability zones over which each shard is spread.",
         "port": "Port of the first node.  [default: free ports]",
         "sync": "Use synchronous replication (sync-eligible yes).",
         **_COMMON_OPTIONS,
@@ -108,7 +111,7 @@ def _resolve_options(config: pytest.Config, fixture: str, **options: Any) -> dic
 def _parse_option(name: str, value: Any) -> Any:
     """Parse the command-line or ini `value` of the fixture option `name`, and return the result.
 
-    "nodes", "replicas" and "port" become integers, `SWITCHES` booleans, "load" the function that "module:function"
+    "nodes", "replicas", "zones" and "port" become integers, `SWITCHES` booleans, "load" the function that "module:function"
     names, and "settings" a dict. Other options, and values that are already parsed, are returned unchanged.
 
     Raises: ValueError if the text is invalid.
@@ -118,7 +121,7 @@ def _parse_option(name: str, value: Any) -> Any:
     text = value.strip() if isinstance(value, str) else ""
     if not text:
         return value
-    if name in ("nodes", "replicas", "port"):
+    if name in ("nodes", "replicas", "zones", "port"):
         if not text.isdecimal():
             raise ValueError(f"{text!r} is not a number")
         return int(text)
@@ -175,7 +178,9 @@ def redis_cluster_proc(
     password: str | None = None,
     tls: bool | None = None,
     sync: bool | None = None,
+    zones: int | None = None,
     follow_time: bool | None = None,
+    version: Version | None = None,
     **more: object,
 ) -> Any:
     """Create a session-scoped fixture that yields a running `hashslot.Cluster`, which is reset before each test.
@@ -196,9 +201,9 @@ def redis_cluster_proc(
 
         options = _resolve_options(
             request.config, "redis_cluster", nodes=nodes, replicas=replicas, port=port, load=load, settings=settings,
-            password=password, tls=tls, sync=sync,
+            password=password, tls=tls, sync=sync, zones=zones,
         )  # fmt: skip
-        yield from _run_servers(request, Cluster, follow_time, options | more)
+        yield from _run_servers(request, Cluster, follow_time, version, options | more)
 
     return process
 
@@ -245,6 +250,7 @@ def redis_node_proc(
     tls: bool | None = None,
     unixsocket: str | os.PathLike[str] | bool = False,
     follow_time: bool | None = None,
+    version: Version | None = None,
     **more: object,
 ) -> Any:
     """Create a session-scoped fixture that yields a running `hashslot.Server`, which is reset before each test.
@@ -266,7 +272,7 @@ def redis_node_proc(
         options = _resolve_options(
             request.config, "redis_node", port=port, load=load, settings=settings, password=password, tls=tls
         )
-        yield from _run_servers(request, Server, follow_time, options | more | {"unixsocket": unixsocket})
+        yield from _run_servers(request, Server, follow_time, version, options | more | {"unixsocket": unixsocket})
 
     return process
 
@@ -283,6 +289,7 @@ def redis_sentinel_proc(
     password: str | None = None,
     tls: bool | None = None,
     follow_time: bool | None = None,
+    version: Version | None = None,
     **more: object,
 ) -> Any:
     """Create a session-scoped fixture that yields a running `hashslot.SentinelGroup`, which is reset before each test.
@@ -307,7 +314,7 @@ def redis_sentinel_proc(
         )  # fmt: skip
         options["sentinel_port"] = options.pop("port", 0)
         options |= {"sentinels": sentinels, "service_name": service_name, "sentinel_password": sentinel_password}
-        yield from _run_servers(request, SentinelGroup, follow_time, options | more)
+        yield from _run_servers(request, SentinelGroup, follow_time, version, options | more)
 
     return process
 
@@ -447,10 +454,14 @@ def _get_session(config: pytest.Config) -> SessionServers:
 
 
 def _run_servers(
-    request: pytest.FixtureRequest, kind: Callable[..., ServersT], follow_time: bool | None, options: dict[str, Any]
+    request: pytest.FixtureRequest,
+    kind: Callable[..., ServersT],
+    follow_time: bool | None,
+    version: Version | None,
+    options: dict[str, Any],
 ) -> Iterator[ServersT]:
     """Start servers of the class `kind` with `options` for the fixture of `request`, yield them, and stop them."""
-    servers = kind(**options, **_resolve_options(request.config, "redis", follow_time=follow_time))
+    servers = kind(**options, **_resolve_options(request.config, "redis", follow_time=follow_time, version=version))
     with _get_session(request.config).run(servers, request.fixturename or ""):
         yield servers
 

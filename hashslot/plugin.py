@@ -140,7 +140,7 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Add the injected faults and the nodes' last log lines to the report of a failed test."""
+    """Add the servers' faults, roles, commands and log lines to the report of a failed test."""
     report = (yield).get_result()
     if report.failed and (session := factories.SESSIONS.get(item.config)):
         report.sections.extend(session.list_report_sections(getattr(item, "fixturenames", ())))

@@ -7,7 +7,6 @@ cluster.json        the manifest: the requested options and the initial members
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
@@ -21,11 +20,11 @@ from hashslot.cluster.slots import bitmap_to_ranges
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.persistence.files import write_atomically
+from hashslot.node.settings.config_file import INPUT_PATH
 from hashslot.node.text.encodings import normalize_text
 
 MANIFEST_FILE = "cluster.json"
 NODES_CONF = "nodes.conf"
-_INPUT_PATH_OPTION = re.compile(r"--(aclfile|include|tls-[a-z-]+-(file|dir))")
 
 
 class CorruptManifestError(Exception):
@@ -198,7 +197,7 @@ def make_input_paths_absolute(options: list[str]) -> list[str]:
     """Return `options` with absolute paths for the files that all nodes read, because each runs in its own directory."""
     names = ["", *(argument.lower() for argument in options)]
     return [
-        str(Path(argument).absolute()) if argument and _INPUT_PATH_OPTION.fullmatch(name) else argument
+        str(Path(argument).absolute()) if argument and name.startswith("--") and INPUT_PATH.fullmatch(name[2:]) else argument
         for name, argument in zip(names, options, strict=False)
     ]
 

@@ -18,18 +18,18 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 from hashslot.cli.children import LOG_FILE, format_node_command
 from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
+from hashslot.cli.node_options import may_restrict_default_user
 from hashslot.cli.tls_setup import get_client_files
 
 _START_ATTEMPTS = 3
 """Another process may take a free port before the node binds it."""
 _POLL_INTERVAL_S = 0.5
-_RDB_FILE = "dump.rdb"
 _BASELINE_RDB_FILE = "kept.rdb"
 
 
@@ -42,21 +42,22 @@ def main() -> None:
     for name in ("SIGINT", "SIGHUP"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
+    send_reply = _open_reply_channel()
     requested = json.loads(sys.stdin.readline() or "null")
     if requested is None:
         return
     try:
         launcher = _start_cluster(LaunchOptions(**{"port": 0, **requested}, with_parent=True))
     except LaunchError as error:
-        _send_reply(error=str(error))
+        send_reply(error=str(error))
         return
     try:
-        _send_reply(**_describe_cluster(launcher))
+        send_reply(**_describe_cluster(launcher))
         for command in _read_commands(launcher):
             try:
-                _send_reply(**execute_command(launcher, **command))
+                send_reply(**execute_command(launcher, **command))
             except LaunchError as error:
-                _send_reply(error=str(error))
+                send_reply(error=str(error))
     except (StartInterrupted, BrokenPipeError):
         pass
     finally:
@@ -91,13 +92,18 @@ def _print_progress(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
-def _send_reply(**fields: Any) -> None:
-    """Write `fields` to stdout as one line of JSON."""
-    print(json.dumps(fields), flush=True)
+def _open_reply_channel() -> Callable[..., None]:
+    """Return a function that writes its keyword arguments to stdout as one line of JSON.
+
+    All other output goes to stderr from now on, also that of nodes with `logfile ""`.
+    """
+    channel = os.fdopen(os.dup(sys.stdout.fileno()), "w")
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+    return lambda **fields: print(json.dumps(fields), file=channel, flush=True)
 
 
 def _describe_cluster(launcher: Launcher) -> dict[str, Any]:
-    """Return the fields that every reply has: the nodes, their logs, the directory, the TLS files and the time."""
+    """Return the fields that every reply has: the nodes, their logs, the directory, how to connect, and the time."""
     return {
         "nodes": [
             {
@@ -113,6 +119,11 @@ def _describe_cluster(launcher: Launcher) -> dict[str, Any]:
         "directory": str(launcher.directory),
         "persistent": launcher.is_persistent,
         "tls": get_client_files(launcher.settings),
+        "tls_key_password": launcher.settings.tls_key_file_pass,
+        "password": launcher.settings.requirepass,
+        "secret": launcher.secret,
+        "restricts_default_user": may_restrict_default_user(launcher.settings),
+        "has_elections": launcher.settings.sync_eligible or not launcher.settings.cluster_replica_no_failover,
         "time_ms": time.time_ns() // 1_000_000,
     }
 
@@ -129,14 +140,20 @@ def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
 
 
 def execute_command(
-    launcher: Launcher, do: str, node: int = 0, options: Sequence[str] = (), zone: str = ""
+    launcher: Launcher,
+    do: str,
+    node: int = 0,
+    options: Sequence[str] = (),
+    zone: str = "",
+    only: Sequence[int] = (),
+    epoch: int = 0,
 ) -> dict[str, Any]:
     """Execute the control command `do` on the node with index `node`, and return the fields of the JSON reply.
 
     The commands are "add" (in the availability `zone`), "kill", "start" (with the additional arguments `options`), "stop"
     (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep" (copy every node's RDB file to kept.rdb) and
-    "renew" (restart all nodes from those copies). The reply also has "command", the command line of a node that was
-    added or started.
+    "renew" (restart all nodes from those copies; or, without waiting, `only` some, above the cluster's current `epoch`).
+    The reply also has "command", the command line of a node that was added or started.
 
     Raises: LaunchError if the command is unknown or fails.
     """
@@ -158,29 +175,31 @@ def execute_command(
             member.check_exited()
     elif do == "keep":
         for member in launcher.children:
-            _mirror_file(member.directory / _RDB_FILE, member.directory / _BASELINE_RDB_FILE)
+            _mirror_file(member.directory / launcher.settings.dbfilename, member.directory / _BASELINE_RDB_FILE)
     elif do == "renew":
-        for member in launcher.children:
+        renewed = [launcher.children[number] for number in only] or launcher.children
+        for member in renewed:
             launcher.kill_node(member)
-            _reset_node_directory(member.directory)
-        launcher.start_from_initial_topology()
-        launcher.wait_until_usable(_print_progress)
+            _reset_node_directory(member.directory, launcher.settings.dbfilename)
+        launcher.start_from_initial_topology(renewed, epoch)
+        if not only:
+            launcher.wait_until_usable(_print_progress)
     else:
         raise LaunchError(f"Unknown control command {do!r}.")
     return {**_describe_cluster(launcher), "command": command}
 
 
-def _reset_node_directory(directory: Path) -> None:
+def _reset_node_directory(directory: Path, rdb_file: str) -> None:
     """Reset a stopped node's `directory` to the baseline data that was saved earlier as kept.rdb.
 
-    Deletes everything except kept.rdb and the log, then copies kept.rdb, if it exists, to dump.rdb.
+    Deletes everything except kept.rdb and the log, then copies kept.rdb, if it exists, to `rdb_file`.
     """
     for path in directory.iterdir():
         if path.is_dir():
             shutil.rmtree(path)
         elif path.name not in (_BASELINE_RDB_FILE, LOG_FILE):
             path.unlink()
-    _mirror_file(directory / _BASELINE_RDB_FILE, directory / _RDB_FILE)
+    _mirror_file(directory / _BASELINE_RDB_FILE, directory / rdb_file)
 
 
 def _mirror_file(source: Path, target: Path) -> None:

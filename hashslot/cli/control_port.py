@@ -23,7 +23,7 @@ from hashslot.gossip.ids import Address
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server.rehearse import ANSWER_SUMMARY, ANSWER_SYNTAX, UNKNOWN_FAULT, parse_fault
 from hashslot.node.engine import resp
-from hashslot.node.engine.adjustable_clock import apply_clock_command
+from hashslot.node.engine.adjustable_clock import apply_clock_command, parse_seconds_as_ms
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.protocol import RequestParser
@@ -52,10 +52,12 @@ _HELP = {
     "NODES": "Lists the nodes with their addresses and states. Elsewhere, a node is its port, host:port, ID or a key.",
     "KILL node [NOFAILOVER] [NOSAVE]": "Kills the node, and promotes a replica if it is a primary.",
     "PAUSE node [NOFAILOVER]": "Suspends the node, so that requests get no reply.",
-    "PARTITION node [node ...] [NOFAILOVER]": "Partitions the nodes from clients and from all other nodes.",
+    "PARTITION node [node ...] [NOFAILOVER] [KEEPCLIENTS]": "Partitions the nodes from all others, and from their clients.",
+    "LAG node": "Keeps later writes from a replica, or from all replicas of a primary, so that its reads are stale.",
+    "SLOW [node] seconds": "Delays all that the node receives.",
     "FAILOVER node": "Promotes a replica in the node's shard.",
     "RESTART node [NOSAVE]": "Restarts the node, and waits until it is in sync.",
-    "HEAL": "Brings all nodes back, in their current roles.",
+    "HEAL": "Brings all nodes back in their current roles, and ends lag and latency.",
     "MOVESLOT key node": "Migrates the key's slot to another primary.",
     "LOSEWRITES node": "Crashes a primary, and loses its writes since the last RESET, CHECKPOINT or failure.",
     "CHECKPOINT": "Marks all writes so far as safe from LOSEWRITES.",
@@ -64,7 +66,7 @@ _HELP = {
     "CLOCK [ADVANCE seconds | SET unix-time | FREEZE | UNFREEZE]": "Moves the clock, and returns its Unix time in ms.",
     "KEEP": "Makes the current data, scripts, settings, users and clock the state that RESET restores.",
     "RESET": "Restores the initial state and topology, and removes all faults.",
-    "REPORT": "Returns the faults since the last RESET, and the nodes' last log lines.",
+    "REPORT": "Returns the faults, commands and log lines since the last RESET, and the nodes' roles.",
 }
 
 
@@ -80,10 +82,10 @@ class _OwnLauncher:
         """Return the running nodes."""
         return self.send_command("status")
 
-    def send_command(self, do: str, node: int = 0, options: Iterable[str] = ()) -> list[dict[str, Any]]:
+    def send_command(self, do: str, node: int = 0, options: Iterable[str] = (), **more: Any) -> list[dict[str, Any]]:
         """Execute a command of the control channel, and return the nodes afterwards."""
         assert self._launcher is not None
-        self.details = control.execute_command(self._launcher, do, node, list(options))
+        self.details = control.execute_command(self._launcher, do, node, list(options), **more)
         nodes: list[dict[str, Any]] = self.details["nodes"]
         return nodes
 
@@ -117,7 +119,7 @@ class RehearseCommands:
     def _run_failure(self, name: bytes, arguments: Args) -> str | None:
         """Run a subcommand that takes nodes down or brings them back, and return OK. Return None for any other."""
         servers, names, flags = self._servers, list(arguments), set()
-        while names and names[-1].upper() in (b"NOFAILOVER", b"NOSAVE"):
+        while names and names[-1].upper() in (b"NOFAILOVER", b"NOSAVE", *([b"KEEPCLIENTS"] if name == b"PARTITION" else [])):
             flags.add(names.pop().upper())
         failover, save = b"NOFAILOVER" not in flags, b"NOSAVE" not in flags
         which = names[0] if names else None
@@ -127,7 +129,11 @@ class RehearseCommands:
             case b"PAUSE", [] | [_] if save:
                 servers.pause(which, failover=failover)
             case b"PARTITION", _ if save:
-                servers.partition(*names, failover=failover)
+                servers.partition(*names, failover=failover, clients=b"KEEPCLIENTS" not in flags)
+            case b"LAG", [] | [_] if not flags:
+                servers.lag(which)
+            case b"SLOW", [_] | [_, _] if not flags:
+                servers.slow(which if len(names) == 2 else None, parse_seconds_as_ms(names[-1]) / 1000)
             case b"RESTART", [] | [_] if failover:
                 servers.restart(which, save=save)
             case b"LOSEWRITES", [] | [_] if not flags:
@@ -182,7 +188,15 @@ class RehearseCommands:
     def _describe_node(self, node: NodeHandle) -> dict[bytes, resp.Reply]:
         """Return one entry of the reply of REHEARSE NODES."""
         state = self._servers.describe_state(node).encode()
-        return {b"id": node.id.encode(), b"host": node.host.encode(), b"port": node.port, b"pid": node.pid, b"state": state}
+        zone = {b"zone": node.zone.encode()} if node.zone else {}
+        return {
+            b"id": node.id.encode(),
+            b"host": node.host.encode(),
+            b"port": node.port,
+            b"pid": node.pid,
+            b"state": state,
+            **zone,
+        }
 
     def _require_cluster(self) -> Cluster:
         """Return the cluster.
@@ -215,12 +229,7 @@ class ControlPort:
         """
         self._config = config = launcher.settings
         manifest, first = launcher.manifest, launcher.children[0].address
-        settings = {"requirepass": config.requirepass, "tls-key-file-pass": config.tls_key_file_pass}
-        servers = (
-            Cluster(nodes=len(launcher.children), replicas=manifest.replicas, settings=settings)
-            if launcher.is_clustered
-            else Server(settings=settings)
-        )
+        servers = Cluster(nodes=len(launcher.children), replicas=manifest.replicas) if launcher.is_clustered else Server()
         servers.attach(_OwnLauncher(launcher))
         self._commands = RehearseCommands(servers, launcher.is_persistent)
         self._tls = self._create_tls_context() if config.tls_cluster else None

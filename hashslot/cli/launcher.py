@@ -29,15 +29,26 @@ from hashslot.cli import cluster_dir, ports, tls_setup
 from hashslot.cli.certificates import CertificateError
 from hashslot.cli.children import LOG_FILE, ChildNode, format_node_command
 from hashslot.cli.cluster_dir import ClusterManifest, StoredMember
+from hashslot.cli.node_options import (
+    choose_replication_login,
+    format_options,
+    list_option_names,
+    needs_launcher_login,
+    override_includes,
+    share_includes,
+)
 from hashslot.cli.readiness import ReadinessCheck, StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.cli.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
+from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.engine.choice import preload_engine
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
+from hashslot.node.engine.rehearse_dir import RehearseDirectory
 from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.runtime.hidden_passwords import mask_passwords
+from hashslot.node.runtime.node import warm_command_reply
 from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
 from hashslot.node.runtime.subprocesses import (
     build_hashslot_command,
@@ -59,11 +70,17 @@ _REPORT_WAIT_AFTER_S = 2.0
 _SURVEY_PERIOD_S = 1.0
 """How often all nodes are asked whether their shard waits, once the start has become slow."""
 _RESTART_PAUSE_S = 1.0
+_SECRET_FILE = "launcher.secret"
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
 _PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
 """Node options that the launcher sets itself, or that cannot be shared by several nodes."""
 _SINGLE_NODE_OPTIONS = {"unixsocket"}
 """Those of them that are allowed if there is only one node."""
+_SENTINEL_SETTINGS = (
+    "enable-rehearse-command", "requirepass", "tls-cluster", "tls-auth-clients", "tls-cert-file", "tls-key-file",
+    "tls-key-file-pass", "tls-ca-cert-file", "tls-ca-cert-dir", "redis-version",
+)  # fmt: skip
+"""The settings that Sentinel endpoints have in common with the data nodes."""
 
 
 class StartInterrupted(Exception):
@@ -94,6 +111,9 @@ class LaunchOptions(Struct):
     clustered: bool = True
     """If False, each node is a standalone server."""
     options: list[str] = field(default_factory=list)
+    sentinels: int = 0
+    """How many of the first nodes are Sentinel endpoints. They have `sentinel_settings` instead of `options`."""
+    sentinel_settings: dict[str, str] = field(default_factory=dict)
 
 
 class Launcher(NodeSupervisor):
@@ -116,6 +136,8 @@ class Launcher(NodeSupervisor):
         """The stored options merged with the requested ones. Set by `prepare`."""
         self.settings = Config()
         """The node options, parsed. Set by `prepare`."""
+        self.secret = ""
+        """The password of `CONTROL_USER` on all nodes, or "" if the launcher logs in as the default user."""
         self._tls_context: ssl.SSLContext | None = None
         self._external_members: tuple[StoredMember, ...] = ()
         self._planned: list[PlannedNode] = []
@@ -169,7 +191,7 @@ class Launcher(NodeSupervisor):
             self._manifest = self._merge_manifest(stored)
         self.settings = self._parse_node_options()
         is_durable_and_new = stored is None and not self._temporary and self.settings.sync_eligible
-        if is_durable_and_new and "appendfsync" not in _list_option_names(requested.options):
+        if is_durable_and_new and "appendfsync" not in list_option_names(requested.options):
             # All nodes are on this machine and lose power together. Only an fsynced AOF then keeps a node in its set.
             self._manifest = replace(self._manifest, options=(*requested.options, "--appendfsync", "always"))
             self.settings = self._parse_node_options()
@@ -183,6 +205,15 @@ class Launcher(NodeSupervisor):
         if self.settings.enable_rehearse_command:
             shutil.rmtree(self.directory / REHEARSE_DIR, ignore_errors=True)  # The clock of an earlier run must not apply.
             (self.directory / REHEARSE_DIR).mkdir()
+            if self._temporary:
+                RehearseDirectory(self.directory / REHEARSE_DIR).mark_temporary()
+        if needs_launcher_login(self.settings):
+            self.secret = os.urandom(20).hex()
+            write_atomically(self.directory / _SECRET_FILE, self.secret.encode(), 0o600, fsync=False)
+        if skipped := self.settings.skipped_settings:
+            notices.append(
+                f"Skipping these included settings, which `hashslot up` chooses for each node: {', '.join(skipped)}."
+            )
         return notices
 
     def _merge_manifest(self, stored: ClusterManifest) -> ClusterManifest:
@@ -206,7 +237,7 @@ class Launcher(NodeSupervisor):
                 f"{self.directory} holds a cluster with different options. "
                 f"Start it with {stored_flags}, or choose another --dir.{shrink_hint}"
             )
-        overridden = _list_option_names(requested.options)
+        overridden = list_option_names(requested.options)
         tls = stored.tls if requested.tls is None else requested.tls
         return replace(
             stored, options=(*cluster_dir.remove_options(stored.options, overridden), *requested.options), tls=tls
@@ -218,7 +249,7 @@ class Launcher(NodeSupervisor):
         Raises: LaunchError if an option is invalid or cannot be shared by all nodes.
         """
         options = self._manifest.options
-        names = _list_option_names(options)
+        names = list_option_names(options)
         allowed = _SINGLE_NODE_OPTIONS if max(self._manifest.nodes, self._requested.nodes or 0) == 1 else set()
         if rejected := sorted(names & _PER_NODE_OPTIONS - allowed):
             if rejected[0] == "daemonize":
@@ -227,9 +258,11 @@ class Launcher(NodeSupervisor):
             raise LaunchError(f"--{rejected[0]} is not supported by `hashslot up`: {reason}. Remove the option.")
         try:
             mode = {"cluster-enabled": "yes"} if self.is_clustered else {}
-            return read_config([*_format_options(self._get_tls_options() | mode), *options])
+            return read_config([*format_options(mode), *override_includes(share_includes(options), self._get_tls_options())])
         except ConfigFileError as error:
-            raise LaunchError(str(error).strip().splitlines()[-1] + f" (in {' '.join(options)})") from error
+            *context, reason = str(error).strip().splitlines()
+            quoted = mask_passwords([line.removeprefix(">>> ") for line in context[-1:] if "include" in names])
+            raise LaunchError(f"{reason} (in {' of '.join([*quoted, ' '.join(mask_passwords(options))])})") from error
 
     def _get_tls_options(self) -> dict[str, str]:
         """Return the TLS settings that all nodes share, or an empty dict without `--tls`."""
@@ -247,7 +280,8 @@ class Launcher(NodeSupervisor):
         except CertificateError as error:
             raise LaunchError(str(error)) from error
         except OSError as error:
-            raise LaunchError(f"Cannot load the TLS files ({error}). Check their paths and contents.") from error
+            remedy = "Check their paths and contents, or use generated ones (--tls, or tls=True in tests)"
+            raise LaunchError(f"Cannot load the TLS files ({error}). {remedy}.") from error
 
     def _open_directory(self) -> ClusterManifest | None:
         """Create and lock the cluster directory, and return its parsed cluster.json, or None if the cluster is new.
@@ -297,7 +331,7 @@ class Launcher(NodeSupervisor):
         self.children = [ChildNode(node.address, self.directory / str(node.address.port), node.id) for node in planned]
         self._check_ports()
         self._planned = planned
-        self._write_topology()
+        self._write_topology(self.children, planned)
         members = tuple(
             {
                 "id": node.id, "ip": node.address.ip, "port": node.address.port, "bus_port": node.address.bus_port,
@@ -321,11 +355,11 @@ class Launcher(NodeSupervisor):
         """Return the availability zone of `child`, or "" if it has none."""
         return self._manifest.node_zones.get(child.address.port, "")
 
-    def _write_topology(self) -> None:
-        """Overwrite each node's nodes.conf with the roles and slots that were planned when the cluster was created."""
-        for child in self.children:
+    def _write_topology(self, children: Sequence[ChildNode], planned: Sequence[PlannedNode]) -> None:
+        """Overwrite the nodes.conf of each of `children` with the `planned` roles and slots."""
+        for child in children:
             child.directory.mkdir(exist_ok=True)
-            text = format_nodes_conf(build_saved_state(self._planned, NodeId(child.id)))
+            text = format_nodes_conf(build_saved_state(planned, NodeId(child.id)))
             write_atomically(child.directory / cluster_dir.NODES_CONF, text, fsync=not self._temporary)
 
     def _load_existing_cluster(self) -> list[str]:
@@ -385,6 +419,8 @@ class Launcher(NodeSupervisor):
         with suppress(ImportError):
             import uvloop  # noqa: F401  Imported once here, for all children.
         preload_engine()
+        if self.settings.enable_rehearse_command and self.is_clustered and can_fork_without_exec():
+            warm_command_reply(self.settings)  # Tests restart nodes often, and each new client asks for it.
         # Keep shared pages from being copied. A child would otherwise write to them when the type cache releases names,
         # and when the garbage collector updates object headers.
         getattr(sys, "_clear_internal_caches" if sys.version_info >= (3, 13) else "_clear_type_cache")()
@@ -429,20 +465,25 @@ class Launcher(NodeSupervisor):
         self._spawn(child)
         return child
 
-    def start_from_initial_topology(self) -> None:
-        """Start all nodes with the roles and slots that they had when the cluster was created, overwriting each nodes.conf.
+    def start_from_initial_topology(self, children: Sequence[ChildNode], epoch: int = 0) -> None:
+        """Start the stopped `children` with the roles and slots that they had when the cluster was created.
 
-        All nodes must be stopped before the call.
+        Their config epochs are raised by `epoch`. If that is the cluster's current one, they win their slots back from the
+        nodes that are still running.
         """
-        self._write_topology()
-        for child in self.children:
+        ids = {child.id for child in children}
+        planned = [
+            replace(node, config_epoch=node.config_epoch + epoch * (node.id in ids and node.primary is None))
+            for node in self._planned
+        ]
+        self._write_topology(children, planned)
+        for child in children:
             self._spawn(child)
 
     def build_node_arguments(self, child: ChildNode) -> list[str]:
-        """Return the `hashslot node` arguments for `child`. The user's options come last and take precedence."""
-        port = str(child.address.port)
+        """Return the `hashslot node` arguments for `child`. `node_options.py` explains their order."""
+        port, given = str(child.address.port), self._manifest.options
         options = {
-            **self._get_tls_options(),
             # With `tls-cluster`, also with the user's own certificates, the node's address is its TLS port.
             **({"port": "0", "tls-port": port} if self._manifest.tls or self.settings.tls_cluster else {"port": port}),
             "bind": self._manifest.bind,
@@ -457,17 +498,23 @@ class Launcher(NodeSupervisor):
             }
         if child.address.bus_port != child.address.port + BUS_PORT_OFFSET:
             options["cluster-port"] = str(child.address.bus_port)
-        if zone := self.get_zone(child):
-            options["availability-zone"] = zone
         if self.settings.enable_rehearse_command:
             options["rehearse-dir"] = str(self.directory / REHEARSE_DIR)
-        if self.settings.requirepass and not self.settings.masterauth:
-            options["masterauth"] = self.settings.requirepass  # Replicas must authenticate too.
+        if self.secret:
+            options["launcher-secret-file"] = str(self.directory / _SECRET_FILE)
         if self._temporary:
             options["save"] = ""  # The directory is deleted on exit, so saving is pointless.
         else:
             options["appendonly"] = "yes"  # All nodes may be killed at once, so replicas alone cannot preserve writes.
-        return _format_options(options) + list(self._manifest.options)
+        if self.children.index(child) < self._requested.sentinels:
+            shared = {name: self.settings.format_value(name) for name in _SENTINEL_SETTINGS}
+            return format_options(options | shared | {"rehearse-sentinel": "yes"} | self._requested.sentinel_settings)
+        needed = self._get_tls_options() | choose_replication_login(self.settings, given, self.secret)
+        if self.settings.tls_replication and not self.settings.tls_cluster:
+            needed["tls-replication"] = "no"  # The nodes have no TLS port.
+        if zone := self.get_zone(child):
+            needed["availability-zone"] = zone
+        return format_options(options) + override_includes(share_includes(given), needed)
 
     def _spawn(self, child: ChildNode, options: Sequence[str] = ()) -> None:
         """Start the node `child` in a new process and record its PID. Uses fork where that is safe."""
@@ -612,6 +659,8 @@ class Launcher(NodeSupervisor):
     def _credentials(self) -> tuple[str, str]:
         """The user and password for probing and administering nodes. "" means the default user, or no password."""
         settings = self.settings
+        if self.secret:
+            return CONTROL_USER, self.secret
         return (settings.masteruser, settings.masterauth) if settings.masteruser else ("", settings.requirepass)
 
     def _run_admin_command(self, *args: str) -> None:
@@ -624,7 +673,7 @@ class Launcher(NodeSupervisor):
         """
         user, password = self._credentials
         files = tls_setup.get_client_files(self.settings)
-        access_args = [*(["--user", user] if user else []), *(["--tls", *_format_options(files)] if files else [])]
+        access_args = [*(["--user", user] if user else []), *(["--tls", *format_options(files)] if files else [])]
         command, environment = build_hashslot_command(["cluster", *args, "--yes", *access_args])
         environment["HASHSLOT_AUTH"] = password
         if subprocess.run(command, env=environment, check=False).returncode:
@@ -677,13 +726,3 @@ class Launcher(NodeSupervisor):
         super().shut_down()
         if self._free_ports is not None:
             self._free_ports.close()
-
-
-def _list_option_names(arguments: Sequence[str]) -> set[str]:
-    """Return the names of the settings in the command-line `arguments`, in lower case."""
-    return {argument[2:].partition(" ")[0].lower() for argument in arguments if argument.startswith("--")}
-
-
-def _format_options(options: dict[str, str]) -> list[str]:
-    """Convert `{name: value}` to the command-line arguments `["--name", "value", ...]`."""
-    return [argument for name, value in options.items() for argument in (f"--{name}", value)]

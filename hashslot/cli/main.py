@@ -184,11 +184,12 @@ def _run_cluster(
 ) -> None:
     """Start the cluster of `hashslot up` with the node `options`, print how to reach it, and supervise it."""
     from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
-    from hashslot.testing.options import REHEARSE_SETTINGS, SYNC_SETTINGS, format_arguments
+    from hashslot.cli.node_options import override_includes
+    from hashslot.testing.options import REHEARSE_SETTINGS, SYNC_SETTINGS
 
     defaults = {**(SYNC_SETTINGS if sync else {}), **(REHEARSE_SETTINGS if rehearse or control_port is not None else {})}
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}
-    launcher = Launcher(LaunchOptions(**given, clustered=not standalone, options=[*format_arguments(defaults), *options]))
+    launcher = Launcher(LaunchOptions(**given, clustered=not standalone, options=override_includes(options, defaults)))
     launcher.install_signal_handlers()
     if as_json:  # Only the JSON may reach the real standard output, whichever process prints.
         json_output = os.fdopen(os.dup(sys.stdout.fileno()), "w")
@@ -232,7 +233,7 @@ def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
     try:
         control = ControlPort(launcher, port)
     except OSError as error:
-        click.echo(f"There is no control port, because the default user cannot control the nodes: {error}")
+        click.echo(f"There is no control port, because the nodes cannot be controlled: {error}")
         return None
     launcher.serve_control_port = control.serve
     return control.address

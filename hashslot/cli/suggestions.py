@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from hashslot.node.settings.config import BY_NAME
 from hashslot.node.settings.config_file import OBSOLETE_SETTINGS
 
-_DIRECTIVES = frozenset(("include", "rename-command", "user", "loadmodule", *OBSOLETE_SETTINGS))
+_DIRECTIVES = frozenset(("include", "include-shared", "rename-command", "user", "loadmodule", *OBSOLETE_SETTINGS))
 _OPTION_ALIASES = {
     "n": "nodes", "r": "replicas", "p": "port", "d": "detach", "b": "bind", "a": "requirepass", "size": "nodes",
     "count": "nodes", "password": "requirepass", "pass": "requirepass", "auth": "requirepass", "host": "bind",

@@ -24,10 +24,9 @@ _WILDCARD_ADDRESSES = ("0.0.0.0", "*", "::", "::*")
 
 
 def build_node_options(directory: Path) -> dict[str, str]:
-    """Return the TLS settings that all nodes of the cluster in `directory` share. `tls-port` is not included."""
+    """Return the TLS settings that all nodes of the cluster in `directory` share. The ports are not included."""
     tls_dir = directory / TLS_DIR
     return {
-        "port": "0",
         "tls-cluster": "yes",
         "tls-replication": "yes",
         "tls-cert-file": str(tls_dir / CERT_FILE),

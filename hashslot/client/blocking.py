@@ -129,10 +129,9 @@ class BlockingConnectionPool:
 
     def __init__(self, password: str, client_name: bytes = b"") -> None:
         """Create an empty pool whose connections send AUTH if there is a `password`, and take any `client_name`."""
-        self._password = password
+        self.credentials = [password] if password else []
+        """The arguments of AUTH for new connections."""
         self._client_name = client_name
-        self.passwords: dict[Address, str] = {}
-        """The passwords of the nodes that have one of their own."""
         self.tls: ssl.SSLContext | None = None
         self._connections: dict[Address, BlockingConnection] = {}
         self._lock = threading.RLock()
@@ -165,8 +164,8 @@ class BlockingConnectionPool:
     def _connect(self, address: Address) -> BlockingConnection:
         """Return the connection to `address`, opening it if necessary."""
         if address not in self._connections:
-            connection = BlockingConnection(*address, self.passwords.get(address, self._password), self.tls)
-            self._connections[address] = connection
+            connection = self._connections[address] = BlockingConnection(*address, tls=self.tls)
+            connection.log_in(self.credentials)
             if self._client_name:
                 connection.send([["CLIENT", "SETNAME", self._client_name]])
                 with suppress(NodeReplyError):  # An ACL may forbid it.

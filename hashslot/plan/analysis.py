@@ -6,6 +6,8 @@ import math
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from heapq import nlargest
+from itertools import count
+from operator import attrgetter
 
 from hashslot.cluster.admin.load_plan import plan_by_load
 from hashslot.cluster.admin.moves import Move, SlotsByNode
@@ -90,7 +92,6 @@ def build_report(workload: WorkloadTotals, sources: list[SourceSummary], shards:
     problems = [_describe_group(group) for group in groups if group.kind in KINDS]
     blocking = [problem for problem in problems if not KINDS[problem.kind].is_warning]
     by_tag = _sum_by_tag((table.usage if table.is_exact else representatives).items(), tags)
-    notable = {key: table.usage[key] for key in representatives}  # The hottest and largest keys are among them.
     is_sampled = not table.is_exact or (any(workload.unnamed["keys"]) and bool(table.usage))
     return PlanReport(
         sources=sources,
@@ -111,9 +112,9 @@ def build_report(workload: WorkloadTotals, sources: list[SourceSummary], shards:
             _describe_layout(slots, previous, totals, metric)
             for slots, previous in zip(layouts, [None, *layouts], strict=False)
         ],
-        hot_keys=_find_top(notable, "uses", tags.rename),
+        hot_keys=_find_top(table.usage, "uses", tags.rename),
         hot_tags=_find_top(by_tag, "uses" if metric == "requests" else "memory", lambda tag: tag),
-        large_keys=_find_top(notable, "memory", tags.rename),
+        large_keys=_find_top(table.usage, "memory", tags.rename),
         limits=[
             _find_limit(each, totals[each], representatives, by_tag, tags)
             for each in dict.fromkeys((metric, "memory"))
@@ -168,15 +169,17 @@ def _sum_by_tag(usages: Iterable[tuple[bytes, KeyUsage]], tags: TagRules) -> dic
 
 def _find_top(usages: Mapping[bytes, KeyUsage], field: str, rename: Callable[[bytes], bytes]) -> list[HotSpot]:
     """Return the entries of `usages` with the highest value of `field`, under the names that `rename` gives them."""
-    top = nlargest(_TOP_COUNT, usages.items(), key=lambda item: getattr(item[1], field))
+    top = nlargest(
+        _TOP_COUNT, zip(map(attrgetter(field), usages.values()), count(0, -1), usages, usages.values(), strict=False)
+    )
     return [
         HotSpot(
             format_key(name := rename(key), _MAX_KEY_BYTES),
             key_slot(name),
             *map(round, (usage.uses, usage.keys, usage.memory)),
         )
-        for key, usage in top
-        if getattr(usage, field)
+        for value, _, key, usage in top
+        if value
     ]
 
 

@@ -50,12 +50,10 @@ def add_to_slots(totals: SlotTotals, usages: Iterable[tuple[bytes, KeyUsage]], f
     requests, sizes, keys, memory = (totals[metric] for metric in METRICS)
     for key, usage in usages:
         slot = find_slot(key)
+        requests[slot] += usage.requests
+        sizes[slot] += usage.bytes
         keys[slot] += usage.keys
-        if usage.requests:
-            requests[slot] += usage.requests
-            sizes[slot] += usage.bytes
-        if usage.memory:
-            memory[slot] += usage.memory
+        memory[slot] += usage.memory
 
 
 class KeyTable:

@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Mapping
+from typing import Any
 
-from hashslot.client.replies import NodeReplyError
+from hashslot.client.replies import NodeReplyError, parse_info_fields
+from hashslot.testing.command_tables import CommandTableCache
 from hashslot.testing.endpoints import ClusterEndpoint
-from hashslot.testing.options import SYNC_SETTINGS, resolve_replica_count
+from hashslot.testing.options import SYNC_SETTINGS, Version, resolve_replica_count
 from hashslot.testing.processes import Key, NodeHandle, NodeName
 from hashslot.testing.servers import ManagedServers
 from hashslot.testing.state import DataLoader
+
+_Layout = dict[str, tuple[tuple[tuple[int, int], ...], str]]
+"""For each node ID, its slot ranges and the ID of its primary or ""."""
+
+_POLLS_PER_BROADCAST = 4
+_RENEWAL_TIMEOUT_S = 3.0
+"""After this time, restarting all nodes is the quicker way."""
 
 
 class Cluster(ClusterEndpoint, ManagedServers):
@@ -23,12 +33,14 @@ class Cluster(ClusterEndpoint, ManagedServers):
     Args:
         nodes: The total number of nodes.
         replicas: The number of replicas per primary. Defaults to 1 with six or more nodes, otherwise 0.
+        zones: The number of availability zones over which each shard is spread. They are named "zone-1" and so on.
         port: The first node's port; the others use the following ports. 0 picks free ports.
         load: A function that receives a client and writes the initial data. `reset` restores this data.
         password: The password that clients need.
         tls: Whether clients and nodes connect with TLS, with generated certificates.
         sync: Whether replication is synchronous. Short for the setting `sync-eligible yes`.
         follow_time: Whether the nodes' clock follows freezegun and time-machine.
+        version: The Redis version to behave as: "6.2", "7.0", "7.2", "7.4" or "8". Short for the setting `redis-version`.
         settings: redis.conf settings for all nodes, such as `{"maxmemory": "100mb"}`.
         **more: Further settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
 
@@ -49,12 +61,14 @@ class Cluster(ClusterEndpoint, ManagedServers):
         *,
         nodes: int = 6,
         replicas: int | None = None,
+        zones: int | None = None,
         port: int = 0,
         load: DataLoader | None = None,
         password: str = "",
         tls: bool = False,
         sync: bool = False,
         follow_time: bool = False,
+        version: Version | None = None,
         settings: Mapping[str, object] | None = None,
         **more: object,
     ) -> None:
@@ -64,13 +78,91 @@ class Cluster(ClusterEndpoint, ManagedServers):
             raise TypeError("Cluster() has no option 'unixsocket', because redirects need TCP. Server() has it.")
         super().__init__(
             nodes=nodes, replicas=replicas, port=port, load=load, settings=more,
-            password=password, tls=tls, follow_time=follow_time,
+            password=password, tls=tls, follow_time=follow_time, version=version, zones=zones,
         )  # fmt: skip
         self._primary_count = nodes // (1 + resolve_replica_count(nodes, replicas))
+        self._command_tables = CommandTableCache()
+        self._initial_layout: _Layout = {}
+
+    def get_client(self, **options: Any) -> Any:
+        """Return a new `redis.RedisCluster`, passing `options` to its constructor. The caller closes it."""
+        if self._may_fail_command(options):
+            return super().get_client(**options)
+        return self.connect(self._command_tables.create_client, **options)
+
+    def get_async_client(self, **options: Any) -> Any:
+        """Return a new `redis.asyncio.RedisCluster`, passing `options` to its constructor. The caller closes it."""
+        if self._may_fail_command(options):
+            return super().get_async_client(**options)
+        return self.connect(self._command_tables.create_async_client, **options)
+
+    def _may_fail_command(self, options: Mapping[str, Any]) -> bool:
+        """Return whether an ACL or an injected fault may refuse COMMAND for a client with `options`, which must send it."""
+        has_user = "username" in options or "credential_provider" in options
+        return has_user or bool(self._request_faults) or self._require_launcher().details["restricts_default_user"]
 
     def _get_initial_primaries(self) -> list[NodeHandle]:
         """Return the nodes that were primaries when the cluster started, whatever their roles are now."""
         return self.nodes[: self._primary_count]
+
+    def _on_all_started(self) -> None:
+        """Forget what was true of the previous processes, and record the initial roles and slots."""
+        super()._on_all_started()
+        self._initial_layout = self._fetch_layout(self.nodes[0])
+
+    def _try_partial_renewal(self) -> bool:
+        """Restart the nodes that are down or have restarted, and the initial primaries of their shards and of changed ones.
+
+        Those primaries start with a higher epoch, so that the rest of each shard follows them again. Returns False if the
+        cluster does not return to its initial layout that way.
+        """
+        try:
+            self.refresh_nodes()
+            kept = self._choose_kept_nodes()
+            if not kept or self._require_launcher().details["has_elections"]:
+                return False
+            restarted = [node.number for node in self.nodes if node not in kept]
+            self._set_clock(self._kept_clock, is_mocked=True)
+            replies = self._execute(
+                kept, ["REHEARSE", "LAG", 0], ["REHEARSE", "SLOW", 0], ["CLIENT", "UNPAUSE"], ["REHEARSE", "CUT", "BUS"],
+                ["CLUSTER", "INFO"],
+            )  # fmt: skip
+            epoch = max(int(parse_info_fields(reply[-1])["cluster_current_epoch"]) for reply in replies)
+            if restarted:
+                self._connections.drop(self.nodes[number].address for number in restarted)
+                self._send_launcher_command("renew", only=restarted, epoch=epoch)
+            self._await_initial_layout(kept)
+        except OSError:
+            return False
+        return True
+
+    def _choose_kept_nodes(self) -> list[NodeHandle]:
+        """Return the nodes that need no restart to return to the initial state. None can stay if slots have moved."""
+        intact = [node for node in self._reachable_nodes if node.pid == self._initial_pids[node.number]]
+        layout, initial = self._fetch_layout(intact[0]) if intact else {}, self._initial_layout
+        views = self._execute(intact, ["CLUSTER", "NODES"])
+        if any(b"[" in view for (view,) in views):  # A slot is open.
+            return []
+        if sorted(slots for slots, _ in layout.values()) != sorted(slots for slots, _ in initial.values()):
+            return []
+        changed = [node for node in self.nodes if node not in intact or layout.get(node.id) != initial[node.id]]
+        primary_ids = {initial[node.id][1] or node.id for node in changed}
+        return [node for node in intact if node.id not in primary_ids]
+
+    def _await_initial_layout(self, kept: list[NodeHandle]) -> None:
+        """Finish a renewal in which all nodes but `kept` have just been restarted.
+
+        Raises: OSError if the nodes do not return to the initial layout.
+        """
+        restarted = [node for node in self.nodes if node not in kept]
+        for node in restarted:
+            self._wait_until_loaded(node)
+        self._forget_failures(restarted)
+        self._execute(kept, ["REHEARSE", "FAILED"])
+        self._wait_for_agreement(self._initial_layout)
+        self._execute(self.nodes, ["REHEARSE", "AGREED"])
+        self._wait_for_replicas()
+        self._finish_renewal(restarted)
 
     # Topology ---------------------------------------------------------------------------------------------------------
 
@@ -84,11 +176,14 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
     def _find_replicas(self, primary: NodeHandle) -> list[NodeHandle]:
         """Return the reachable nodes that replicate `primary`, according to their own view."""
-        return [
-            member
-            for member in self._reachable_nodes
-            if self._fetch_view(member).get(member.id, _UNKNOWN_NODE).primary_id == primary.id
-        ]
+        others = [node for node in self._reachable_nodes if node.number != primary.number]
+        roles = self._execute(others, ["ROLE"])
+        return [node for node, (role,) in zip(others, roles, strict=True) if role[0] == b"slave" and role[2] == primary.port]
+
+    def _describe_role(self, node: NodeHandle) -> str:
+        """Return the role of the running `node` in its own view, with the slots of a primary."""
+        ranges = [f"{low}-{high}" if high > low else str(low) for low, high in self._fetch_view(node)[node.id].slots]
+        return f"primary of slots {', '.join(ranges)}" if ranges else super()._describe_role(node)
 
     def _find_primary(self, key: Key | None) -> NodeHandle:
         """Return the primary that serves `key`.
@@ -121,12 +216,17 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """Return the REHEARSE CUT with `scope` that keeps a reachable node apart from the paused and partitioned ones."""
         return ["REHEARSE", "CUT", scope, *(self.nodes[number].id for number in self._paused | self._partitioned)]
 
-    def _isolate(self, nodes: list[NodeHandle]) -> None:
-        """Stop `nodes` from serving clients, then cut the bus and replication between them and all other nodes."""
-        super()._isolate(nodes)
+    def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool) -> None:
+        """Stop `nodes` from serving clients, then cut the bus and replication between them and all other nodes.
+
+        With `keeps_clients`, they are left to notice that by themselves.
+        """
+        super()._isolate(nodes, keeps_clients=keeps_clients)
         self._execute(self._reachable_nodes, self._build_cut_request("BUS"))
         ids = [member.id for member in self.nodes if member not in nodes]
-        self._execute(nodes, ["REHEARSE", "CUT", "CLIENTS", *ids], ["REHEARSE", "FAILED", *ids])
+        self._execute(
+            nodes, ["REHEARSE", "CUT", "CLIENTS", *ids], *([] if keeps_clients else [["REHEARSE", "FAILED", *ids]])
+        )
 
     def _announce_unreachable(self) -> None:
         """Make the reachable nodes mark exactly the others as failed at once, instead of after the node timeout."""
@@ -156,6 +256,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         except NodeReplyError:
             if not self._owns_slots(replica):  # With automatic failover enabled, it may just have been elected.
                 raise
+        self._end_lag(replica)
 
     def _owns_slots(self, node: NodeHandle) -> bool:
         """Return whether `node` is a primary with slots, according to its own view."""
@@ -170,7 +271,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         Args:
             which: Any node of the shard, or a key that the shard serves.
 
-        Raises: ValueError if the shard has no reachable replica.
+        Raises: ValueError if the shard has no reachable replica, or it lags behind a reachable primary.
         """
         node = self.node(which)
         view = self._fetch_view(self._reachable_nodes[0]) if self._reachable_nodes else {}
@@ -179,9 +280,11 @@ class Cluster(ClusterEndpoint, ManagedServers):
         candidates = self._find_replicas(primary)
         if not candidates:
             raise ValueError(f"{primary.host}:{primary.port} has no replica that is reachable, so it cannot fail over")
+        successor = node if node in candidates else min(candidates, key=self._is_lagging)
+        if primary in self._reachable_nodes and self._is_lagging(successor):
+            raise ValueError(f"{successor.host}:{successor.port} lags. Call heal() first, or kill the primary.")
         self._record("fail over from", [primary])
         if primary in self._reachable_nodes:
-            successor = node if node in candidates else candidates[0]
             self._execute([successor], ["CLUSTER", "FAILOVER"])
             self._wait_until(lambda: self._owns_slots(successor), "the replica has not been promoted")
             self._wait_for_agreement()
@@ -241,28 +344,34 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
     # Waiting for convergence ------------------------------------------------------------------------------------------
 
-    def _wait_for_agreement(self) -> None:
-        """Wait until all reachable nodes report the same slot owners and roles."""
-        self._wait_until(self._views_agree, "the nodes disagree about slot owners or roles")
+    def _wait_for_agreement(self, expected: _Layout | None = None) -> None:
+        """Wait until all reachable nodes report the same slot owners and roles: the `expected` ones, if given."""
+        polls, nodes = itertools.count(1), self._reachable_nodes
 
-    def _views_agree(self) -> bool:
-        """Return whether all reachable nodes report the same slot owners and roles. If not, make them gossip right away."""
-        views = [
-            {node_id: (line.slots, line.primary_id) for node_id, line in self._fetch_view(node).items()}
-            for node in self._reachable_nodes
-        ]
-        if all(view == views[0] for view in views):
+        def do_views_agree() -> bool:
+            """Return whether they do. If they have not for a while, make the nodes gossip, which would take a second."""
+            first = expected or self._fetch_layout(nodes[0])
+            for node in nodes if expected else nodes[1:]:
+                if self._fetch_layout(node) != first:
+                    nodes.insert(0 if expected else 1, nodes.pop(nodes.index(node)))  # The next poll can stop early.
+                    if next(polls) % _POLLS_PER_BROADCAST == 0:
+                        self._execute(nodes, ["REHEARSE", "TELL"])
+                    return False
             return True
-        self._execute(self._reachable_nodes, ["REHEARSE", "TELL"])  # Regular gossip would take a second or two.
-        return False
+
+        timeout = {"timeout_s": _RENEWAL_TIMEOUT_S} if expected else {}
+        self._wait_until(do_views_agree, "the nodes disagree about slot owners or roles", **timeout)
+
+    def _fetch_layout(self, node: NodeHandle) -> _Layout:
+        """Return the slot owners and roles that `node` knows."""
+        return {node_id: (line.slots, line.primary_id) for node_id, line in self._fetch_view(node).items()}
 
     def _are_replicas_in_sync(self) -> bool:
-        """Return whether every reachable replica of a reachable primary has its replication link up."""
+        """Return whether every reachable replica of a reachable primary has its link up, unless it lags."""
         view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
         reachable_ids = {member.id for member in nodes}
-        replies = self._execute(
-            [member for member in nodes if view[member.id].primary_id in reachable_ids], ["INFO", "replication"]
-        )
+        replicas = [node for node in nodes if view[node.id].primary_id in reachable_ids and not self._is_lagging(node)]
+        replies = self._execute(replicas, ["INFO", "replication"])
         return all(b"master_link_status:up" in info for (info,) in replies)
 
     def _is_serving(self) -> bool:

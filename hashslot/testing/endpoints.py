@@ -37,7 +37,8 @@ class ClientEndpoint(ABC):
         """The URL of the first reachable node, with any password and TLS files: `redis://127.0.0.1:7000`."""
         if not self.tls_options:
             return f"redis://{self._format_login()}{self.host}:{self.port}"
-        query = urlencode({name: value for name, value in self.tls_options.items() if name != "ssl"}, safe="/")
+        files = {name: value for name, value in self.tls_options.items() if name != "ssl"}
+        query = urlencode(files | {"ssl_cert_reqs": "required"}, safe="/")  # Celery insists on that default being given.
         return f"rediss://{self._format_login()}{self.host}:{self.port}?{query}"
 
     def _format_login(self) -> str:

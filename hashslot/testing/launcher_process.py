@@ -27,7 +27,7 @@ class LauncherChannel(Protocol):
 
     def start_nodes(self) -> list[dict[str, Any]]: ...
 
-    def send_command(self, do: str, node: int = 0, options: Iterable[str] = ()) -> list[dict[str, Any]]: ...
+    def send_command(self, do: str, node: int = 0, options: Iterable[str] = (), **more: Any) -> list[dict[str, Any]]: ...
 
     def close(self) -> None: ...
 
@@ -57,15 +57,15 @@ class LauncherProcess:
         """
         return self._request(self._plan)
 
-    def send_command(self, do: str, node: int = 0, options: Iterable[str] = ()) -> list[dict[str, Any]]:
+    def send_command(self, do: str, node: int = 0, options: Iterable[str] = (), **more: Any) -> list[dict[str, Any]]:
         """Have the launcher subprocess apply `do` (such as "kill" or "start") to the node with index `node`.
 
-        `options` are additional arguments for a node that is started. Returns the ID, host, port and PID of every node
-        afterwards.
+        `options` are additional arguments for a node that is started, and `more` the command's other fields. Returns the
+        ID, host, port and PID of every node afterwards.
 
         Raises: NotStarted if the launcher reports an error or exits.
         """
-        return self._request({"do": do, "node": node, "options": list(options)})
+        return self._request({"do": do, "node": node, "options": list(options), **more})
 
     def _request(self, request: dict[str, Any]) -> list[dict[str, Any]]:
         """Send `request` to the launcher subprocess as JSON, and return each node's ID, host, port and PID from its reply.

@@ -1,7 +1,8 @@
 """Detects the time that freezegun or time-machine has set in this process, and reports each change of it.
 
 Neither library has a hook for this, so while there are listeners, the methods that change the time are wrapped. The
-time is read from the libraries' objects, because calling `time.time()` can make their clocks tick.
+time is read from the libraries' objects, because calling `time.time()` can make their clocks tick. The application's own
+code must see the same times as without this module.
 """
 
 from __future__ import annotations
@@ -12,21 +13,30 @@ import functools
 import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from enum import Enum, auto
 from importlib import import_module
 from typing import Any, NamedTuple
 
-_REAL_TIME_MODULES = ("redis.cluster", "redis.asyncio.cluster", "valkey.cluster", "valkey.asyncio.cluster")
-"""These space their topology refreshes by `time.monotonic`. If freezegun stops it, they never find a new primary."""
+from hashslot.testing.client_timers import use_real_client_timers
 
 _listeners: list[Callable[[], None]] = []
 _patches = ExitStack()
 
 
+class Motion(Enum):
+    """How a mocked clock moves by itself."""
+
+    FROZEN = auto()
+    TICKING = auto()
+    WAITING = auto()
+    """It starts to tick when the time is first read, as time-machine's does."""
+
+
 class MockedTime(NamedTuple):
-    """The Unix time in ms that a library has set, and whether it stands still."""
+    """The Unix time in ms that a library has set, and how it moves."""
 
     time_ms: int
-    is_frozen: bool
+    motion: Motion
 
 
 def read_mocked_time() -> MockedTime | None:
@@ -35,9 +45,13 @@ def read_mocked_time() -> MockedTime | None:
         factory = factories[-1]
         is_ticking = type(factory).__name__ == "TickingDateTimeFactory"
         moment = factory() if is_ticking else factory.time_to_freeze
-        return MockedTime(calendar.timegm(moment.timetuple()) * 1000 + moment.microsecond // 1000, not is_ticking)
+        time_ms = calendar.timegm(moment.timetuple()) * 1000 + moment.microsecond // 1000
+        return MockedTime(time_ms, Motion.TICKING if is_ticking else Motion.FROZEN)
     if travellers := _get_travellers():
-        return MockedTime(copy.copy(travellers[-1]).time_ns() // 1_000_000, not travellers[-1]._tick)
+        traveller = copy.copy(travellers[-1])
+        motion = Motion.FROZEN if not traveller._tick else Motion.TICKING if traveller._requested else Motion.WAITING
+        traveller._tick = motion is Motion.TICKING  # Otherwise this would be a first reading.
+        return MockedTime(traveller.time_ns() // 1_000_000, motion)
     return None
 
 
@@ -80,7 +94,8 @@ def _import_optional(name: str) -> Any:
 def _install_patches() -> None:
     """Wrap every method of the installed libraries that changes the time."""
     if freezegun := _import_optional("freezegun.api"):
-        _wrap_method(freezegun._freeze_time, "start", before=_exempt_cluster_clients)
+        _patches.enter_context(use_real_client_timers(freezegun))
+        _wrap_method(freezegun._freeze_time, "start")
         _wrap_method(freezegun._freeze_time, "stop")
         for factory in (freezegun.FrozenDateTimeFactory, freezegun.TickingDateTimeFactory, freezegun.StepTickTimeFactory):
             _wrap_method(factory, "tick")
@@ -91,15 +106,11 @@ def _install_patches() -> None:
         traveller = getattr(time_machine, "Traveller", None) or time_machine.Coordinates
         _wrap_method(traveller, "shift")
         _wrap_method(traveller, "move_to")
+        _wrap_method(traveller, "time_ns", only_if=lambda instance: instance._tick and not instance._requested)
 
 
-def _exempt_cluster_clients(freeze: Any) -> None:
-    """Add the modules that need the real time to the `ignore` list of a `freeze_time` that is about to start."""
-    freeze.ignore = tuple(dict.fromkeys((*freeze.ignore, *_REAL_TIME_MODULES)))
-
-
-def _wrap_method(owner: type, name: str, before: Callable[[Any], None] | None = None) -> None:
-    """Make the method `name` of `owner`, if it exists, call `before` with its instance first and the listeners last."""
+def _wrap_method(owner: type, name: str, only_if: Callable[[Any], bool] = lambda instance: True) -> None:
+    """Make the method `name` of `owner`, if it exists, call the listeners last, if `only_if` held for its instance."""
     original = vars(owner).get(name)
     if original is None:
         return
@@ -107,10 +118,9 @@ def _wrap_method(owner: type, name: str, before: Callable[[Any], None] | None = 
     @functools.wraps(original)
     def call_and_notify(instance: Any, *args: Any, **kwargs: Any) -> Any:
         """Call the library's method, then the listeners."""
-        if before is not None:
-            before(instance)
+        changes_time = only_if(instance)
         result = original(instance, *args, **kwargs)
-        for listener in list(_listeners):
+        for listener in list(_listeners) if changes_time else ():
             listener()
         return result
 

@@ -5,20 +5,25 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 
+Version = str | float | tuple[int, ...]
+"""A Redis version, such as "7.2", 7 or, as fakeredis takes it, (7, 2)."""
+
 SYNC_SETTINGS = {"sync-eligible": "yes"}
 """What `sync=True` and `hashslot up --sync` stand for."""
 REHEARSE_SETTINGS = {
     "enable-rehearse-command": "yes",
     "cluster-replica-no-failover": "yes",
     "cluster-allow-replica-migration": "no",
+    "repl-diskless-sync-delay": "0",
 }
-"""The default settings of test servers. They stop a busy machine from triggering failovers or replica migration."""
+"""The settings of test servers, whatever an included file says. A busy machine then triggers no failover or replica
+migration, and a restart does not wait for further replicas.
+"""
 
 REPEATABLE_DIRECTIVES = frozenset(("include", "loadmodule", "rename-command", "user"))
 """Directives that may be given several times. Their values are stored one per line."""
 
 _HINTS = {
-    "version": "There is no version emulation: INFO always reports redis_version:7.4.0.",
     "ssl": "Did you mean 'tls'?",
     "decode-responses": "Pass client options to get_client(), or to the client fixture's factory.",
     "db": "Pass client options to get_client(), or to the client fixture's factory.",
@@ -28,10 +33,11 @@ _HINTS = {
 def format_settings(given: Mapping[str, object]) -> dict[str, str]:
     """Convert keyword-style settings to redis.conf form: underscores become hyphens, booleans become yes or no.
 
-    A repeatable directive, such as `rename-command`, may have a list of values.
+    A repeatable directive, such as `rename-command`, may have a list of values. `include` comes first, so that the other
+    settings override its files.
     """
     dashed = {name.replace("_", "-"): value for name, value in given.items()}
-    return {name: _format_value(name, value) for name, value in dashed.items()}
+    return {name: _format_value(name, dashed[name]) for name in sorted(dashed, key=lambda name: name != "include")}
 
 
 def _format_value(name: str, value: object) -> str:
@@ -41,6 +47,11 @@ def _format_value(name: str, value: object) -> str:
     if name in REPEATABLE_DIRECTIVES and isinstance(value, list | tuple):
         return "\n".join(map(str, value))
     return str(value)
+
+
+def format_version(version: Version) -> str:
+    """Return `version` as a value of the setting `redis-version`."""
+    return ".".join(map(str, version)) if isinstance(version, tuple) else str(version)
 
 
 def format_arguments(settings: Mapping[str, str]) -> list[str]:

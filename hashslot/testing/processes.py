@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any
 
 from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.client.replies import Address, Request, parse_info_fields
-from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME, DIRECTORY_NAME, RehearseDirectory
+from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.node.net.clock import ticks_ns
 from hashslot.testing.endpoints import ClientEndpoint
 from hashslot.testing.launcher_process import LauncherChannel, LauncherProcess, NotStarted
@@ -26,7 +27,8 @@ if TYPE_CHECKING:
 Key = str | bytes
 
 _WAIT_TIMEOUT_S = 30.0
-_LOG_TAIL_BYTES = 8192
+_FIRST_PAUSE_S, _PAUSE_S_MAX = 0.003, 0.015
+"""The pauses between polls. Shorter ones would take CPU time from the work that is awaited."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,10 +74,10 @@ class NodeProcesses(ClientEndpoint):
     def __init__(self, plan: Mapping[str, object], settings: Mapping[str, str]) -> None:
         """Store the `LaunchOptions` fields in `plan` and the nodes' `settings`; nothing runs until `start`."""
         self._plan = plan
-        self._settings = {**REHEARSE_SETTINGS, **settings}
+        self._settings = {**settings, **{name: value for name, value in REHEARSE_SETTINGS.items() if name not in settings}}
         self._launcher: LauncherChannel | None = None
         self.password = self._settings.get("requirepass", "")
-        self._connections = BlockingConnectionPool(self.password, CONTROL_CLIENT_NAME)
+        self._connections = BlockingConnectionPool("", CONTROL_USER.encode())
         self.starts = 0
         """How many times the whole set of nodes has been started. Existing connections are stale once this changes."""
         self.nodes: list[NodeHandle] = []
@@ -83,6 +85,10 @@ class NodeProcesses(ClientEndpoint):
         """Callbacks to run before the nodes are stopped."""
         self._paused: set[int] = set()
         self._partitioned: set[int] = set()
+        self._keeping_clients: dict[int, list[str]] = {}
+        """Those of the partitioned nodes that still serve their clients, each with the IDs of the nodes that it has lost."""
+        self._lagging: set[int] = set()
+        self._latencies_ms: dict[int, int] = {}
 
     # Lifecycle --------------------------------------------------------------------------------------------------------
 
@@ -105,7 +111,9 @@ class NodeProcesses(ClientEndpoint):
         self._launcher = launcher
         try:
             self._update_nodes(launcher.start_nodes())
-            self._use_tls(launcher.details["tls"])
+            self.password = launcher.details["password"]  # It may come from an included file.
+            self._connections.credentials = [CONTROL_USER, launcher.details["secret"]]
+            self._use_tls(launcher.details["tls"], launcher.details["tls_key_password"])
             self.starts += 1
             self._on_attached()
         except BaseException:
@@ -116,13 +124,13 @@ class NodeProcesses(ClientEndpoint):
     def _on_attached(self) -> None:
         """Finish the start, once the nodes accept connections."""
 
-    def _use_tls(self, files: Mapping[str, str]) -> None:
+    def _use_tls(self, files: Mapping[str, str], key_password: str) -> None:
         """Configure all clients for the TLS `files`, which are keyed by redis-cli's option names and empty without TLS."""
         if files:
             from hashslot.cli.tls_setup import REDIS_PY_ARGUMENTS, build_client_context
 
             self.tls_options = {"ssl": True} | {REDIS_PY_ARGUMENTS[name]: path for name, path in files.items()}
-            self._connections.tls = build_client_context(files, self._settings.get("tls-key-file-pass", ""))
+            self._connections.tls = build_client_context(files, key_password)
 
     def close(self) -> None:
         """Stop all nodes and remove their files. Safe to call more than once."""
@@ -163,12 +171,12 @@ class NodeProcesses(ClientEndpoint):
             raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
         return self._launcher
 
-    def _send_launcher_command(self, do: str, node: int = 0, options: Iterable[str] = ()) -> None:
+    def _send_launcher_command(self, do: str, node: int = 0, options: Iterable[str] = (), **more: Any) -> None:
         """Have the launcher apply `do` (such as "kill" or "start") to the node with index `node`, and update `self.nodes`.
 
-        `options` are additional arguments for a node that is started.
+        `options` are additional arguments for a node that is started, and `more` the command's other fields.
         """
-        self._update_nodes(self._require_launcher().send_command(do, node, options))
+        self._update_nodes(self._require_launcher().send_command(do, node, options, **more))
 
     def refresh_nodes(self) -> None:
         """Update `nodes`, so that a node that has exited by itself counts as killed."""
@@ -189,15 +197,6 @@ class NodeProcesses(ClientEndpoint):
         """The files that are shared with the nodes."""
         return RehearseDirectory(self._directory / DIRECTORY_NAME)
 
-    def _read_log_tail(self, node: NodeHandle, count: int) -> list[str]:
-        """Return the last `count` lines of the log of `node`, or none if it logs elsewhere."""
-        try:
-            with open(self._require_launcher().details["logs"][node.number], "rb") as file:
-                file.seek(max(0, file.seek(0, 2) - _LOG_TAIL_BYTES))
-                return file.read().decode(errors="replace").splitlines()[-count:]
-        except OSError:
-            return []
-
     # Nodes ------------------------------------------------------------------------------------------------------------
 
     def _get_entry_address(self) -> tuple[str, int]:
@@ -215,7 +214,7 @@ class NodeProcesses(ClientEndpoint):
 
     @property
     def _reachable_nodes(self) -> list[NodeHandle]:
-        """The nodes that answer clients: all that are not killed, paused or partitioned."""
+        """The nodes that both clients and the other nodes reach: all that are not killed, paused or partitioned."""
         return [node for node in self._running_nodes if node.number not in self._partitioned]
 
     @property
@@ -224,10 +223,16 @@ class NodeProcesses(ClientEndpoint):
         return [node.port for node in self.nodes]
 
     def describe_state(self, node: NodeHandle) -> str:
-        """Return "killed", "paused", "partitioned" or "up"."""
+        """Return "killed", "paused", "partitioned", "lagging", "slow" or "up": the first that applies."""
         if not self.nodes[node.number].pid:
             return "killed"
-        return "paused" if node.number in self._paused else "partitioned" if node.number in self._partitioned else "up"
+        faults = {
+            "paused": self._paused,
+            "partitioned": self._partitioned,
+            "lagging": self._lagging,
+            "slow": self._latencies_ms.keys(),
+        }
+        return next((state for state, numbers in faults.items() if node.number in numbers), "up")
 
     def node(self, which: NodeName | None = None) -> NodeHandle:
         """Return an up-to-date handle for a node.
@@ -256,6 +261,14 @@ class NodeProcesses(ClientEndpoint):
                 return node
         raise ValueError(f"No node has the index, port or address {which!r}. The ports are {self.ports}.")
 
+    def _select_nodes(self, names: Sequence[NodeName | None]) -> list[NodeHandle]:
+        """Return the nodes that `names` stand for, each once. The name of an availability zone stands for all its nodes."""
+        selected: list[NodeHandle] = []
+        for name in names or [None]:
+            text = name.decode("latin-1") if isinstance(name, bytes) else name
+            selected += [node for node in self.nodes if node.zone and node.zone == text] or [self.node(name)]
+        return list(dict.fromkeys(selected))
+
     def _find_primary(self, key: Key | None) -> NodeHandle:
         """Return the primary that serves `key`. A standalone server serves every key."""
         return self.nodes[0]
@@ -274,13 +287,13 @@ class NodeProcesses(ClientEndpoint):
         """Return the fields of INFO `sections` on `node`."""
         return parse_info_fields(self._execute([node], ["INFO", *sections])[0][0])
 
-    def _wait_until(self, condition: Callable[[], bool], message: str) -> None:
+    def _wait_until(self, condition: Callable[[], bool], message: str, timeout_s: float = _WAIT_TIMEOUT_S) -> None:
         """Poll `condition` until it returns True, treating OSError as False.
 
-        Raises: TimeoutError with `message` after `_WAIT_TIMEOUT_S` seconds.
+        Raises: TimeoutError with `message` after `timeout_s`.
         """
-        deadline_ns = ticks_ns() + _WAIT_TIMEOUT_S * 1e9  # Unlike `time.monotonic`, freezegun does not stop this clock.
-        last_error = ""
+        deadline_ns = ticks_ns() + timeout_s * 1e9  # Unlike `time.monotonic`, freezegun does not stop this clock.
+        last_error, pause_s = "", _FIRST_PAUSE_S
         while True:
             try:
                 if condition():
@@ -289,4 +302,5 @@ class NodeProcesses(ClientEndpoint):
                 last_error = f" ({error})"
             if ticks_ns() > deadline_ns:
                 raise TimeoutError(message + last_error)
-            time.sleep(0.002)
+            time.sleep(pause_s)
+            pause_s = min(1.5 * pause_s, _PAUSE_S_MAX)

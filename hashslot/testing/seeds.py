@@ -42,17 +42,17 @@ class NodeChanges:
             [number for number in self.client_ids if number not in known],
         )
 
-    def list_data_requests(self) -> Iterator[Request]:
-        """Yield the requests that redo the changes to keys and functions. TTLs start again from their length then."""
+    def list_data_requests(self, keeps_expiry: bool) -> Iterator[Request]:
+        """Yield the requests that redo the changes to keys and functions. Unless `keeps_expiry`, TTLs start again."""
         selected = 0
         for database, key, payload, expiry_ms in self.keys:
             if database != selected:
                 yield ["SELECT", selected := database]
-            ttl_ms = expiry_ms - self.time_ms if expiry_ms else 0
+            ttl_ms = expiry_ms - self.time_ms if expiry_ms and not keeps_expiry else expiry_ms
             yield (
                 ["DEL", key]
                 if payload is None or (expiry_ms and ttl_ms <= 0)
-                else ["RESTORE", key, ttl_ms, payload, "REPLACE"]
+                else ["RESTORE", key, ttl_ms, payload, "REPLACE", *(["ABSTTL"] if keeps_expiry else [])]
             )
         if selected:
             yield ["SELECT", 0]
@@ -69,11 +69,13 @@ class SeedLayer:
 
     Attributes:
         generation: Identifies the state to which the changes are relative. Each restart and `load` begins a new one.
+        keeps_expiry: Whether the time was mocked, so that the keys keep their expiry times instead of their TTLs.
     """
 
     nodes: list[NodeChanges]
     clock: ClockState | None = None
     generation: int = 0
+    keeps_expiry: bool = False
 
     @property
     def changes_state(self) -> bool:

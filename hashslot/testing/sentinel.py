@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from hashslot.testing.options import Version
 from hashslot.testing.processes import Key, NodeHandle, NodeName
 from hashslot.testing.servers import ManagedServers
 from hashslot.testing.state import DataLoader
@@ -24,7 +25,7 @@ class SentinelGroup(ManagedServers):
         sentinel_port: The first endpoint's port; the other nodes use the following ports. 0 picks free ports.
         sentinel_password: The endpoints' password, or "" for none. The default is `password`.
         load: A function that receives a client of the primary and writes the initial data.
-        password, tls, follow_time, settings, **more: As for `Server`.
+        password, tls, follow_time, version, settings, **more: As for `Server`. The settings apply only to the data nodes.
 
     Example:
         with SentinelGroup() as group:
@@ -48,6 +49,7 @@ class SentinelGroup(ManagedServers):
         password: str = "",
         tls: bool = False,
         follow_time: bool = False,
+        version: Version | None = None,
         settings: Mapping[str, object] | None = None,
         **more: object,
     ) -> None:
@@ -59,10 +61,11 @@ class SentinelGroup(ManagedServers):
             raise TypeError("SentinelGroup() got an unknown option 'port'. Did you mean 'sentinel_port'?")
         super().__init__(
             nodes=sentinels + 1 + replicas, replicas=0, port=sentinel_port, load=load, settings=more,
-            password=password, tls=tls, follow_time=follow_time,
+            password=password, tls=tls, follow_time=follow_time, version=version, sentinels=sentinels,
+            sentinel_settings={} if sentinel_password is None else {"requirepass": sentinel_password},
         )  # fmt: skip
         self.service_name = service_name
-        self.sentinel_password = self.password if sentinel_password is None else sentinel_password
+        self._sentinel_password = sentinel_password
         self._sentinel_count = self._primary_number = sentinels
         self._epoch = 0
         self._reported_down: set[int] = set()
@@ -74,6 +77,11 @@ class SentinelGroup(ManagedServers):
     def sentinels(self) -> list[tuple[str, int]]:
         """The host and port of each Sentinel endpoint."""
         return [node.address for node in self.nodes[: self._sentinel_count]]
+
+    @property
+    def sentinel_password(self) -> str:
+        """The endpoints' password, or "" if there is none."""
+        return self.password if self._sentinel_password is None else self._sentinel_password
 
     @property
     def primary(self) -> NodeHandle:
@@ -106,11 +114,11 @@ class SentinelGroup(ManagedServers):
         own |= options.pop("sentinel_kwargs", None) or {}
         return client(self.sentinels, sentinel_kwargs=own, **(self._access_options | options))
 
-    def _get_data_client(self) -> Any:
+    def _get_data_client(self, **options: Any) -> Any:
         """Return a `redis.Redis` for the primary."""
         from redis import Redis
 
-        return self.connect(Redis)
+        return self.connect(Redis, **options)
 
     def _get_entry_address(self) -> tuple[str, int]:
         """Return the host and port of the current primary."""
@@ -133,15 +141,20 @@ class SentinelGroup(ManagedServers):
         is_current = primary.number == self._primary_number
         return [node for node in self.replicas if node in self._reachable_nodes] if is_current else []
 
+    def _is_lagging(self, node: NodeHandle) -> bool:
+        """Return whether `node` lags, or is a replica on the other side of a partition from the primary."""
+        is_cut_off = (node.number in self._partitioned) != (self._primary_number in self._partitioned)
+        return super()._is_lagging(node) or (is_cut_off and node.number != self._primary_number and self._serves_data(node))
+
+    def _describe_role(self, node: NodeHandle) -> str:
+        """Return the role of the running `node` in its own view."""
+        return super()._describe_role(node) if self._serves_data(node) else "Sentinel endpoint"
+
     def _on_all_started(self) -> None:
-        """Turn the freshly started standalone nodes into endpoints, a primary and its replicas."""
+        """Turn the freshly started data nodes into a primary and its replicas, and announce them on the endpoints."""
         super()._on_all_started()
         self._primary_number, self._epoch = self._sentinel_count, 0
         self._reported_down.clear()
-        self._connections.passwords.clear()
-        if self.sentinel_password != self.password:
-            self._execute(self.nodes[: self._sentinel_count], ["CONFIG", "SET", "requirepass", self.sentinel_password])
-            self._connections.passwords.update(dict.fromkeys(self.sentinels, self.sentinel_password))
         self._rejoin([])
 
     # Failover ---------------------------------------------------------------------------------------------------------
@@ -152,12 +165,14 @@ class SentinelGroup(ManagedServers):
         Args:
             which: The replica to promote. The default is the one with the most data.
 
-        Raises: ValueError if there is no such reachable replica.
+        Raises: ValueError if there is no such reachable replica, or it lags behind a reachable primary.
         """
         old, candidates = self.primary, self._find_replicas(self.primary)
         named = self.node(which)
         if not candidates or named not in (old, *candidates):
             raise ValueError(f"{old.host}:{old.port} has no such replica that is reachable, so it cannot fail over")
+        if old in self._reachable_nodes and all(map(self._is_lagging, [named] if named in candidates else candidates)):
+            raise ValueError(f"The replica of {old.host}:{old.port} lags. Call heal() first, or kill the primary.")
         self._record("fail over from", [old])
         self._stop_serving([old])
         successor = named if named in candidates else self._choose_successor(old)
@@ -176,15 +191,19 @@ class SentinelGroup(ManagedServers):
         old = self.primary
         self._execute([successor], ["REPLICAOF", "NO", "ONE"])
         self._primary_number = successor.number
+        self._lagging.discard(successor.number)
         self._epoch += 1
-        self._rejoin([old] if old in self._reachable_nodes else [])
+        self._announce_unreachable()
         self._publish("+switch-master", f"{self.service_name} {old.host} {old.port} {successor.host} {successor.port}")
+        for replica in self.replicas:
+            self._publish("+slave", self._format_instance(replica))
+        if old.number in self._reported_down:
+            self._publish("+sdown", self._format_instance(old))
+        self._rejoin([old] if old in self._reachable_nodes else [])
 
     def _build_restart_options(self, node: NodeHandle) -> list[str]:
         """Return the arguments that give `node` its current role from the start, so that it accepts no stray write."""
-        if not self._serves_data(node):
-            return ["--requirepass", self.sentinel_password]
-        return [] if node.number == self._primary_number else ["--replicaof", f"{self.host} {self.port}"]
+        return ["--replicaof", f"{self.host} {self.port}"] if self._get_role(node) == "slave" else []
 
     def _rejoin(self, isolated: list[NodeHandle]) -> None:
         """Make all reachable replicas follow the primary, update the endpoints, and let `isolated` serve again."""
@@ -198,12 +217,15 @@ class SentinelGroup(ManagedServers):
         self._wait_until(
             lambda: self._execute(replicas, ["REPLICAOF", self.host, self.port]) is not None, "a replica is still loading"
         )
+        self._apply_network_faults()
         self._announce_unreachable()
         # As Sentinel does, disconnect the clients of a former primary, so that they look up the new one.
         self._execute(demoted, ["CLIENT", "KILL", "TYPE", "normal"], ["CLIENT", "KILL", "TYPE", "pubsub"])
         super()._rejoin(isolated)
         if self.primary in self._reachable_nodes:
-            self._wait_until(lambda: self._are_in_sync(replicas), "a replica is not in sync")
+            following = [node for node in replicas if not self._is_lagging(node)]
+            self._wait_until(lambda: self._are_in_sync(following), "a replica is not in sync")
+            self._announce_unreachable()  # With their new offsets.
 
     def _are_in_sync(self, replicas: list[NodeHandle]) -> bool:
         """Return whether all `replicas` have their link up, and the primary counts them as online."""
@@ -214,17 +236,31 @@ class SentinelGroup(ManagedServers):
     # The endpoints ----------------------------------------------------------------------------------------------------
 
     def _announce_unreachable(self) -> None:
-        """Send each reachable endpoint the roles and states of all other nodes, and publish `+sdown` and `-sdown`."""
+        """Send each reachable endpoint the roles and states of all other nodes, and publish the changes."""
         down = {node.number for node in self.nodes if node not in self._reachable_nodes}
+        offsets = {
+            node: self._fetch_info(node, "replication")["master_repl_offset"] for node in self._find_replicas(self.primary)
+        }
         for endpoint in self._reachable_endpoints:
             request: list[object] = ["REHEARSE", "MONITOR", self.service_name, self._epoch]
             for node in (self.primary, *self.replicas, *self.nodes[: self._sentinel_count]):
                 if node != endpoint:
                     run_id = self._run_ids[node.number]
-                    request += [self._get_role(node), node.host, node.port, run_id, int(node.number in down)]
+                    request += [
+                        self._get_role(node),
+                        node.host,
+                        node.port,
+                        run_id,
+                        int(node.number in down),
+                        offsets.get(node, 0),
+                    ]
             self._execute([endpoint], request)
         for number in sorted(down ^ self._reported_down):
-            self._publish("+sdown" if number in down else "-sdown", self._format_instance(self.nodes[number]))
+            sign, instance = "+" if number in down else "-", self._format_instance(self.nodes[number])
+            self._publish(f"{sign}sdown", instance)
+            if number == self._primary_number:
+                votes = f" #quorum {len(self._reachable_endpoints)}/{self._sentinel_count // 2 + 1}"
+                self._publish(f"{sign}odown", instance + votes if number in down else instance)
         self._reported_down = down
 
     @property

@@ -1,24 +1,28 @@
 """Failures of whole nodes, which all test servers share, and `Server`, the standalone one.
 
-No failure loses an acknowledged write unless the test asks for it. Before a node goes down, it stops serving clients,
-its replicas catch up, and a node that is killed saves its data.
+No failure loses an acknowledged write unless the test asks for it, with `lose_writes`, `lag` or a partition that keeps its
+clients. Before a node goes down, it stops serving clients, its replicas catch up, and a node that is killed saves its data.
 """
 
 from __future__ import annotations
 
+import math
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from hashslot.client.replies import NodeReplyError
-from hashslot.testing.options import check_setting_names, format_settings
+from hashslot.testing.options import Version, check_setting_names, format_settings, format_version
 from hashslot.testing.processes import NodeHandle, NodeName
 from hashslot.testing.state import DataLoader, ResettableServers
 
+_LATENCY_S_MAX = 24 * 3600
+
 
 class ManagedServers(ResettableServers):
-    """The base class of `Cluster`, `Server` and `SentinelGroup`: kills, pauses, partitions and recovery.
+    """The base class of `Cluster`, `Server` and `SentinelGroup`: faults of nodes and of the network, and recovery.
 
     As it stands, it handles nodes without replicas. Subclasses add the promotion of replicas.
     """
@@ -36,17 +40,24 @@ class ManagedServers(ResettableServers):
         password: str = "",
         tls: bool = False,
         follow_time: bool = False,
+        version: Version | None = None,
+        **plan: object,
     ) -> None:
         """Store the configuration of `nodes` local test servers; nothing runs until `start`. See `Cluster`.
+
+        `plan` holds further fields of `LaunchOptions`.
 
         Raises: TypeError if one of `settings` is unknown.
         """
         check_setting_names(settings, type(self))
-        plan = {"nodes": nodes, "replicas": replicas, "port": port, "clustered": self._clustered, "tls": tls}
+        plan |= {"nodes": nodes, "replicas": replicas, "port": port, "clustered": self._clustered, "tls": tls}
         formatted = format_settings(settings) | ({"requirepass": password} if password else {})
+        formatted |= {} if version is None else {"redis-version": format_version(version)}
         super().__init__(plan, formatted, load, follow_time)
         self._final_offsets: dict[int, int] = {}
         """The replication offset at which each primary stopped serving, by node number."""
+        self._sent_network_faults: dict[int, tuple[bool, int]] = {}
+        """Whether each running process has been told to lag, and its latency in ms, by PID."""
 
     # Taking nodes down ------------------------------------------------------------------------------------------------
 
@@ -54,14 +65,14 @@ class ManagedServers(ResettableServers):
         """Kill a node with SIGKILL. Its clients' connections close, and new ones are refused.
 
         Args:
-            which: The node, or a key that it serves.
+            which: The node, a key that it serves, or an availability zone for all its nodes.
             failover: Whether to promote a replica if the node is a primary. If False, its keys are unavailable until
                 `failover`, `restart` or `heal` is called.
             save: Whether the node saves its data first. If False, it restarts with what its own settings have persisted.
         """
-        node = self.node(which)
-        self._record("kill", [node], failover)
-        self._kill(node, failover, save)
+        nodes = self._select_nodes([which])
+        self._record("kill", nodes, failover)
+        self._kill(nodes, failover, save)
 
     def pause(self, which: NodeName | None = None, *, failover: bool = True) -> None:
         """Suspend a node with SIGSTOP, so that its clients get no reply until `heal` is called.
@@ -69,34 +80,103 @@ class ManagedServers(ResettableServers):
         Does nothing if the node is already killed or paused. Not available on Windows.
 
         Args:
-            which: The node, or a key that it serves.
+            which: As for `kill`.
             failover: Whether to promote a replica if the node is a primary.
         """
-        node = self.node(which)
-        if node in self._running_nodes:
-            self._record("pause", [node], failover)
-            self._isolate([node])
-            self._send_launcher_command("stop", node.number)
-            self._paused.add(node.number)
-            self._on_nodes_lost([node], failover)
+        if nodes := self._select_running_nodes([which]):
+            self._record("pause", nodes, failover)
+            self._isolate(nodes, keeps_clients=False)
+            for node in nodes:
+                self._save_for_report(node)
+                self._send_launcher_command("stop", node.number)
+                self._paused.add(node.number)
+            self._on_nodes_lost(nodes, failover)
 
-    def partition(self, *which: NodeName, failover: bool = True) -> None:
-        """Partition nodes from the other nodes and from clients until `heal` is called.
+    def partition(self, *which: NodeName, failover: bool = True, clients: bool = True) -> None:
+        """Partition nodes from all other nodes until `heal` is called.
 
-        The partitioned nodes can still reach each other. Their clients get no reply. Killed and paused nodes are
-        skipped.
+        The partitioned nodes can still reach each other. Killed and paused nodes are skipped.
 
         Args:
-            *which: The nodes, or keys that they serve.
+            *which: The nodes, keys that they serve, or availability zones.
             failover: Whether to promote a replica for each partitioned primary.
+            clients: Whether the nodes lose their clients too, which then get no reply. If False, a primary goes on serving
+                them, in a cluster for `cluster-node-timeout`. After a failover, `heal` discards those writes.
         """
-        named = dict.fromkeys(map(self.node, which or [None]))
-        nodes = [node for node in named if node in self._running_nodes]
-        self._record("partition", nodes, failover)
-        self._isolate(nodes)
+        nodes = self._select_running_nodes(which)
+        self._record("partition", nodes, failover, "" if clients else "but not its clients")
+        self._isolate(nodes, keeps_clients=not clients)
         self._on_nodes_lost(nodes, failover)
+        for node in () if clients else nodes:
+            self._execute([node], ["REHEARSE", "CUT", "BUS", *self._keeping_clients[node.number]])
 
     cut_off = partition
+
+    def lag(self, which: NodeName | None = None) -> None:
+        """Keep all later writes from a replica until `heal` is called, so that its reads are stale.
+
+        The replica stays connected. If it is promoted, the writes that it lacks are lost.
+
+        Args:
+            which: The replica; or a primary or key, for all replicas of that primary.
+
+        Raises: ValueError if there is no such reachable replica.
+
+        Example:
+            client.set("price", 1)
+            cluster.lag("price")
+            client.set("price", 2)  # The replica still answers 1.
+        """
+        node = self.node(which)
+        pairs = [pair for pair in self._list_replications() if node in pair]
+        if not pairs:
+            raise ValueError(f"{node.host}:{node.port} is no reachable replica and has none, so nothing can lag.")
+        self._record("lag", [replica for _, replica in pairs])
+        for primary, replica in pairs:
+            self._catch_up(primary, [replica])
+            self._lagging.add(replica.number)
+        self._apply_network_faults()
+
+    def slow(self, which: NodeName | float | None = None, seconds: float | None = None) -> None:
+        """Delay all that a node receives, from clients and from other nodes, until `heal` is called.
+
+        A pipeline is delayed once. A standalone server needs only `seconds`.
+
+        Args:
+            which: As for `kill`.
+            seconds: The latency in real time, rounded up to a millisecond. 0 ends it.
+
+        Raises: ValueError if `seconds` is negative or more than a day.
+        """
+        if seconds is None and isinstance(which, int | float):
+            which, seconds = None, which
+        if seconds is None or isinstance(which, float):
+            raise TypeError("slow() needs a node and a number of seconds, such as slow('orders', 0.2).")
+        if not 0 <= seconds <= _LATENCY_S_MAX:
+            raise ValueError("The latency must be between 0 and one day.")
+        nodes = self._select_running_nodes([which])
+        self._record("slow", nodes, note=f"by {seconds} s")
+        for node in nodes:
+            self._latencies_ms.pop(node.number, None)
+            self._latencies_ms |= {node.number: math.ceil(round(seconds * 1000, 6))} if seconds else {}
+        self._apply_network_faults()
+
+    def _apply_network_faults(self) -> None:
+        """Send the running nodes their lag and their latency, where these have changed."""
+        for node in self._running_nodes:
+            is_lagging, latency_ms = faults = self._is_lagging(node), self._latencies_ms.get(node.number, 0)
+            if faults != self._sent_network_faults.get(node.pid, (False, 0)):
+                self._execute([node], ["REHEARSE", "LAG", int(is_lagging)], ["REHEARSE", "SLOW", latency_ms])
+                self._sent_network_faults[node.pid] = faults
+
+    def _is_lagging(self, node: NodeHandle) -> bool:
+        """Return whether `node` must receive nothing from its primary."""
+        return node.number in self._lagging
+
+    def _end_lag(self, node: NodeHandle) -> None:
+        """Stop `node`, which has just been promoted, from lagging."""
+        self._lagging.discard(node.number)
+        self._apply_network_faults()
 
     def checkpoint(self) -> None:
         """Mark all writes so far as safe from `lose_writes`."""
@@ -128,30 +208,41 @@ class ManagedServers(ResettableServers):
             raise
         self._record(f"lose the writes to {count} keys on", [node])
         has_replicas = bool(self._find_replicas(node))
-        self._kill(node, failover=True, save=True)
+        self._kill([node], failover=True, save=True)
         if not has_replicas:
             self._recover([node], [])
 
-    def _record(self, action: str, nodes: Iterable[NodeHandle], failover: bool = True) -> None:
+    def _select_running_nodes(self, names: Sequence[NodeName | None]) -> list[NodeHandle]:
+        """Return the nodes that `names` stand for, except killed and paused ones."""
+        return [node for node in self._select_nodes(names) if node in self._running_nodes]
+
+    def _record(self, action: str, nodes: Iterable[NodeHandle], failover: bool = True, note: str = "") -> None:
         """Add a failure to the history, and note that the next reset must restart the nodes."""
         self.is_disturbed = True
         names = ", ".join(f"node {node.number} ({node.host}:{node.port})" for node in nodes)
-        self.history.append(f"{action} {names}{'' if failover else ' without failover'}".strip())
+        self._add_event(" ".join(filter(None, [action, names, note, "" if failover else "without failover"])))
 
-    def _kill(self, node: NodeHandle, failover: bool, save: bool) -> None:
-        """Kill `node` once its acknowledged writes are safe, and let the other nodes react."""
-        if node.number in self._paused:
-            self._send_launcher_command("continue", node.number)  # It is still partitioned, and has yet to save.
-            self._paused.remove(node.number)
-        if node.pid:
+    def _kill(self, nodes: list[NodeHandle], failover: bool, save: bool) -> None:
+        """Kill `nodes` once their acknowledged writes are safe, and let the other nodes react."""
+        for node in nodes:
+            if node.number in self._paused:
+                self._send_launcher_command("continue", node.number)  # It is still partitioned, and has yet to save.
+                self._paused.remove(node.number)
+        for node in nodes:
             with suppress(ConnectionError, NodeReplyError):  # It has already exited, or a script keeps it busy.
-                self._stop_serving([node])
-                if save:
-                    self._wait_until(lambda: self._try_save(node), "the node has not saved its data")
-        self._send_launcher_command("kill", node.number)
-        self._partitioned.discard(node.number)
-        self._connections.drop([node.address])
-        self._on_nodes_lost([node], failover)
+                if node.pid:
+                    self._stop_serving([node])
+                    self._save_for_report(node)
+                if node.pid and save:
+                    self._wait_until(partial(self._try_save, node), "the node has not saved its data")
+        for node in nodes:
+            self._send_launcher_command("kill", node.number)
+            self._partitioned.discard(node.number)
+            self._lagging.discard(node.number)
+            self._keeping_clients.pop(node.number, None)
+            self._latencies_ms.pop(node.number, None)
+            self._connections.drop([node.address])
+        self._on_nodes_lost(nodes, failover)
 
     def _try_save(self, node: NodeHandle) -> bool:
         """Make `node` write its RDB file. Return False if a background save has to finish first."""
@@ -160,24 +251,39 @@ class ManagedServers(ResettableServers):
         except NodeReplyError as error:
             if "in progress" in str(error):
                 return False
-            self.history.append(f"node {node.number} could not save its data: {error}")
+            self._add_event(f"node {node.number} could not save its data: {error}")
         return True
 
-    def _isolate(self, nodes: list[NodeHandle]) -> None:
-        """Partition `nodes` from their clients and then, once their writes are replicated, from the other nodes."""
+    def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool) -> None:
+        """Partition `nodes` from their clients and then, once their writes are replicated, from the other nodes.
+
+        With `keeps_clients`, the caller lets them serve their clients again.
+        """
         self._stop_serving(nodes)
         self._partitioned.update(node.number for node in nodes)
+        if keeps_clients:
+            lost = [member.id for member in self.nodes if member not in nodes]
+            self._keeping_clients |= {node.number: lost for node in nodes}
 
     def _stop_serving(self, nodes: list[NodeHandle]) -> None:
         """Stop `nodes` from serving clients, and wait until their reachable replicas have all their writes."""
-        serving = [node for node in nodes if node in self._reachable_nodes]
-        self._execute(serving, ["CLIENT", "UNPAUSE"], self._build_cut_request("CLIENTS"))
+        serving = [node for node in nodes if node in self._reachable_nodes or node.number in self._keeping_clients]
         for node in serving:
-            info = self._fetch_info(node, "replication")
-            if info["role"] == "master":
-                offset = self._final_offsets[node.number] = int(info["master_repl_offset"])
-                for replica in self._find_replicas(node):
-                    self._wait_for_offset(replica, offset)
+            lost = self._keeping_clients.pop(node.number, None)
+            cut = self._build_cut_request("CLIENTS") if lost is None else ["REHEARSE", "CUT", "CLIENTS", *lost]
+            self._execute([node], ["CLIENT", "UNPAUSE"], cut)
+        for node in serving:
+            if self._fetch_info(node, "replication")["role"] == "master":
+                replicas = self._find_replicas(node) if node in self._reachable_nodes else []
+                self._final_offsets[node.number] = self._catch_up(node, replicas)
+
+    def _catch_up(self, primary: NodeHandle, replicas: list[NodeHandle]) -> int:
+        """Wait until those of `replicas` that do not lag have all writes of `primary` so far. Return its offset."""
+        offset = int(self._fetch_info(primary, "replication")["master_repl_offset"])
+        for replica in replicas:
+            if not self._is_lagging(replica):
+                self._wait_for_offset(replica, offset)
+        return offset
 
     def _wait_for_offset(self, replica: NodeHandle, offset: int) -> None:
         """Wait until `replica` has applied the stream up to `offset`, unless the test has stopped it with CLIENT PAUSE."""
@@ -197,6 +303,10 @@ class ManagedServers(ResettableServers):
         """Return the reachable replicas of `primary`."""
         return []
 
+    def _list_replications(self) -> list[tuple[NodeHandle, NodeHandle]]:
+        """Return each pair of a reachable primary and one of its reachable replicas."""
+        return [(primary, replica) for primary in self._reachable_nodes for replica in self._find_replicas(primary)]
+
     def _choose_successor(self, primary: NodeHandle, *, complete: bool = False) -> NodeHandle | None:
         """Return the reachable replica of `primary` that has the most data, or None.
 
@@ -207,10 +317,12 @@ class ManagedServers(ResettableServers):
             for replica in self._find_replicas(primary)
         }
         needed = self._final_offsets.get(primary.number, 0) if complete else 0
-        return max((replica for replica in offsets if offsets[replica] >= needed), key=offsets.__getitem__, default=None)
+        candidates = [replica for replica in offsets if offsets[replica] >= needed]
+        return max(candidates, key=lambda replica: (offsets[replica], replica.number not in self._lagging), default=None)
 
     def _on_nodes_lost(self, nodes: list[NodeHandle], failover: bool) -> None:
         """Let the reachable nodes react to the loss of `nodes`, and promote replicas if `failover` is true."""
+        self._apply_network_faults()
         self._announce_unreachable()
         if failover:
             self._promote_replicas(nodes)
@@ -232,28 +344,36 @@ class ManagedServers(ResettableServers):
         A former primary comes back as a replica of the node that was promoted in its place.
 
         Args:
-            which: The node, or a key that it serves.
-            save: As for `kill`.
+            which, save: As for `kill`.
         """
-        node = self.node(which)
-        self._record("restart", [node])
-        if node.pid:
-            self._kill(node, failover=True, save=save)
-        self._recover([node], [])
+        nodes = self._select_nodes([which])
+        self._record("restart", nodes)
+        if running := [node for node in nodes if node.pid]:
+            self._kill(running, failover=True, save=save)
+        self._recover(nodes, [])
 
     def heal(self) -> None:
-        """Restart killed nodes, resume paused ones and remove partitions, then wait until all nodes are healthy.
+        """Restart killed nodes, resume paused ones, end partitions, lag and latency, and wait until all nodes are healthy.
 
         The current data, roles and clock are kept. Use `reset` to return to the initial state.
         """
         self.refresh_nodes()
         killed = [node for node in self.nodes if not node.pid]
         isolated = [node for node in self.nodes if node.pid and node.number in self._paused | self._partitioned]
+        is_delayed = bool(self._lagging or self._latencies_ms or self._keeping_clients)
+        if not (killed or isolated or is_delayed):
+            return
+        self._record("heal", [])
+        self._stop_serving(isolated)
+        self._lagging.clear()
+        self._latencies_ms.clear()
+        self._apply_network_faults()
         if killed or isolated:
-            self._record("heal", [])
             self._announce_unreachable()
             self._promote_replicas(killed, complete=True)
             self._recover(killed, isolated)
+        for primary, replica in self._list_replications() if is_delayed else ():
+            self._catch_up(primary, [replica])
 
     def _recover(self, killed: list[NodeHandle], isolated: list[NodeHandle]) -> None:
         """Start the `killed` nodes, bring back the paused or partitioned ones in `isolated`, and wait until all serve."""
@@ -270,6 +390,7 @@ class ManagedServers(ResettableServers):
         numbers = {node.number for node in (*killed, *isolated)}
         self._paused -= numbers
         self._partitioned -= numbers
+        self._apply_network_faults()
         self._rejoin(isolated)
         self.checkpoint()
 
@@ -299,6 +420,7 @@ class Server(ManagedServers):
         unixsocket: The path of a Unix socket, or True for a temporary one. Clients and `url` then use it, and `port`
             still works.
         follow_time: Whether the server's clock follows freezegun and time-machine.
+        version: The Redis version to behave as: "6.2", "7.0", "7.2", "7.4" or "8". Short for the setting `redis-version`.
         settings: redis.conf settings, such as `{"maxmemory": "100mb"}`.
         **more: Further settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
 
@@ -324,6 +446,7 @@ class Server(ManagedServers):
         tls: bool = False,
         unixsocket: str | os.PathLike[str] | bool = False,
         follow_time: bool = False,
+        version: Version | None = None,
         settings: Mapping[str, object] | None = None,
         **more: object,
     ) -> None:
@@ -334,8 +457,9 @@ class Server(ManagedServers):
             # A relative path would be resolved in the node's directory, which suits only the temporary socket.
             more["unixsocket"] = self._socket_path = "redis.sock" if path is True else os.path.abspath(str(path))
         super().__init__(
-            nodes=1, replicas=0, port=port, load=load, settings=more, password=password, tls=tls, follow_time=follow_time
-        )
+            nodes=1, replicas=0, port=port, load=load, settings=more,
+            password=password, tls=tls, follow_time=follow_time, version=version,
+        )  # fmt: skip
 
     @property
     def unixsocket(self) -> str:

@@ -1,4 +1,4 @@
-"""The state of test servers that is restored between tests: data, seed layers, the clock and faults for requests."""
+"""The state of test servers that is restored between tests: data, seed layers and faults for requests."""
 
 from __future__ import annotations
 
@@ -6,26 +6,23 @@ import itertools
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timedelta
 from typing import Any, Literal, get_args
 
 from hashslot.client.replies import NodeReplyError, Request
-from hashslot.node.engine.adjustable_clock import LATEST_MS, ClockState, seconds_to_ms
+from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.engine.adjustable_clock import ClockState
 from hashslot.node.engine.rehearse_dir import RehearseDirectory
+from hashslot.testing.clock import ClockedServers
 from hashslot.testing.endpoints import close_client
-from hashslot.testing.mocked_time import MockedTime, listen_to_mocked_time, read_mocked_time
-from hashslot.testing.processes import Key, NodeHandle, NodeName, NodeProcesses
+from hashslot.testing.processes import Key, NodeHandle, NodeName
 from hashslot.testing.seeds import NodeChanges, SeedLayer
 
 DataLoader = Callable[[Any], object]
 """A function that receives a redis-py client and writes data through it."""
 
 InjectedFault = Literal["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "CLOSED", "LOST"]
-Moment = datetime | float | str
-"""A datetime, a Unix time in seconds, or an ISO 8601 string. Without a time zone it is local time."""
 
 _REPLAY_BATCH = 1000
-_REPORT_LOG_LINES = 5
 
 
 class RequestFault:
@@ -57,49 +54,53 @@ class RequestFault:
         return f"{self._description} (fired {self.fired} of {self.times} times)"
 
 
-class ResettableServers(NodeProcesses):
-    """Test servers with a reset, an adjustable clock and faults for single requests."""
+class ResettableServers(ClockedServers):
+    """Test servers with a reset and faults for single requests."""
 
     def __init__(
         self, plan: Mapping[str, object], settings: Mapping[str, str], load: DataLoader | None, follow_time: bool
     ) -> None:
         """Store the configuration; nothing runs until `start`. `load` writes the initial data."""
-        super().__init__(plan, settings)
+        super().__init__(plan, settings, follow_time)
         self._load = load
-        self._follow_time = follow_time
-        self.is_disturbed = False
-        """True if a failure has been injected since the nodes were last started, so `reset` must restart them."""
-        self.history: list[object] = []
-        """The faults and clock changes since the last reset."""
         self._topology: list[Any] = []
         """The replies to the first REHEARSE RESET. Different replies later mean that the topology has changed."""
-        self._clock = ClockState()
         self._request_faults: list[RequestFault] = []
         self._fault_numbers = itertools.count(1)
         self._layers: list[SeedLayer] = []
         self._are_layers_pinned = True
         """Whether the state that REHEARSE RESET restores includes exactly `_layers`."""
+        self._kept_clock = ClockState()
+        """Stands at the time of the last `load`, so that its keys have their full TTLs when a node loads them again."""
+        self._initial_pids: list[int] = []
+        """The processes that have the state which REHEARSE RESET restores."""
         self._generation = 0
 
     def _on_attached(self) -> None:
         """Record the initial state, and run the `load` function."""
         self._layers, self._are_layers_pinned = [], True
+        self._clock = self._kept_clock = ClockState()
         self._on_all_started()
         if not self._require_launcher().details["persistent"]:  # REHEARSE RESET would delete its data.
             self._topology = self._restore_data()
         self.closing.callback(self._forget_faults)
+        self._start_following()
+        self._restore_clock(ClockState())
         if self._load is not None:
             self.load(self._load)
-        if self._follow_time:
-            self.closing.enter_context(listen_to_mocked_time(self._follow_mocked_time))
-            self._set_clock(self._get_resting_clock())
+        self._clear_history()
 
     def _on_all_started(self) -> None:
         """Forget what was true of the previous processes, after `start` or `renew`."""
+        self._forget_failures(self.nodes)
+
+    def _forget_failures(self, restarted: list[NodeHandle]) -> None:
+        """Note that all nodes are up, and that the `restarted` ones are as after their first start."""
         self._generation += 1
-        self._clock, self.is_disturbed = ClockState(), False
-        self._paused.clear()
-        self._partitioned.clear()
+        self.is_disturbed, self._initial_pids = False, [node.pid for node in self.nodes]
+        for numbers in (self._paused, self._partitioned, self._keeping_clients, self._lagging, self._latencies_ms):
+            numbers.clear()
+        self._start_recording(restarted)
 
     def _get_initial_primaries(self) -> list[NodeHandle]:
         """Return the nodes that were primaries at the start."""
@@ -115,22 +116,29 @@ class ResettableServers(NodeProcesses):
         """Restore the state after `start` or the last `load`: data, scripts, settings, users, clock and topology.
 
         Faults are removed, and connections that are subscribed, blocked, in a transaction or on another database than
-        0 are closed. This takes about a millisecond. After a failure or a topology change it calls `renew`, which
-        restarts the nodes and drops all connections.
+        0 are closed. This takes about a millisecond. After a failure or a topology change, nodes restart
+        and drop their connections: in a cluster usually only the affected ones, and otherwise all, as in `renew`.
 
         Raises: NotStarted if the nodes are not running.
         """
         self._require_launcher()
         if not self.is_disturbed:
             with suppress(OSError):  # A node is down or has a different role.
-                self._set_clock(self._get_resting_clock())
+                self._restore_clock(self._get_seeded_clock())
                 if not self._are_layers_pinned:
                     self._execute(self.nodes, ["REHEARSE", "UNPIN"])
                 if self._restore_data() == self._topology:
                     self._apply_layers()
                     self._forget_faults()
+                    self._clear_history()
                     return
+        elif self._try_partial_renewal():
+            return
         self.renew()
+
+    def _try_partial_renewal(self) -> bool:
+        """Do what `renew` does, but restart only some nodes. Return False if all have to restart."""
+        return False
 
     def renew(self) -> None:
         """Restart all nodes on the same addresses, with the initial topology and the data of the last `load`.
@@ -138,19 +146,25 @@ class ResettableServers(NodeProcesses):
         Raises: NotStarted if the nodes are not running or cannot be restarted.
         """
         self._connections.close()
-        self._shared_directory.write_clock(ClockState())
+        self._clock = self._kept_clock
+        self._shared_directory.write_clock(self._clock)
         self._send_launcher_command("renew")
         self.starts += 1
-        self._are_layers_pinned = False
-        for layer in self._layers:
-            for changes in layer.nodes:
-                changes.client_ids = []
         self._on_all_started()
-        self._execute(self._get_initial_primaries(), ["REHEARSE", "KEEP"])
-        self._set_clock(self._get_resting_clock())
+        self._finish_renewal(self.nodes)
+
+    def _finish_renewal(self, restarted: list[NodeHandle]) -> None:
+        """Restore the initial state, after `restarted` have loaded the data of the last `load` under `_kept_clock`."""
+        for layer, node in itertools.product(self._layers, restarted):
+            layer.nodes[node.number].client_ids = []
+        self._execute([node for node in self.nodes if node not in restarted], ["REHEARSE", "UNPIN"])
+        self._execute([node for node in self._get_initial_primaries() if node in restarted], ["REHEARSE", "KEEP"])
+        self._are_layers_pinned = False
+        self._restore_clock(self._get_seeded_clock())
         self._topology = self._restore_data()
         self._apply_layers()
         self._forget_faults()
+        self._clear_history()
 
     def load(self, fill: DataLoader) -> None:
         """Reset, write data with `fill`, and make the result the state that `reset` restores from now on.
@@ -162,7 +176,9 @@ class ResettableServers(NodeProcesses):
             cluster.load(lambda client: client.set("stock", 5))
         """
         self.reset()
-        client = self._get_data_client()
+        details = self._require_launcher().details
+        login = {"username": CONTROL_USER, "password": details["secret"]} if details["restricts_default_user"] else {}
+        client = self._get_data_client(**login)
         try:
             fill(client)
         finally:
@@ -170,18 +186,21 @@ class ResettableServers(NodeProcesses):
         replies = self._execute(self.nodes, ["REHEARSE", "CHANGES", "NOKEYS"])
         self._execute(self._get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
         self._send_launcher_command("keep")
+        self._kept_clock = ClockState(frozen_ms=max(1, round(self.time() * 1000)), is_followed=self._clock.is_followed)
         self._generation += 1
         for layer in self._layers:
             for changes in layer.nodes:
                 changes.keys = []  # They are part of the saved data now.
-        layer = SeedLayer([NodeChanges(commands=NodeChanges.parse(reply).commands) for (reply,) in replies])
-        if layer.changes_state:
+        nodes = [NodeChanges(commands=NodeChanges.parse(reply).commands) for (reply,) in replies]
+        layer = SeedLayer(nodes, ClockState(is_followed=True) if self._clock.is_followed else None)
+        if not layer.is_empty:
             self._layers.append(layer)
+        if layer.changes_state:
             self._execute(self.nodes, ["REHEARSE", "PIN"])
 
-    def _get_data_client(self) -> Any:
-        """Return the client that a `load` function receives."""
-        return self.get_client()
+    def _get_data_client(self, **options: Any) -> Any:
+        """Return a client that can read and write the data."""
+        return self.get_client(**options)
 
     def _restore_data(self) -> list[Any]:
         """Reset all nodes with REHEARSE RESET, sparing the connections that belong to seed layers.
@@ -196,10 +215,12 @@ class ResettableServers(NodeProcesses):
         return self._connections.execute_each(requests)
 
     def _forget_faults(self) -> None:
-        """Clear the history and finish the faults for requests, which the nodes no longer have."""
+        """Finish the faults for requests, and forget the lag and the latencies. The nodes no longer have them."""
         for fault in self._request_faults:
             fault.finish()
-        self._request_faults, self.history = [], []
+        self._request_faults = []
+        self._lagging.clear()
+        self._latencies_ms.clear()
 
     # Seed layers ------------------------------------------------------------------------------------------------------
 
@@ -211,7 +232,7 @@ class ResettableServers(NodeProcesses):
             replies = self._execute(self.nodes, ["REHEARSE", "CHANGES"])
         except OSError:
             return None
-        return SeedLayer([NodeChanges.parse(reply) for (reply,) in replies], self._clock, self._generation)
+        return SeedLayer([NodeChanges.parse(reply) for (reply,) in replies], self._unmocked_clock, self._generation)
 
     def keep_changes(self, since: SeedLayer | None = None) -> SeedLayer | None:
         """Make the changes since the last reset survive later resets, until `drop_changes` is called with the result.
@@ -227,10 +248,11 @@ class ResettableServers(NodeProcesses):
         if current is None:
             return None
         if since is None or since.generation != current.generation:
-            since = SeedLayer([NodeChanges() for _ in self.nodes], self._get_resting_clock())
-        is_clock_changed = current.clock != since.clock and self._read_followed_time() is None
+            since = SeedLayer([NodeChanges() for _ in self.nodes], self._get_seeded_clock())
         nodes = [now.subtract(earlier) for now, earlier in zip(current.nodes, since.nodes, strict=True)]
-        layer = SeedLayer(nodes, current.clock if is_clock_changed else None)
+        layer = SeedLayer(
+            nodes, current.clock if current.clock != since.clock else None, keeps_expiry=self._clock.is_followed
+        )
         if layer.is_empty:
             return None
         self._layers.append(layer)
@@ -249,17 +271,30 @@ class ResettableServers(NodeProcesses):
     def _apply_layers(self) -> None:
         """Redo the seed layers on nodes that have just been reset without them, and make resets restore the result."""
         if not self._are_layers_pinned and any(layer.changes_state for layer in self._layers):
-            for node, layer in itertools.product(self.nodes, self._layers):
-                changes = layer.nodes[node.number]
-                requests = [*changes.list_config_requests(), *changes.list_data_requests()]
-                for start in range(0, len(requests), _REPLAY_BATCH):
-                    self._execute([node], *requests[start : start + _REPLAY_BATCH])
+            for layer in self._layers:
+                self._replay_layer(layer)
             self._execute(self.nodes, ["REHEARSE", "PIN"])
             self._restore_data()  # Waits for the replicas.
         self._are_layers_pinned = True
 
+    def _replay_layer(self, layer: SeedLayer) -> None:
+        """Redo the changes in `layer` on all nodes."""
+        clock = self._clock
+        if layer.keeps_expiry:  # Its expiry times may lie before the current time.
+            self._set_clock(ClockState(frozen_ms=0, is_followed=True), is_mocked=True)
+        for node, changes in zip(self.nodes, layer.nodes, strict=True):
+            requests = [*changes.list_config_requests(), *changes.list_data_requests(layer.keeps_expiry)]
+            for start in range(0, len(requests), _REPLAY_BATCH):
+                self._execute([node], *requests[start : start + _REPLAY_BATCH])
+        self._set_clock(clock, is_mocked=True)
+
+    def _get_seeded_clock(self) -> ClockState:
+        """Return the clock with which a test starts, unless its time is mocked: a seed layer's, or the system's."""
+        return next((layer.clock for layer in reversed(self._layers) if layer.clock is not None), ClockState())
+
     def _restore_volatile_state(self, node: NodeHandle) -> None:
         """Give a restarted `node` the seeded settings, users and scripts, and the faults that have not been used up."""
+        self._start_recording([node])
         for layer in self._layers:
             self._execute([node], *layer.nodes[node.number].list_config_requests())
         self._send_clock_and_faults(node)
@@ -267,83 +302,7 @@ class ResettableServers(NodeProcesses):
     def _send_clock_and_faults(self, node: NodeHandle) -> None:
         """Send `node`, which was killed or paused, the current clock and the faults that have not been used up."""
         pending = [fault.request for fault in self._request_faults if fault.fired < fault.times and self._serves_data(node)]
-        self._execute([node], _build_clock_request(self._clock), *pending)
-
-    # The clock --------------------------------------------------------------------------------------------------------
-
-    def advance(self, seconds: float | timedelta) -> None:
-        """Move the clock of all nodes forward. When this returns, keys that are due have expired.
-
-        The clock drives key and field TTLs, TIME, stream IDs, idle times and the timeouts of blocked commands. It does
-        not affect leases or failure detection. A frozen clock stays frozen.
-
-        Raises: ValueError if `seconds` is negative.
-
-        Example:
-            client.set("session", 1, ex=3600)
-            server.advance(3601)
-            assert client.get("session") is None
-        """
-        delta_ms = seconds_to_ms(seconds.total_seconds() if isinstance(seconds, timedelta) else seconds)
-        self.adjust_clock(lambda clock, system_ms: clock.advance(delta_ms, system_ms), f"advance {delta_ms / 1000} s")
-
-    def set_time(self, when: Moment) -> None:
-        """Set the clock of all nodes to `when`, a datetime, Unix time or ISO 8601 string. A frozen clock stays frozen."""
-        time_ms = _convert_to_ms(when)
-        self.adjust_clock(
-            lambda clock, system_ms: clock.move_to(time_ms, system_ms, frozen=bool(clock.frozen_ms)), f"set time to {when}"
-        )
-
-    def freeze(self, when: Moment | None = None) -> None:
-        """Stop the clock of all nodes, at `when` or at its current time. Blocked commands then wait for `advance`."""
-        time_ms = None if when is None else _convert_to_ms(when)
-        self.adjust_clock(
-            lambda clock, system_ms: clock.move_to(
-                clock.read(system_ms) if time_ms is None else time_ms, system_ms, frozen=True
-            ),
-            "freeze" if when is None else f"freeze at {when}",
-        )
-
-    def unfreeze(self) -> None:
-        """Let a frozen clock run on from its current time."""
-        self.adjust_clock(lambda clock, system_ms: clock.move_to(clock.read(system_ms), system_ms, frozen=False), "unfreeze")
-
-    def time(self) -> float:
-        """Return the nodes' Unix time in seconds."""
-        return self._clock.read(self._read_system_ms()) / 1000
-
-    def adjust_clock(self, change: Callable[[ClockState, int], ClockState], description: str) -> None:
-        """Set the clock to the result of `change`, which receives its current state and the system's Unix time in ms."""
-        self._set_clock(change(self._clock, self._read_system_ms()))
-        self.history.append(f"clock: {description}")
-
-    def _set_clock(self, state: ClockState) -> None:
-        """Put the clock of all running nodes, and of those that start later, into `state`."""
-        if state != self._clock:
-            self._clock = state
-            self._shared_directory.write_clock(state)
-            self._execute(self._running_nodes, _build_clock_request(state))
-
-    def _read_followed_time(self) -> MockedTime | None:
-        """Return the time that freezegun or time-machine has set, if the servers follow it."""
-        return read_mocked_time() if self._follow_time else None
-
-    def _get_resting_clock(self) -> ClockState:
-        """Return the clock that applies without a test's own changes: the mocked one, a seed layer's, or the system's."""
-        mocked = self._read_followed_time()
-        if mocked is None:
-            return next((layer.clock for layer in reversed(self._layers) if layer.clock is not None), ClockState())
-        system_ms = 0 if mocked.is_frozen else self._read_system_ms()
-        # As in fakeredis, a blocking command still returns after its timeout in real time.
-        clock = ClockState(real_timeouts=True)
-        return clock.move_to(min(max(mocked.time_ms, 0), LATEST_MS), system_ms, frozen=mocked.is_frozen)
-
-    def _follow_mocked_time(self) -> None:
-        """Adopt the time that freezegun or time-machine has just set or restored."""
-        try:
-            self._set_clock(self._get_resting_clock())
-        except OSError:  # The library's own state must not depend on a node that the test has shut down.
-            self.is_disturbed = True
+        self._execute([node], self._build_clock_request(self._clock.is_followed), *pending)
 
     # Faults for single requests ---------------------------------------------------------------------------------------
 
@@ -410,35 +369,9 @@ class ResettableServers(NodeProcesses):
         texts = [text if isinstance(text, str) else text.decode(errors="replace") for text in (key, *arguments)]
         fault = RequestFault(name, times, request, f"answer {' '.join(texts)}", self._shared_directory)
         self._request_faults.append(fault)
-        self.history.append(fault)
+        self._add_event(fault)
         return fault
 
     def _serves_data(self, node: NodeHandle) -> bool:
         """Return whether `node` holds data. Only Sentinel endpoints do not."""
         return True
-
-    # Reporting --------------------------------------------------------------------------------------------------------
-
-    def report(self) -> str:
-        """Return the faults and clock changes since the last reset, and each node's state and last log lines."""
-        lines = ["Injected faults:" if self.history else "No faults were injected."]
-        lines += [f"  {event}" for event in self.history]
-        for node in self.nodes:
-            lines.append(f"Node {node.number} at {node.host}:{node.port} ({self.describe_state(node)}):")
-            lines += [f"  {line}" for line in self._read_log_tail(node, _REPORT_LOG_LINES)]
-        return "\n".join(lines)
-
-
-def _build_clock_request(state: ClockState) -> Request:
-    """Return the command that puts a node's clock into `state`."""
-    return ["REHEARSE", "SETCLOCK", state.offset_ms, state.frozen_ms, int(state.real_timeouts)]
-
-
-def _convert_to_ms(when: Moment) -> int:
-    """Return `when` as Unix time in ms.
-
-    Raises: ValueError if it is an invalid string or number.
-    """
-    if isinstance(when, str):
-        when = datetime.fromisoformat(when)
-    return seconds_to_ms(when if isinstance(when, int | float) else when.timestamp())

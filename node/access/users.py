@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.access import permissions
 from hashslot.node.access.catalog import CommandCatalog
+from hashslot.node.access.launcher_login import is_launcher_login
 from hashslot.node.access.log import AclLog, AclLogEntry
 from hashslot.node.access.native_grants import build_grant_spec
 from hashslot.node.access.permissions import DatabaseScope, Denial, DenialReason, SelectorPermissions, allows_channel
@@ -195,7 +196,7 @@ class Users:
             self._permissions.pop(name, None)
             self._grants.pop(name, None)
         for client in list(self._node.clients.values()):
-            if client.user not in changed or client.is_primary:
+            if client.user not in changed or client.is_internal:
                 continue
             user = users.get(client.user)
             if user is None:
@@ -217,7 +218,7 @@ class Users:
         The client counts as authenticated if that user is enabled and needs no password.
         """
         user = self.by_name[DEFAULT_USER]
-        client.user, client.authenticated = DEFAULT_USER, user.is_open
+        client.user, client.authenticated, client.is_controller = DEFAULT_USER, user.is_open, False
         self._refresh_client_flags(client)
 
     def _refresh_client_flags(self, client: Client) -> None:
@@ -227,8 +228,9 @@ class Users:
         """
         user = self.by_name[client.user]
         client.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED, not client.authenticated)
-        client.set_slow_path_flag(SlowPathFlags.RESTRICTED, not user.allows_everything)
-        client.grant = None if user.allows_everything else self._get_native_grant(user)
+        is_restricted = not (user.allows_everything or client.is_controller)
+        client.set_slow_path_flag(SlowPathFlags.RESTRICTED, is_restricted)
+        client.grant = self._get_native_grant(user) if is_restricted else None
         client.native_safe_flags = NATIVE_SAFE_FLAGS | (0 if client.grant is None else int(SlowPathFlags.RESTRICTED))
 
     def enable_native_grants(self, create_grant: Callable[..., object]) -> None:
@@ -256,6 +258,9 @@ class Users:
 
         Raises: CommandError (WRONGPASS) if the user is unknown or disabled, or the password is wrong.
         """
+        if is_launcher_login(self._config.launcher_secret_file, name, password):
+            self._set_client_user(client, self.default, is_controller=True)
+            return
         user = self.by_name.get(to_text(name))
         if user is None or not user.accepts_password(password):
             self._log_denial(client, DenialReason.AUTH, args, args[0], to_text(name))
@@ -277,9 +282,9 @@ class Users:
         """Record a failed login in ACL LOG: the TLS certificate of `client` names the unknown or disabled user `name`."""
         self._log_denial(client, DenialReason.TLS_CERT, [], b"", name)
 
-    def _set_client_user(self, client: Client, user: User) -> None:
-        """Mark `client` as authenticated as `user`."""
-        client.user, client.authenticated = user.name, True
+    def _set_client_user(self, client: Client, user: User, *, is_controller: bool = False) -> None:
+        """Mark `client` as authenticated as `user`, whose rules do not apply to it if `is_controller`."""
+        client.user, client.authenticated, client.is_controller = user.name, True, is_controller
         self._refresh_client_flags(client)
 
     # Requests -----------------------------------------------------------------------------------------------------

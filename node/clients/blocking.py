@@ -324,7 +324,9 @@ class BlockedClients:
     def _has_type(self, kind: type, index: int, key: bytes) -> bool:
         """Return whether `key` in database `index` holds an unexpired value of type `kind`."""
         database = self._databases[index]
-        return type(database.get_mapping(key).get(key)) is kind and not database.is_expired(key, self._context.now_ms)
+        return type(database.get_mapping(key).get(key)) is kind and not database.is_expired(
+            key, self._context.expired_until_ms
+        )
 
     def retry_all(self) -> None:
         """Run the requests of all blocked clients again, as if their keys had changed.

@@ -19,7 +19,7 @@ from hashslot.node.engine.errors import CommandError, InjectedError
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.engine.redirection import get_viewer
 from hashslot.node.engine.registry import Args, Command
-from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME, RehearseDirectory
+from hashslot.node.engine.rehearse_dir import RehearseDirectory
 from hashslot.node.text import glob
 
 if TYPE_CHECKING:
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
 
 _TIMEOUT_TICK_MS = 10
+_KEYSPACE_COMMANDS = frozenset(("dbsize", "keys", "scan", "randomkey"))
+"""The commands that touch all keys of a database."""
 
 
 class InjectedFault(Struct, eq=False):
@@ -96,6 +98,7 @@ class MonitoredInstance(Struct, frozen=True):
     port: int
     run_id: bytes
     is_down: bool
+    offset: int
 
 
 class MonitoredService(Struct, frozen=True):
@@ -133,10 +136,30 @@ class FaultInjector:
         """Whether this node receives nothing from its primary."""
         self.monitored: MonitoredService | None = None
         """Set if this node serves as a Sentinel endpoint."""
+        self._update_slow_path_flag()
 
     def serve_as_sentinel(self, service: MonitoredService) -> None:
         """Make SENTINEL commands report `service`."""
         self.monitored = service
+        self._update_slow_path_flag()
+
+    def set_clock_state(self, state: ClockState) -> None:
+        """Shift, freeze or restore the clock, without acting on the time that has passed."""
+        self.clock.set_state(state)
+        self._update_slow_path_flag()
+
+    def _follow_mocked_time(self, client: Client, command: Command, args: Args) -> None:
+        """Let a followed clock take effect on the request `args`: start it if it waits, and expire what is touched."""
+        node, state = self._node, self.clock.state
+        if state.start_id and self.directory is not None:
+            self.set_clock_state(self.directory.start_clock(state, node.io.system_us() // 1000))
+            node.io.clock_ms()
+        queued = client.transaction.queued if command.name == "exec" and client.transaction is not None else None
+        for touching, its_args in queued or [(command, args)]:
+            if touching.name in _KEYSPACE_COMMANDS:
+                node.expiry.expire_all_keys(client.database, node.context.expired_until_ms)
+            else:
+                node.expiry.expire_hashes(client.database, _get_keys(touching, its_args))
 
     def shift_timeouts(self, delta_ms: int) -> None:
         """Add `delta_ms` to the deadlines of blocked requests and of CLIENT PAUSE."""
@@ -177,8 +200,12 @@ class FaultInjector:
         self._update_slow_path_flag()
 
     def _update_slow_path_flag(self) -> None:
-        """Keep requests on the slow path while any fault is queued, any request is delayed or the node is slow."""
-        self._node.flags.set(SlowPathFlags.FAULT_INJECTION, bool(self._faults or self._delayed or self.latency_ms))
+        """Keep requests on the slow path while a fault may affect them, or the clock follows a mocked one.
+
+        The native engine's handlers do not know either that this node is a Sentinel endpoint.
+        """
+        is_needed = self._faults or self._delayed or self.latency_ms or self.clock.state.is_followed or self.monitored
+        self._node.flags.set(SlowPathFlags.FAULT_INJECTION, bool(is_needed))
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
         """Apply the first queued fault that matches the request `args`: an error, a delay or a disconnect.
@@ -187,8 +214,10 @@ class FaultInjector:
 
         Raises: CommandError for an injected error, or Postponed for an injected delay.
         """
-        if client.is_primary or client.is_replica or client.name == CONTROL_CLIENT_NAME:
+        if client.is_internal or client.is_replica:
             return
+        if self.clock.state.is_followed:
+            self._follow_mocked_time(client, command, args)
         if client.id in self._delayed:
             if not self._delayed[client.id]:
                 raise Postponed(args)
@@ -268,7 +297,7 @@ class FaultInjector:
 
     def get_input_delay_ms(self, client: Client) -> int:
         """Return how long the input of `client` is delayed."""
-        is_affected = client.is_replica or (self._delays_clients and client.name != CONTROL_CLIENT_NAME)
+        is_affected = client.is_replica or (self._delays_clients and not client.is_controller)
         return self.latency_ms if is_affected else 0
 
     @property

@@ -40,7 +40,7 @@ class TransactionManager:
     def _has_expired(self, index: int, key: bytes) -> bool:
         """Return whether `key` is still stored in database `index` although its expiry time has passed."""
         database = self._databases[index]
-        return key in database.expires and database.is_expired(key, self._context.now_ms)
+        return key in database.expires and database.is_expired(key, self._context.expired_until_ms)
 
     # Client requests --------------------------------------------------------------------------------------------------
 
@@ -133,7 +133,7 @@ class TransactionManager:
                 continue
             existed = key in database.get_mapping(key)
             will_exist = by is not None and key in by.get_mapping(key)
-            new_is_expired = will_exist and by is not None and by.is_expired(key, self._context.now_ms)
+            new_is_expired = will_exist and by is not None and by.is_expired(key, self._context.expired_until_ms)
             for client in clients:
                 transaction = client.transaction
                 if transaction is None or not (existed or will_exist):

@@ -38,6 +38,7 @@ from hashslot.node.commands.server import (
     persistence,
     rehearse,
     replication,
+    sentinel,
     slowlog,
 )
 from hashslot.node.commands.server import commands as server_commands
@@ -130,5 +131,5 @@ GROUPS = [
 add_repeat_checks(GROUPS)
 add_reply_changes(GROUPS)
 
-TEST_ONLY_GROUPS = [rehearse.group]
+TEST_ONLY_GROUPS = [rehearse.group, sentinel.group]
 """Command groups that are registered only when `enable-rehearse-command` is set."""

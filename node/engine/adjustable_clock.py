@@ -10,7 +10,8 @@ import math
 from collections.abc import Sequence
 from typing import Protocol
 
-from msgspec import Struct
+from msgspec import DecodeError, Struct, json
+from msgspec.structs import replace
 
 LATEST_MS = 253_402_300_799_999
 """The end of the year 9999."""
@@ -21,21 +22,50 @@ class ClockState(Struct, frozen=True):
 
     Attributes:
         offset_ms: The difference from the system's time while the clock runs.
-        frozen_ms: The Unix time at which the clock is frozen, or 0 while it runs.
+        frozen_ms: The Unix time at which the clock is frozen, or None while it runs.
         real_timeouts: Whether blocked commands and CLIENT PAUSE still time out in real time while the clock is frozen.
+        is_followed: Whether the test has mocked its own time. As in fakeredis, a key then expires only when a command
+            touches it after its expiry time, so that the clock can return from a time at which the key was not used.
+        start_id: If not 0, the frozen clock runs from the first request on any node. The number names that start.
     """
 
     offset_ms: int = 0
-    frozen_ms: int = 0
+    frozen_ms: int | None = None
     real_timeouts: bool = False
+    is_followed: bool = False
+    start_id: int = 0
+
+    @classmethod
+    def decode(cls, data: bytes) -> ClockState:
+        """Return the state that `encode` has turned into `data`.
+
+        Raises: ValueError if `data` is invalid.
+        """
+        try:
+            return json.decode(data, type=cls)
+        except DecodeError as error:
+            raise ValueError(f"the clock's state is invalid: {error}") from None
+
+    def encode(self) -> bytes:
+        """Return the state as it is sent to nodes and stored in `rehearse-dir`."""
+        return json.encode(self)
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether the clock stands still."""
+        return self.frozen_ms is not None
 
     def read(self, system_ms: int) -> int:
         """Return the clock's Unix time in ms when the system's is `system_ms`."""
-        return self.frozen_ms or system_ms + self.offset_ms
+        return system_ms + self.offset_ms if self.frozen_ms is None else self.frozen_ms
 
     def read_us(self, system_us: int) -> int:
         """Return the clock's Unix time in microseconds when the system's is `system_us`."""
-        return self.frozen_ms * 1000 or system_us + self.offset_ms * 1000
+        return system_us + self.offset_ms * 1000 if self.frozen_ms is None else self.frozen_ms * 1000
+
+    def start(self, system_ms: int) -> ClockState:
+        """Return the state of this clock if it runs on from its time at `system_ms`."""
+        return self.move_to(self.read(system_ms), system_ms, frozen=False)
 
     def move_to(self, time_ms: int, system_ms: int, *, frozen: bool) -> ClockState:
         """Return the state of a clock that shows `time_ms` when the system's shows `system_ms`.
@@ -44,8 +74,10 @@ class ClockState(Struct, frozen=True):
         """
         if not 0 <= time_ms <= LATEST_MS:
             raise ValueError("the time must be between the years 1970 and 9999")
-        time_ms = max(1, time_ms)  # Throughout the node, a time of 0 means "never".
-        return ClockState(0, time_ms, self.real_timeouts) if frozen else ClockState(time_ms - system_ms)
+        if not frozen:
+            return ClockState(time_ms - system_ms, is_followed=self.is_followed)
+        # The native engine cannot freeze at 0, but it serves no request while the clock is followed.
+        return replace(self, offset_ms=0, frozen_ms=time_ms if self.is_followed else max(1, time_ms))
 
     def advance(self, delta_ms: int, system_ms: int) -> ClockState:
         """Return the state after moving this clock forward by `delta_ms`.
@@ -54,7 +86,7 @@ class ClockState(Struct, frozen=True):
         """
         if delta_ms < 0:
             raise ValueError("the clock cannot advance by a negative time. Set the time to go back")
-        return self.move_to(self.read(system_ms) + delta_ms, system_ms, frozen=bool(self.frozen_ms))
+        return self.move_to(self.read(system_ms) + delta_ms, system_ms, frozen=self.is_frozen)
 
 
 class NativeClock(Protocol):
@@ -81,7 +113,7 @@ class AdjustableClock:
         """Shift, freeze or restore the clock."""
         self.state = state
         if self._native is not None:
-            self._native.set_wall_clock(state.frozen_ms, state.offset_ms)
+            self._native.set_wall_clock(0 if state.frozen_ms is None else max(1, state.frozen_ms), state.offset_ms)
 
 
 def apply_clock_command(state: ClockState, system_ms: int, args: Sequence[bytes]) -> ClockState:
@@ -92,13 +124,13 @@ def apply_clock_command(state: ClockState, system_ms: int, args: Sequence[bytes]
     now_ms = state.read(system_ms)
     match [args[0].upper(), *args[1:]] if args else []:
         case [b"ADVANCE", seconds]:
-            return state.advance(_parse_seconds_as_ms(seconds), system_ms)
+            return state.advance(parse_seconds_as_ms(seconds), system_ms)
         case [b"SET", seconds]:
-            return state.move_to(_parse_seconds_as_ms(seconds), system_ms, frozen=bool(state.frozen_ms))
+            return state.move_to(parse_seconds_as_ms(seconds), system_ms, frozen=state.is_frozen)
         case [b"FREEZE"]:
             return state.move_to(now_ms, system_ms, frozen=True)
         case [b"UNFREEZE"]:
-            return state.move_to(now_ms, system_ms, frozen=False)
+            return state.start(system_ms)
     raise ValueError("CLOCK takes ADVANCE seconds, SET unix-time, FREEZE or UNFREEZE")
 
 
@@ -112,7 +144,7 @@ def seconds_to_ms(seconds: float) -> int:
     return round(seconds * 1000)
 
 
-def _parse_seconds_as_ms(text: bytes) -> int:
+def parse_seconds_as_ms(text: bytes) -> int:
     """Parse a decimal number of seconds, and return it in ms.
 
     Raises: ValueError if it is not a finite number.

@@ -19,10 +19,17 @@ class BaselineData(Struct, frozen=True):
     Attributes:
         keys: The keys, by database number and name.
         functions: The source code of the function libraries.
+        fixed_base_ms: The time from which the TTLs count, if they do not start again at each reset. Keys that were written
+            under a mocked clock keep their expiry times.
     """
 
     keys: dict[int, dict[bytes, BaselineKey]] = field(default_factory=dict)
     functions: tuple[bytes, ...] = ()
+    fixed_base_ms: int | None = None
+
+    def get_base_ms(self, now_ms: int) -> int:
+        """Return the time from which the TTLs count if this data is restored at `now_ms`."""
+        return now_ms if self.fixed_base_ms is None else self.fixed_base_ms
 
     @property
     def has_expiring_keys(self) -> bool:
@@ -50,7 +57,7 @@ class Baselines(Struct):
     Attributes:
         kept_data: The data at the last KEEP.
         data: The data that RESET restores: `kept_data`, or the data at the last PIN.
-        data_ms: The time from which the TTLs in `data` count; 0 if it has never been saved or restored.
+        data_ms: The time from which the TTLs in `data` count; None if it has never been saved or restored.
         initial_config: The configuration before the first test.
         config: The configuration that RESET restores: `initial_config`, or the configuration at the last PIN.
         checkpoint: The data that ROLLBACK restores, and the time from which its TTLs count. None stands for `data`.
@@ -60,7 +67,7 @@ class Baselines(Struct):
 
     kept_data: BaselineData = field(default_factory=BaselineData)
     data: BaselineData = field(default_factory=BaselineData)
-    data_ms: int = 0
+    data_ms: int | None = None
     initial_config: BaselineConfig | None = None
     config: BaselineConfig | None = None
     checkpoint: tuple[BaselineData, int] | None = None

@@ -86,4 +86,5 @@ def prefer_native(name: str, fallback: _T) -> _T:
 def preload_engine() -> None:
     """Import the modules that the engine would import when it is first used, so that forked nodes share them."""
     if NATIVE:
-        import_module("hashslot.node.types.native_entries")
+        for name in ("types.native_entries", "memory.native_memory", "net.native_clients"):
+            import_module(f"hashslot.node.{name}")

@@ -161,7 +161,7 @@ class Client:
     """One connected client. Times are Unix time in ms, and sizes are in bytes.
 
     While the client is blocked, `blocked_key_count` is the number of keys it waits for, and `arg_bytes` is the size of
-    its request.
+    its request. `is_controller` says whether it has logged in with the launcher's secret (`node/access/launcher_login.py`).
     """
 
     __slots__ = (
@@ -183,6 +183,7 @@ class Client:
         "grant",
         "id",
         "ip",
+        "is_controller",
         "is_import_source",
         "is_monitor",
         "is_primary",
@@ -253,7 +254,7 @@ class Client:
         """Whether the client follows -REDIRECT to the primary (CLIENT CAPA REDIRECT)."""
         self.is_primary = False
         """Whether this is the link from our primary, whose commands bypass all checks."""
-        self.is_replica = self.is_monitor = False
+        self.is_replica = self.is_monitor = self.is_controller = False
         self.blocked_on: Deferred | None = None
         """The deferred reply of a blocking command. No further request of this client runs until it is resolved."""
         self.postponed = False
@@ -298,6 +299,11 @@ class Client:
         self.close = self.recheck_fast_path = self.disable_write_buffering = _do_nothing
         if self.blocked_on is not None:
             self.blocked_on.when_ready(_do_nothing)
+
+    @property
+    def is_internal(self) -> bool:
+        """Whether it is this node's primary or its launcher, to which `rename-command` and `redis-version` do not apply."""
+        return self.is_primary or self.is_controller
 
     @property
     def is_local(self) -> bool:

@@ -194,6 +194,14 @@ class Context:
     # Expiry -----------------------------------------------------------------------------------------------------------
 
     @property
+    def expired_until_ms(self) -> int:
+        """The latest expiry time that has passed.
+
+        Under a mocked clock, tests stop exactly at an expiry time. Redis and fakeredis keep the key in that millisecond.
+        """
+        return self.now_ms - self.node.expiry.is_lazy
+
+    @property
     def expiry_cutoff_ms(self) -> int:
         """The latest expiry time of a key or hash field that has expired for the current client, or -1 if none has.
 
@@ -201,13 +209,16 @@ class Context:
         slot migration, or the import source in `import-mode`. Its commands may arrive long after they first ran, and a
         later one may still extend or remove the TTL. That client sends the deletions itself.
         """
-        client = self.client
-        is_replaying = client.is_primary or (client.is_import_source and self.node.config.import_mode)
-        return -1 if is_replaying else self.now_ms
+        return -1 if self._is_replaying else self.expired_until_ms
+
+    @property
+    def _is_replaying(self) -> bool:
+        """Whether the current client replays another server's history."""
+        return self.client.is_primary or (self.client.is_import_source and self.node.config.import_mode)
 
     def is_already_expired(self, expiry_ms: int) -> bool:
         """Return whether a command that gives a key or hash field the expiry time `expiry_ms` must delete it instead."""
-        return max(expiry_ms, 0) <= self.expiry_cutoff_ms and not self.node.expiry.is_external
+        return expiry_ms <= self.now_ms and not (self._is_replaying or self.node.expiry.is_external)
 
     def may_delete_expired(self, *, writes: bool) -> bool:
         """Return whether the request may delete the expired keys and hash fields that it finds in its slot.

@@ -25,7 +25,6 @@ from hashslot.node.engine.registry import (
     format_c_string,
     unknown_subcommand_error,
 )
-from hashslot.node.engine.rehearse_dir import uses_original_names
 from hashslot.node.engine.resp import Reply
 from hashslot.node.runtime.version import MODULES_SINCE, REDIS_7, Version, is_later
 from hashslot.node.text.syntax_matching import match_request
@@ -47,7 +46,7 @@ _MARKER_LENGTH_MAX = 64
 def get_client_version(ctx: Context) -> Version | None:
     """Return the version that is emulated for the running request, or None if there is none or its client is exempt."""
     version = ctx.node.commands.version
-    return None if version is None or uses_original_names(ctx.client, ctx.node.config) else version
+    return None if version is None or ctx.client.is_internal else version
 
 
 def _choose_reply_version(ctx: Context) -> Version | None:

@@ -27,7 +27,6 @@ from hashslot.node.engine.metering import RequestMetering
 from hashslot.node.engine.output_labels import Reveals, add_label
 from hashslot.node.engine.redirection import check_routing
 from hashslot.node.engine.registry import Args, Command, Flag
-from hashslot.node.engine.rehearse_dir import uses_original_names
 from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.engine.resp import Reply, append_messages, keep_only_messages
 
@@ -228,9 +227,9 @@ class Executor:
         slow_path_flags = client.slow_path_flags | self._flags.mask
         command = None
         try:
-            if self._table.has_renames and not uses_original_names(client, self._node.config):
+            if self._table.has_renames and not client.is_internal:
                 args = self._table.restore_original_name(args)
-            is_emulated = self._table.version is not None and not uses_original_names(client, self._node.config)
+            is_emulated = self._table.version is not None and not client.is_internal
             command = self._table.resolve_in_version(args) if is_emulated else self._table.resolve(args)
             command.check_arity(args)
             if slow_path_flags:

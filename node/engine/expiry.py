@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
+from hashslot.node.engine.adjustable_clock import AdjustableClock
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.keyspace import Database
@@ -28,12 +29,13 @@ class ActiveExpiry:
         debug: DebugSwitches,
         flags: NodeFlags,
         context: Context,
+        clock: AdjustableClock,
         databases: Sequence[Database],
         paused_slots: Collection[int],
     ) -> None:
         """Expire the keys of `databases`. `paused_slots` always holds the slots whose writes a migration has paused."""
         self._config, self._debug, self._flags, self._context = config, debug, flags, context
-        self._databases, self._paused_slots = databases, paused_slots
+        self._clock, self._databases, self._paused_slots = clock, databases, paused_slots
         self.next_field_expiry_ms = LLONG_MAX
         """The earliest Unix time in ms at which a hash field may expire. Fields are not checked before then."""
 
@@ -51,27 +53,64 @@ class ActiveExpiry:
         """Whether another server decides when keys expire: this node's primary, or the source in `import-mode`."""
         return bool(self._flags.mask & SlowPathFlags.REPLICA) or self._config.import_mode
 
+    @property
+    def is_lazy(self) -> bool:
+        """Whether data expires only when a request touches it, because the clock follows a test's mocked time."""
+        return self._clock.state.is_followed
+
     def expire_fields(self) -> None:
         """Delete expired hash fields and propagate HDEL. Called between requests, when the time has advanced.
 
         Does nothing on a replica, which waits for its primary's HDEL. At most `MAX_FIELD_EXPIRIES_PER_ITERATION` fields
         are deleted per call; the rest follow in later iterations.
         """
-        if not self.can_delete_keys():
+        if not self.can_delete_keys() or self.is_lazy:
             return
-        context, budget = self._context, MAX_FIELD_EXPIRIES_PER_ITERATION
+        budget = MAX_FIELD_EXPIRIES_PER_ITERATION
         for database in self._databases:
-            while budget > 0 and (due := database.pop_due_hash(context.now_ms)) is not None:
-                key, value = due
-                context.select_for_server(database, database.get_slot(key))
-                if context.write(key) is None:
-                    continue
-                expired = value.remove_expired(context.now_ms, budget)
-                budget -= len(expired)
-                context.stats.expired_subkeys_active += len(expired)
-                context.finish_field_expiry(key, value, expired)
-                if not value.is_empty:
-                    database.schedule_field_expiry(key, value)
+            budget -= self._expire_due_hashes(database, budget)
+        self.update_next_field_expiry()
+
+    def _expire_due_hashes(self, database: Database, fields_max: int) -> int:
+        """Delete up to `fields_max` expired hash fields of `database`, and return their number."""
+        count, until_ms = 0, self._context.now_ms
+        while count < fields_max and (due := database.pop_due_hash(until_ms)) is not None:
+            self._context.select_for_server(database, database.get_slot(due[0]))
+            count += self._expire_hash(*due, until_ms, fields_max - count)
+        return count
+
+    def _expire_hash(self, key: bytes, value: Hash, until_ms: int, fields_max: int) -> int:
+        """Delete and count up to `fields_max` fields of the hash at `key`, in the selected slot, due by `until_ms`."""
+        context = self._context
+        if context.write(key) is None:
+            return 0
+        expired = value.remove_expired(until_ms, fields_max)
+        context.stats.expired_subkeys_active += len(expired)
+        context.finish_field_expiry(key, value, expired)
+        if not value.is_empty:
+            context.database.schedule_field_expiry(key, value)
+        return len(expired)
+
+    def expire_hashes(self, database: Database, keys: Iterable[bytes]) -> None:
+        """Delete the expired fields of those `keys` that hold hashes, before a request touches them."""
+        context = self._context
+        for key in keys if database.next_field_expiry_ms is not None and self.can_delete_keys() else ():
+            context.select_for_server(database, slot := database.get_slot(key))
+            value = None if slot in database.hidden else context.peek(key)
+            if type(value) is Hash and value.expiries is not None:
+                self._expire_hash(key, value, context.expired_until_ms, LLONG_MAX)
+
+    def expire_all_keys(self, database: Database, until_ms: int) -> None:
+        """Delete all keys of `database` that have expired by `until_ms`, however long that takes."""
+        if self.can_delete_keys():
+            self._delete_keys(database, [key for key, expiry_ms in database.expires.items() if expiry_ms <= until_ms])
+
+    def expire_everything(self) -> None:
+        """Delete all expired keys and hash fields now, because a test has moved the clock forward."""
+        for database in self._databases if self.can_delete_keys() else ():
+            if self._debug.active_expire:
+                self.expire_all_keys(database, self._context.now_ms)
+            self._expire_due_hashes(database, LLONG_MAX)
         self.update_next_field_expiry()
 
     def schedule_fields(self, database: Database, key: bytes, value: Hash) -> None:
@@ -93,19 +132,24 @@ class ActiveExpiry:
 
     def expire_keys(self, visits_max: int) -> int:
         """Check up to `visits_max` keys with a TTL in each database, delete the expired ones, and return their number."""
-        removed = 0
         self.update_next_field_expiry()
-        if not self.can_delete_keys() or not self._debug.active_expire:
+        if not self.can_delete_keys() or not self._debug.active_expire or self.is_lazy:
             return 0
-        context = self._context
-        for database in self._databases:
-            if not database.expires:
-                continue
-            for key in database.data.find_expired(context.now_ms, visits_max):
-                slot = database.get_slot(key)
-                if slot not in database.hidden:
-                    context.select_for_server(database, slot)
-                    context.expire(key)
-                    removed += 1
+        now_ms = self._context.now_ms
+        return sum(
+            self._delete_keys(database, database.data.find_expired(now_ms, visits_max))
+            for database in self._databases
+            if database.expires
+        )
+
+    def _delete_keys(self, database: Database, expired: Iterable[bytes]) -> int:
+        """Delete the `expired` keys of `database`, except those of hidden slots, and return their number."""
+        context, removed = self._context, 0
+        for key in expired:
+            slot = database.get_slot(key)
+            if slot not in database.hidden:
+                context.select_for_server(database, slot)
+                context.expire(key)
+                removed += 1
         context.stats.expired_keys_active += removed
         return removed

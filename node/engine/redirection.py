@@ -47,7 +47,9 @@ def _build_viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> 
 def count_present_keys(node: Node, slot: int, keys: Sequence[bytes]) -> KeyPresence:
     """Count how many of `keys` exist in `slot` and how many are missing. Expired keys count as missing."""
     database = node.databases[0]
-    existing = sum(1 for key in keys if key in database.slots[slot] and not database.is_expired(key, node.now_ms))
+    existing = sum(
+        1 for key in keys if key in database.slots[slot] and not database.is_expired(key, node.context.expired_until_ms)
+    )
     return KeyPresence(existing, len(keys) - existing, any(key != keys[0] for key in keys))
 
 

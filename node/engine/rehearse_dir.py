@@ -3,7 +3,9 @@
 Performs I/O: files. It holds the state that must be the same on all nodes at once, or outlive a killed node:
 
     clock       the adjusted clock, which a restarted node needs before it loads keys with TTLs
+    start-N     when the clock that waited for the first request has started
     control     the address of the control port, for error messages
+    temporary   exists if the cluster's files are deleted at its end, so that they need no fsync
     fault-HEX   one byte for each request that has matched an injected fault
 """
 
@@ -12,24 +14,12 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from hashslot.node.engine.adjustable_clock import ClockState
 from hashslot.node.persistence.files import open_descriptor
 
-if TYPE_CHECKING:
-    from hashslot.node.engine.client import Client
-    from hashslot.node.settings.config import Config
-
 DIRECTORY_NAME = "rehearse"
 """Its name in the cluster's directory."""
-CONTROL_CLIENT_NAME = b"hashslot-control"
-"""The CLIENT SETNAME of the controlling program's connections, which injected faults do not affect."""
-
-
-def uses_original_names(client: Client, config: Config) -> bool:
-    """Return whether `rename-command` does not apply to `client`: it is this node's primary, or controls a test server."""
-    return client.is_primary or (config.enable_rehearse_command and client.name == CONTROL_CLIENT_NAME)
 
 
 class RehearseDirectory:
@@ -42,14 +32,38 @@ class RehearseDirectory:
     def read_clock(self) -> ClockState:
         """Return the clock that a starting node must adopt. It is the system's if none has been written."""
         try:
-            offset_ms, frozen_ms, real_timeouts = map(int, (self._path / "clock").read_text().split())
+            return ClockState.decode((self._path / "clock").read_bytes())
         except (OSError, ValueError):
             return ClockState()
-        return ClockState(offset_ms, frozen_ms, bool(real_timeouts))
 
     def write_clock(self, state: ClockState) -> None:
         """Record the clock for the nodes that start from now on."""
-        (self._path / "clock").write_text(f"{state.offset_ms} {state.frozen_ms} {state.real_timeouts:d}")
+        (self._path / "clock").write_bytes(state.encode())
+
+    def start_clock(self, state: ClockState, system_ms: int) -> ClockState:
+        """Return the waiting clock `state` as started at `system_ms`, or when another node has started it.
+
+        Raises: OSError if the file cannot be written.
+        """
+        with (self._path / f"start-{state.start_id}").open("ab") as file:
+            file.write(b"%d\n" % system_ms)  # Appending is atomic, so all nodes see the same first line.
+        return self.read_started_clock(state)
+
+    def read_started_clock(self, state: ClockState) -> ClockState:
+        """Return the clock `state`, as it runs if it has waited for the first request and a node has received one."""
+        with suppress(FileNotFoundError, IndexError):
+            if state.start_id:
+                return state.start(int((self._path / f"start-{state.start_id}").read_bytes().split()[0]))
+        return state
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the cluster's files are deleted at its end."""
+        return (self._path / "temporary").exists()
+
+    def mark_temporary(self) -> None:
+        """Record that the cluster's files are deleted at its end."""
+        (self._path / "temporary").touch()
 
     def read_control_address(self) -> str:
         """Return the control port's `host:port`, or "" if there is no control port."""

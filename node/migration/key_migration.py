@@ -179,7 +179,7 @@ class MigrateBatch:
         node = self._migrator.node
         keys = self.database.slots[self.slot]
         expire_at_ms = self.database.expires.get(key)
-        if key not in keys or self.database.is_expired(key, node.now_ms):
+        if key not in keys or self.database.is_expired(key, node.context.expired_until_ms):
             return
         value = keys[key]
         payload: list[bytes] = []

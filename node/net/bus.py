@@ -191,6 +191,8 @@ class ClusterBus:
         self._transports = transports
         self._loop = transports.loop
         self._nodes_conf = nodes_conf.absolute()
+        directory = node.fault_injection.directory
+        self._needs_fsync = directory is None or not directory.is_temporary
         self._guard = guard
         assert node.replication.synchronous is not None
         self._synchronous = node.replication.synchronous
@@ -496,7 +498,7 @@ class ClusterBus:
     def _persist(self, effect: events.Persist) -> None:
         """Write nodes.conf atomically, with fsync if the effect requires durability."""
         text = format_nodes_conf(self._cluster.saved_state(), tls_cluster=self._node.config.tls_cluster)
-        write_atomically(self._nodes_conf, text, fsync=effect.durable)
+        write_atomically(self._nodes_conf, text, fsync=effect.durable and self._needs_fsync)
         self._unsynced_ms = None if effect.durable else self._unsynced_ms or monotonic_ms()
 
     def _log(self, effect: events.Log) -> None:

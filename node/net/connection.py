@@ -288,6 +288,7 @@ class Connection(asyncio.Protocol):
                     end = len(requests) - length_hint(remaining)
                     if self._held_replies.is_synchronous:
                         deferred.reveals = self._node.commands.get_label(requests[end - 1])
+                    self._record(requests[first:end], out)
                     self._defer(deferred, self._join_replies(requests[first : end - 1], out))
                     first, out = end, []
                 if client.closing or not length_hint(remaining):
@@ -308,9 +309,16 @@ class Connection(asyncio.Protocol):
         if requests or client.postponed:
             client.last_request = (self._pending_requests[0] if client.postponed else requests[-1])[:2]
             client.commands += len(requests)
+        if self._node.recent_requests.is_enabled:
+            self._record([*requests[first:], *islice(self._pending_requests, int(client.postponed))], out)
         self._send_replies(requests[first:] if first else requests, out)
         if client.closing:
             self._close_after_replies()
+
+    def _record(self, requests: list[Args], replies: list[bytes]) -> None:
+        """Add `requests` and their encoded `replies` to a test server's recent requests."""
+        if self._node.recent_requests.is_enabled:
+            self._node.recent_requests.add(self.client, ticks_ns(), requests, replies)
 
     def _send_replies(self, requests: list[Args], replies: list[bytes]) -> None:
         """Send the encoded `replies` to `requests` in one write, as soon as the data that they reveal is safe."""

@@ -228,7 +228,7 @@ class RdbLoader:
             if record.db >= len(databases):
                 raise LoadError(f"it uses database {record.db}, but `databases` is {len(databases)}")
             database = databases[record.db]
-            if record.expire_ms is not None and record.expire_ms <= self._node.now_ms and not self._is_replica:
+            if record.expire_ms is not None and record.expire_ms <= self._node.now_ms and self._drops_expired:
                 self.expired += 1
                 if self._node.replication.is_feeding:
                     self._node.replication.feed(record.db, [b"DEL", record.key])
@@ -238,6 +238,11 @@ class RdbLoader:
                 raise LoadError(f"it has the key {record.key[:128]!r} twice")
             self._node.key_access.store_loaded_key(database, record)
             self.keys += 1
+
+    @property
+    def _drops_expired(self) -> bool:
+        """Whether expired keys are left out. A replica waits for its primary's DEL, and a mocked clock may go back."""
+        return not (self._is_replica or self._node.expiry.is_lazy)
 
     def _count_native_keys(self, keys: int) -> None:
         """Add `keys`, the number of keys that the native engine has just loaded, to the total of loaded keys."""
@@ -250,7 +255,7 @@ class RdbLoader:
         the keys.
         """
         self._keys_started = True
-        now_ms = None if self._is_replica else self._node.now_ms
+        now_ms = self._node.now_ms if self._drops_expired else None
         self._reader.bulk_loader = make_native_key_loader(self._node.databases, self._count_native_keys, now_ms)
         self._load_functions()
         replid = self._aux_fields.get(b"repl-id", b"")

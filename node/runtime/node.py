@@ -20,12 +20,14 @@ from hashslot.node.clients.maint_notifications import MaintenanceNotifier, Maint
 from hashslot.node.clients.monitors import Monitors
 from hashslot.node.clients.notifications import KeyspaceNotifier
 from hashslot.node.clients.pubsub import PubSub
+from hashslot.node.clients.recent_requests import RecentRequests
 from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.clients.transactions import TransactionManager
 from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
 from hashslot.node.commands.connection.client import format_client_line
 from hashslot.node.commands.redaction import redact_passwords
 from hashslot.node.commands.server.introspection import encode_command_reply
+from hashslot.node.commands.server.sentinel import adapt_to_sentinel
 from hashslot.node.engine import resp
 from hashslot.node.engine.baseline import Baselines
 from hashslot.node.engine.choice import NATIVE
@@ -80,12 +82,14 @@ COMMANDS = CommandTable(GROUPS)
 def _build_command_table(config: Config) -> CommandTable:
     """Return the command table for `config`, with `redis-version` and `rename-command` applied, and REHEARSE if enabled."""
     groups = [*GROUPS, *TEST_ONLY_GROUPS] if config.enable_rehearse_command else GROUPS
-    table = COMMANDS
+    renames, table = config.renamed_commands, COMMANDS
+    if config.rehearse_sentinel:
+        groups, renames = adapt_to_sentinel(groups)
     if config.redis_version:
         table = EmulatedCommandTable(groups, parse_version(config.redis_version))
-    elif config.enable_rehearse_command:
+    elif groups is not GROUPS:
         table = CommandTable(groups)
-    return table.with_renames(config.renamed_commands)
+    return table.with_renames(renames)
 
 
 def warm_command_reply(config: Config) -> None:
@@ -128,13 +132,15 @@ class Node:
         self._next_client_id = 1
         self._seen_slot_state = (-1, "" if cluster is None else cluster.shard_primary(cluster.myself).id)
         self.fault_injection = FaultInjector(self)
-        self.started_ms = self.fault_injection.clock.state.read(now_ms)
+        clock = self.fault_injection.clock
+        self.started_ms = clock.state.read(now_ms)
         self.context = context = Context(self, databases[0], self.started_ms)
 
         self.latency, self.hotkeys = LatencyMonitor(config, context), HotKeys(context, self.meters, random)
         self.command_log = CommandLog(config, context, self.commands, self.latency, redact_passwords)
         self.slot_stats = SlotStats(config, databases[0], self.meters)
         self.monitors = Monitors(self.commands, config, context, flags, redact_passwords)
+        self.recent_requests = RecentRequests(self.commands, redact_passwords)
         self.users = Users(self)
         self.maint_notifications = MaintenanceNotifier(self)
         self.pause = Pauses(flags, context, self.maint_notifications.poll, self._resume_clients)
@@ -146,7 +152,7 @@ class Node:
         self.aof = AppendOnlyFile(self)
         self.migrations, self.key_transit = SlotMigrations(self), KeyMigrator(self)
         self.setslot_batch = SetslotBatch(cluster, io)
-        self.expiry = ActiveExpiry(config, self.debug, flags, context, databases, self.migrations.paused_slots)
+        self.expiry = ActiveExpiry(config, self.debug, flags, context, clock, databases, self.migrations.paused_slots)
 
         self.executor = Executor(self)
         self.pubsub = pubsub = PubSub(self.clustered, flags, replication.held_replies, self.slot_stats.add_traffic)

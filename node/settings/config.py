@@ -55,6 +55,8 @@ class Config(
         self.user_lines: list[tuple[str, ...]] = []
         self.renamed_commands: list[tuple[str, str]] = []
         self.module_lines: list[tuple[str, ...]] = []
+        self.skipped_settings: dict[str, None] = {}
+        """The names of the settings that `include-shared` has skipped."""
         self.file = ""
         for setting in SETTINGS:
             self.__dict__[setting.attribute] = setting.default

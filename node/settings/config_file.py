@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 import sys
 from collections.abc import Callable, Sequence
 from typing import BinaryIO
@@ -20,6 +21,18 @@ from hashslot.node.text.quoting import split_arguments
 
 # Settings of old Redis versions that a file may still contain. They are accepted and ignored.
 OBSOLETE_SETTINGS = frozenset(("list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"))
+
+PER_NODE_SETTINGS = frozenset((
+    "bind", "bind-source-addr", "port", "tls-port", "unixsocket", "dir", "logfile", "pidfile", "daemonize", "supervised",
+    "syslog-enabled", "replicaof", "replica-announce-ip", "replica-announce-port", "cluster-enabled",
+    "cluster-config-file", "cluster-port", "cluster-announce-ip", "cluster-announce-hostname", "cluster-announce-port",
+    "cluster-announce-tls-port", "cluster-announce-bus-port", "cluster-announce-client-ipv4",
+    "cluster-announce-client-ipv6", "cluster-announce-client-port", "cluster-announce-client-tls-port",
+    "cluster-preferred-endpoint-type",
+))  # fmt: skip
+"""Where a node listens, is reached, keeps its files and runs. `include-shared` skips them."""
+INPUT_PATH = re.compile(r"aclfile|include|tls-[a-z-]+-(file|dir)")
+"""Matches the names of the lines whose value is a file or directory that a node only reads."""
 
 _BAD_DIRECTIVE = "Bad directive or wrong number of arguments"
 
@@ -100,6 +113,8 @@ class ConfigLoader:
         self._lines_to_check: dict[str, tuple[int, str]] = {}
         """The numbered lines that `check_loaded_config` validates. For each setting, only its last line is stored."""
         self._including: list[str] = []
+        self._is_shared = False
+        """Whether the current line comes from an `include-shared`."""
 
     def load_text(self, text: str) -> None:
         """Apply each redis.conf line in `text` to the configuration, skipping blank lines and comments.
@@ -110,11 +125,14 @@ class ConfigLoader:
             line = raw.strip(" \t\r\n")
             if not line or line.startswith("#"):
                 continue
+            name = (split_config_line(line) or [""])[0].lower()
+            if self._is_shared and name in BY_NAME and BY_NAME[name].name in PER_NODE_SETTINGS:
+                self.config.skipped_settings[BY_NAME[name].name] = None
+                continue
             try:
                 self._load_line(line)
             except SettingError as error:
                 raise self._build_line_error(number, line, str(error)) from None
-            name = (split_config_line(line) or [""])[0].lower()
             if name in BY_NAME:
                 self._lines_to_check[BY_NAME[name].name] = (number, line)
             elif name in ("user", "loadmodule"):
@@ -182,6 +200,8 @@ class ConfigLoader:
             return
         name, *args = tokens
         name = name.lower()
+        if self._is_shared and INPUT_PATH.fullmatch(name):
+            args = [path and _locate_beside(self._including[-1], path) for path in args]
         if name in BY_NAME:
             self._load_setting(name, args)
         elif name in OBSOLETE_SETTINGS and len(args) == 1:
@@ -204,7 +224,10 @@ class ConfigLoader:
         self._loaded.add(setting.name)
 
     def _load_directive(self, name: str, args: list[str]) -> bool:
-        """Apply a line that is not a setting: `include`, `rename-command`, `user` or `loadmodule`.
+        """Apply a line that is not a setting: `include`, `include-shared`, `rename-command`, `user` or `loadmodule`.
+
+        `include-shared` is for a file that was written for another server, or that several nodes use. It skips
+        `PER_NODE_SETTINGS`, and finds the files that it names with `_locate_beside`.
 
         Returns: True if it was applied, False if `name` is unknown or has the wrong number of `args`.
 
@@ -212,6 +235,10 @@ class ConfigLoader:
         """
         if name == "include" and len(args) == 1:
             self._load_include(args[0])
+        elif name == "include-shared" and len(args) == 1:
+            was_shared, self._is_shared = self._is_shared, True
+            self._load_include(args[0])
+            self._is_shared = was_shared
         elif name == "rename-command" and len(names := _split_single_argument(args)) == 2:
             self._load_rename_command(names[0].lower(), names[1].lower())
         elif name == "user" and args:
@@ -261,8 +288,27 @@ class ConfigLoader:
             if path in self._including:
                 raise SettingError(f"include of '{pattern}' forms a cycle: the file includes itself")
             self._including.append(path)
-            self.load_file(path)
+            if not (self._is_shared and path.lower().endswith(".acl")):
+                self.load_file(path)
+            elif path != self.config.aclfile:
+                self.load_text(_quote_acl_file(self._read_file(path)))
             self._including.pop()
+
+
+def _locate_beside(config_path: str, path: str) -> str:
+    """Return the file that the shared file at `config_path` means by `path`.
+
+    A relative path starts in its directory. An absolute one that does not exist here may have been copied along with it.
+    """
+    directory = os.path.dirname(config_path)
+    beside = os.path.join(directory, os.path.basename(path))
+    path = os.path.join(directory, path)
+    return beside if not os.path.exists(path) and os.path.exists(beside) and beside != config_path else path
+
+
+def _quote_acl_file(text: str) -> str:
+    """Return the ACL file `text` as configuration lines. In an ACL file, a quote is an ordinary character of a password."""
+    return re.sub(r"""\S*["']\S*""", lambda token: quote(token[0]), text)
 
 
 def load_command_line(

@@ -127,6 +127,8 @@ SUPPORTED = {
         "[Emulate this Redis version](compatibility.md#emulating-a-redis-version): report it, and reject later commands and "
         "options. One of 6.2, 7.0, 7.2, 7.4 and 8, or a release such as 7.2.4."
     ),
+    "launcher-secret-file": "The password with which `hashslot up` and the fixtures log in, whatever the ACL. They set it.",
+    "rehearse-sentinel": "Answer as a Sentinel endpoint of a test. `SentinelGroup` sets it.",
     "rehearse-dir": "Where the nodes of a test cluster share their clock and fault counts. `hashslot up` sets it.",
     "foreign-replicas-have-modules": (
         "Assume that this node's Redis and Valkey replicas support JSON, arrays, vector sets and the probabilistic types."

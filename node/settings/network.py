@@ -123,6 +123,8 @@ class CommandSettings:
     enable_rehearse_command = Bool(False, immutable=True)
     rehearse_dir = Text(immutable=True)
     redis_version = RedisRelease(immutable=True)
+    rehearse_sentinel = Bool(False, immutable=True)
+    launcher_secret_file = Text(immutable=True)
     enable_module_command = Choice("no", "no yes local", immutable=True)
     notify_keyspace_events = KeyspaceEvents("")
     hz = Int(10, clamp=(1, 500))

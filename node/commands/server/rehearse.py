@@ -119,6 +119,17 @@ def _rehearse_fired(ctx: Context, args: Args) -> Reply:
     return fault.fired
 
 
+def _rehearse_record(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE RECORD`: record the last requests of clients from now on. REHEARSE RESET forgets them."""
+    ctx.node.recent_requests.restart()
+    return OK
+
+
+def _rehearse_recent(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE RECENT`: reply with [monotonic time in ns, request, reply] for each recorded request."""
+    return [list(entry) for entry in ctx.node.recent_requests.describe()]
+
+
 def _rehearse_cut(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE CUT CLIENTS | BUS [node-id ...]`: simulate a network partition between this and the listed nodes.
 
@@ -213,11 +224,13 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"HELP": (2, 2, _rehearse_help),
     b"KEEP": (2, 2, rehearse_state.rehearse_keep),
     b"LAG": (3, 3, _rehearse_lag),
-    b"MONITOR": (9, _ANY, sentinel.rehearse_monitor),
+    b"MONITOR": (10, _ANY, sentinel.rehearse_monitor),
     b"PIN": (2, 2, rehearse_state.rehearse_pin),
+    b"RECENT": (2, 2, _rehearse_recent),
+    b"RECORD": (2, 2, _rehearse_record),
     b"RESET": (2, _ANY, rehearse_state.rehearse_reset),
     b"ROLLBACK": (2, 2, rehearse_state.rehearse_rollback),
-    b"SETCLOCK": (5, 5, rehearse_set_clock),
+    b"SETCLOCK": (3, 4, rehearse_set_clock),
     b"SLOW": (3, 4, _rehearse_slow),
     b"TELL": (2, 2, _rehearse_tell),
     b"UNPIN": (2, 2, rehearse_state.rehearse_unpin),
@@ -241,13 +254,3 @@ def rehearse(ctx: Context, args: Args) -> Reply:
     if entry is None or not entry[0] <= len(args) <= entry[1]:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for REHEARSE. Try REHEARSE HELP.")
     return entry[2](ctx, args)
-
-
-group.command(
-    "SENTINEL subcommand [argument ...]",
-    arity=-2,
-    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
-    since="0.2.0",
-    summary="Answers the discovery requests of Sentinel clients in tests.",
-    complexity="O(N) for N instances.",
-)(sentinel.sentinel)

@@ -22,7 +22,6 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.keyspace import Database, Value
 from hashslot.node.engine.registry import Args
-from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.persistence.payload import dump, dump_functions
 from hashslot.node.settings.config import BY_NAME, ConfigError
@@ -85,6 +84,8 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
     if not ctx.client.is_primary:
         _close_stateful_clients(ctx, {parse_integer(number) for number in args[3:]})
         node.fault_injection.clear_faults()
+        if node.recent_requests.is_enabled:
+            node.recent_requests.restart()
         if node.pause.until_ms:
             node.pause.unpause_clients()
         if node.fault_injection.directory is None:  # Otherwise the controlling program sets all nodes' clocks together.
@@ -96,7 +97,7 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
     reply = [replicas]
     if cluster is not None:
         reply += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
-    baselines.checkpoint, baselines.data_ms = None, ctx.now_ms
+    baselines.checkpoint, baselines.data_ms = None, baselines.data.get_base_ms(ctx.now_ms)
     if (
         baselines.replicas_restored
         and not ctx.client.is_primary
@@ -132,8 +133,8 @@ def rehearse_changes(ctx: Context, args: Args) -> Reply:
     keys: list[Reply] = []
     commands = list(_list_config_changes(node, _get_baseline_config(node)))
     if len(args) == 2 and _handles_data(ctx):
-        options = build_save_options(node)
-        for database, key in [] if _is_data_unchanged(ctx) else _find_changed_keys(ctx, baselines.data, baselines.data_ms):
+        options, saved_ms = build_save_options(node), baselines.data_ms or 0
+        for database, key in [] if _is_data_unchanged(ctx) else _find_changed_keys(ctx, baselines.data, saved_ms):
             value = database.get_mapping(key).get(key)
             keys.append([database.index, key, None if value is None else dump(value, options), database.expires.get(key, 0)])
         if (functions := tuple(node.libraries.list_sources())) != baselines.data.functions:
@@ -154,7 +155,7 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
     """
     node, baselines = ctx.node, ctx.node.baselines
     data, saved_ms = baselines.checkpoint or (baselines.data, baselines.data_ms)
-    if not saved_ms or not _handles_data(ctx):
+    if saved_ms is None or not _handles_data(ctx):
         raise CommandError("ERR This node has no checkpoint as a primary. Send REHEARSE CHECKPOINT before the writes.")
     with ctx.save_selection():
         changed = _find_changed_keys(ctx, data, saved_ms)
@@ -198,7 +199,8 @@ def _copy_data(ctx: Context) -> BaselineData:
             slot, expiry_ms = database.get_slot(key), database.expires.get(key)
             ttl_ms = None if expiry_ms is None else expiry_ms - ctx.now_ms
             copies.setdefault(database.index, {})[key] = slot, copy_value(database.slots[slot][key]), ttl_ms
-    return BaselineData(copies, tuple(ctx.node.libraries.list_sources()))
+    is_followed = ctx.node.fault_injection.clock.state.is_followed
+    return BaselineData(copies, tuple(ctx.node.libraries.list_sources()), ctx.now_ms if is_followed else None)
 
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:
@@ -210,7 +212,7 @@ def _is_data_unchanged(ctx: Context) -> bool:
     """Return whether no command has changed a key since the data last equalled the baseline."""
     node = ctx.node
     # Under a frozen clock, two saves have the same time.
-    return node.baselines.clean_marker == _get_change_marker(ctx) and not node.fault_injection.clock.state.frozen_ms
+    return node.baselines.clean_marker == _get_change_marker(ctx) and not node.fault_injection.clock.state.is_frozen
 
 
 def _find_changed_keys(ctx: Context, data: BaselineData, saved_ms: int) -> list[tuple[Database, bytes]]:
@@ -271,7 +273,7 @@ def _restore_data(ctx: Context, baseline: BaselineData) -> None:
                 current = slots[slot].get(key)
                 if type(current) is type(value) and current == value:
                     continue
-            _store_copy(database, key, slot, value, None if ttl_ms is None else ctx.now_ms + ttl_ms)
+            _store_copy(database, key, slot, value, None if ttl_ms is None else baseline.get_base_ms(ctx.now_ms) + ttl_ms)
     node.expiry.update_next_field_expiry()
     ctx.select_slot(*previous_position)
     if tuple(node.libraries.list_sources()) != baseline.functions:
@@ -356,7 +358,7 @@ def _list_config_changes(node: Node, baseline: BaselineConfig) -> Iterator[Args]
 
 def _is_application(client: Client) -> bool:
     """Return whether `client` belongs to the code under test, and not to replication or the controlling program."""
-    return not (client.is_primary or client.is_replica or client.name == CONTROL_CLIENT_NAME)
+    return not (client.is_internal or client.is_replica)
 
 
 def _close_stateful_clients(ctx: Context, spared: Container[int]) -> None:

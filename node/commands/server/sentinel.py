@@ -1,23 +1,37 @@
-"""SENTINEL for tests of Sentinel clients: the discovery subcommands, answered from what REHEARSE MONITOR has set.
+"""The commands of a Sentinel endpoint for tests (`rehearse-sentinel yes`), answered from what REHEARSE MONITOR has set.
 
-The node monitors nothing and holds no election. `hashslot.SentinelGroup` changes the roles, and updates each endpoint.
+The node monitors nothing and holds no election. `hashslot.SentinelGroup` changes the roles, and updates each endpoint. To
+clients it has only the commands of a Sentinel, so that an application cannot mistake it for a server.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from hashslot.node.clients.fault_injection import MonitoredInstance, MonitoredService
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, unknown_command_error
-from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.engine.registry import Args, CommandGroup, Flag, Handler, unknown_command_error
+from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply, Verbatim
+from hashslot.node.stats.info import format_info
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
 
-_FIELDS_PER_INSTANCE = 5
+group = CommandGroup("sentinel")
+
+_COMMANDS = frozenset((
+    "acl", "auth", "client", "command", "hello", "info", "ping", "psubscribe", "publish", "punsubscribe", "quit", "role",
+    "sentinel", "shutdown", "subscribe", "unsubscribe",
+))  # fmt: skip
+"""The commands that a Sentinel has."""
+_INFO_SECTIONS = ("server", "clients", "stats", "cpu")
+_HELLO_CHANNEL = b"__sentinel__:hello"
+_FIELDS_PER_INSTANCE = 6
 _HELP = {
     "GET-MASTER-ADDR-BY-NAME name": "Returns the host and port of the primary.",
     "MASTERS": "Lists the state of all primaries.",
@@ -30,7 +44,7 @@ _HELP = {
 
 
 def rehearse_monitor(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE MONITOR name epoch (role host port run-id down) ...`: set what SENTINEL reports.
+    """Handle `REHEARSE MONITOR name epoch (role host port run-id down offset) ...`: set what SENTINEL reports.
 
     The first instance is the primary. This endpoint itself is not listed.
     """
@@ -38,18 +52,36 @@ def rehearse_monitor(ctx: Context, args: Args) -> Reply:
     if len(rows[-1]) != _FIELDS_PER_INSTANCE or rows[0][0] != b"master":
         raise CommandError(SYNTAX)
     instances = tuple(
-        MonitoredInstance(role.decode("latin-1"), host, parse_integer(port), run_id, down == b"1")
-        for role, host, port, run_id, down in rows
+        MonitoredInstance(role.decode("latin-1"), host, parse_integer(port), run_id, down == b"1", parse_integer(offset))
+        for role, host, port, run_id, down, offset in rows
     )
     ctx.node.fault_injection.serve_as_sentinel(MonitoredService(args[2], parse_integer(args[3]), instances))
     return OK
 
 
+def _get_service(ctx: Context) -> MonitoredService:
+    """Return what this endpoint reports.
+
+    Raises: CommandError if it has just started.
+    """
+    if (service := ctx.node.fault_injection.monitored) is None:
+        raise CommandError("LOADING This Sentinel endpoint has not been configured yet")
+    return service
+
+
+@group.command(
+    "SENTINEL subcommand [argument ...]",
+    arity=-2,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
+    since="0.2.0",
+    summary="Answers the discovery requests of Sentinel clients in tests.",
+    complexity="O(N) for N instances.",
+)
 def sentinel(ctx: Context, args: Args) -> Reply:
-    """Handle SENTINEL on a node that serves as a Sentinel endpoint. On any other node, the command is unknown."""
-    service = ctx.node.fault_injection.monitored
-    if service is None:
+    """Handle SENTINEL: answer a discovery subcommand. On a node that is no endpoint, the command is unknown."""
+    if not ctx.node.config.rehearse_sentinel:
         raise unknown_command_error(args)
+    service = _get_service(ctx)
     primary = service.instances[0]
     match [args[1].upper(), *args[2:]]:
         case [b"HELP"]:
@@ -89,7 +121,7 @@ def _get_quorum(service: MonitoredService) -> int:
 
 
 def _describe(service: MonitoredService, instance: MonitoredInstance) -> dict[bytes, bytes]:
-    """Return the fields that Redis Sentinel reports for `instance`, without its timers and counters."""
+    """Return the fields that Redis Sentinel reports for `instance`. Its settings have their defaults, and its timers 0."""
     primary = service.instances[0]
     down_flags = "s_down,o_down," if instance is primary else "s_down,"
     fields: dict[str, bytes | str | int] = {
@@ -98,22 +130,98 @@ def _describe(service: MonitoredService, instance: MonitoredInstance) -> dict[by
         "port": instance.port,
         "runid": instance.run_id,
         "flags": f"{down_flags}{instance.role},disconnected" if instance.is_down else instance.role,
+        "link-pending-commands": 0,
+        "link-refcount": 1,
+        **dict.fromkeys(("last-ping-sent", "last-ok-ping-reply", "last-ping-reply"), 0),
+        **({"s-down-time": 0} if instance.is_down else {}),
+        **({"o-down-time": 0} if instance.is_down and instance is primary else {}),
+        "down-after-milliseconds": 30_000,
     }
+    if instance.role == "sentinel":
+        fields |= {"last-hello-message": 0, "voted-leader": "?", "voted-leader-epoch": 0}
+    else:
+        fields |= {"info-refresh": 0, "role-reported": instance.role, "role-reported-time": 0}
     if instance is primary:
         fields |= {
             "name": service.name,
-            "role-reported": "master",
             "config-epoch": service.epoch,
             "num-slaves": len(_list_role(service, "slave")),
             "num-other-sentinels": len(_list_role(service, "sentinel")),
             "quorum": _get_quorum(service),
+            "failover-timeout": 180_000,
+            "parallel-syncs": 1,
         }
     elif instance.role == "slave":
         fields |= {
-            "role-reported": "slave",
+            "master-link-down-time": 0,
             "master-link-status": "err" if instance.is_down or primary.is_down else "ok",
             "master-host": primary.host,
             "master-port": primary.port,
             "slave-priority": 100,
+            "slave-repl-offset": instance.offset,
+            "replica-announced": 1,
         }
     return {name.encode(): value if isinstance(value, bytes) else str(value).encode() for name, value in fields.items()}
+
+
+# The commands that a server has too -----------------------------------------------------------------------------------
+
+
+def _role(handler: Handler, ctx: Context, args: Args) -> Reply:
+    """Handle ROLE: reply with "sentinel" and the names of the monitored primaries."""
+    return [b"sentinel", [_get_service(ctx).name]]
+
+
+def _hello(handler: Handler, ctx: Context, args: Args) -> Reply:
+    """Handle HELLO as a server's `handler` does, but reply with the mode "sentinel", no role and no modules."""
+    reply: Any = handler(ctx, args)
+    return {name: value for name, value in reply.items() if name != b"role"} | {b"mode": b"sentinel", b"modules": []}
+
+
+def _publish(handler: Handler, ctx: Context, args: Args) -> Reply:
+    """Handle PUBLISH: accept only the messages with which Sentinels greet each other, and ignore them."""
+    if args[1] != _HELLO_CHANNEL:
+        raise CommandError("ERR Only HELLO messages are accepted by Sentinel instances.")
+    return 1
+
+
+def _info(handler: Handler, ctx: Context, args: Args) -> Reply:
+    """Handle INFO: reply with those of the requested sections that a Sentinel has."""
+    named = {section.lower().decode("latin-1") for section in args[1:]}
+    is_all = not named or bool(named & {"default", "all", "everything"})
+    sections = [section for section in _INFO_SECTIONS if is_all or section in named]
+    parts = [format_info(ctx.node, sections).encode("utf-8", "surrogateescape")] if sections else []
+    if is_all or "sentinel" in named:
+        parts.append(_format_sentinel_section(_get_service(ctx)))
+    return Verbatim(b"\r\n".join(parts).replace(b"redis_mode:standalone", b"redis_mode:sentinel", 1))
+
+
+def _format_sentinel_section(service: MonitoredService) -> bytes:
+    """Return the Sentinel section of INFO."""
+    primary, replicas, others = service.instances[0], _list_role(service, "slave"), _list_role(service, "sentinel")
+    return (
+        b"# Sentinel\r\nsentinel_masters:1\r\nsentinel_tilt:0\r\nsentinel_tilt_since_seconds:-1\r\n"
+        b"sentinel_running_scripts:0\r\nsentinel_scripts_queue_length:0\r\nsentinel_simulate_failure_flags:0\r\n"
+        b"master0:name=%b,status=%b,address=%b:%d,slaves=%d,sentinels=%d\r\n"
+    ) % (service.name, b"odown" if primary.is_down else b"ok", primary.host, primary.port, len(replicas), len(others) + 1)
+
+
+_Override = Callable[[Handler, "Context", Args], Reply]
+_OVERRIDES: dict[str, _Override] = {"hello": _hello, "info": _info, "publish": _publish, "role": _role}
+"""Each takes the server's handler before its own arguments."""
+
+
+def _call_override(override: _Override, handler: Handler, ctx: Context, args: Args) -> Reply:
+    """Run a request as a Sentinel does, or for the launcher as the server does."""
+    return handler(ctx, args) if ctx.client.is_controller else override(handler, ctx, args)
+
+
+def adapt_to_sentinel(groups: Sequence[CommandGroup]) -> tuple[list[CommandGroup], list[tuple[str, str]]]:
+    """Return the commands of an endpoint, given a server's `groups`, and the `rename-command` pairs that hide the rest."""
+    adapted = CommandGroup("all")
+    for command in (command for each in groups for command in each.commands):
+        override = _OVERRIDES.get(command.name)
+        adapted.commands.append(
+            command if override is None else replace(command, handler=partial(_call_override, override, command.handler))
+        )
+    return [adapted], [(command.name, "") for command in adapted.commands if command.name not in _COMMANDS]

@@ -35,7 +35,8 @@ def servers(request):
 
 
 @pytest.fixture
-def run(pytester):
+def run(pytester, monkeypatch):
     """A nested pytest run in which every warning is an error."""
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-p no:hypothesispytest")  # It warns if it is imported a second time.
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function\nfilterwarnings = error")
     return pytester

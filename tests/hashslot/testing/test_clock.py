@@ -42,6 +42,13 @@ def test_advance_expires_keys_and_fields_at_once(servers):
         assert client.hkeys("{a}hash") == [b"long"]
 
 
+def test_advance_expires_any_number_of_keys(server):
+    with server.get_client() as client:
+        client.eval("for n = 1, 100000 do redis.call('SET', n, 1, 'EX', 60) end", 0)
+        server.advance(61)
+        assert client.dbsize() == 0
+
+
 def test_frozen_clock_gives_exact_times_on_all_nodes(servers):
     servers.freeze(NEW_YEAR)
     with servers.get_client() as client:
@@ -144,15 +151,6 @@ def test_libraries_are_left_unpatched_after_the_last_server(follower):
     assert hasattr(api.FrozenDateTimeFactory.tick, "__wrapped__")
     follower.close()
     assert not hasattr(api.FrozenDateTimeFactory.tick, "__wrapped__")
-
-
-def test_cluster_client_finds_the_new_primary_under_freezegun():
-    freezegun = require_library("freezegun", "freezegun")
-    cluster = Cluster(nodes=4, replicas=1, follow_time=True)
-    with cluster, freezegun.freeze_time(NEW_YEAR), cluster.get_client() as client:
-        client.set("a", 1, ex=60)
-        cluster.kill("a")
-        assert client.ttl("a") == 60
 
 
 def test_cluster_client_finds_the_new_primary_if_freezegun_is_told_to_ignore_it():

@@ -51,6 +51,9 @@ def test_every_fault_the_clock_and_the_reset(hashslot):
         assert {node["state"] for node in rehearse("NODES")} == {"up", state}
         rehearse("HEAL")
         assert client.incr("a") == count
+    for fault, state in {"LAG a": "lagging", "SLOW a 0.01": "slow", "PARTITION a KEEPCLIENTS": "partitioned"}.items():
+        assert rehearse(fault) == "OK" and {node["state"] for node in rehearse("NODES")} == {"up", state}
+        rehearse("HEAL")
     rehearse("MOVESLOT a b")
     client.incr("a")
     rehearse("LOSEWRITES a")

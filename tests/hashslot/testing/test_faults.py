@@ -1,9 +1,13 @@
 """Faults of `Cluster` and `Server`: which writes survive them, how nodes are named, and faults for single requests."""
 
+from contextlib import closing
+
 import pytest
 import redis
 
-from hashslot import Cluster, Server, factories
+from hashslot import Cluster, SentinelGroup, Server, factories
+from hashslot.client.blocking import BlockingConnection
+from hashslot.testing.options import format_version
 from tests.hashslot.testing.checks import ONCE, check_no_write_is_lost
 
 pytestmark = pytest.mark.real
@@ -127,6 +131,15 @@ def test_cluster_with_password_tls_and_settings():
             assert client.set("a", 1) and "ssl_certfile" in own.tls_options
 
 
+@pytest.mark.parametrize(("kind", "version"), [(Server, 7.2), (Cluster, "6.2"), (SentinelGroup, (7, 0))])
+def test_servers_behave_as_the_given_version_through_faults(kind, version):
+    with kind(version=version) as servers, closing(BlockingConnection(*servers.node("a").address)) as connection:
+        info, later = connection.execute_all([["INFO", "server"], ["HEXPIRE", "a", 1, "FIELDS", 1, "f"]])
+        assert f"redis_version:{format_version(version)}." in info.decode() and "unknown command" in str(later)
+        servers.restart("a")
+        servers.reset()
+
+
 @pytest.mark.parametrize("is_temporary", [True, False])
 def test_server_on_a_unix_socket(tmp_path_factory, is_temporary):
     path = is_temporary or tmp_path_factory.mktemp("s") / "s"
@@ -143,7 +156,7 @@ def test_server_on_a_unix_socket(tmp_path_factory, is_temporary):
         (lambda: Cluster(pasword="x"), "Cluster.. got an unknown option 'pasword'. Did you mean 'password'"),
         (lambda: Cluster(settings={"maxmemroy": 1}), "Did you mean 'maxmemory'"),
         (lambda: Cluster(unixsocket="x"), "redirects need TCP"),
-        (lambda: Server(version="6.2"), "no version emulation"),
+        (lambda: Server(verison="6.2"), "Did you mean 'version'"),
         (lambda: factories.redis_cluster_proc(node=3), "Did you mean 'nodes'"),
     ],
 )

@@ -235,7 +235,8 @@ def test_report_of_a_failed_test_has_faults_and_logs(run):
     done.stdout.fnmatch_lines(
         [
             "*- hashslot: redis_node_proc -*", "Injected faults:", "  answer a* LOST (fired 0 of 1 times)",
-            "  clock: advance 5.0 s", "  kill node 0 (127.0.0.1:*)", "Node 0 at 127.0.0.1:* (killed):", "*DB saved on disk*",
+            "  clock: advance 5.0 s", "  kill node 0 (127.0.0.1:*)", "Node 0 at 127.0.0.1:* (killed): primary",
+            "*DB saved on disk*",
         ]
     )  # fmt: skip
     assert done.stdout.str().count("hashslot: redis_node_proc") == 1

@@ -1,13 +1,16 @@
 """`SentinelGroup` with the Sentinel clients of redis-py and ioredis, and hashslot nodes under a real Redis Sentinel."""
 
+import re
 import subprocess
+from contextlib import closing
 
 import pytest
 import redis
 from redis.sentinel import MasterNotFoundError, Sentinel
 
 from hashslot import SentinelGroup, Server
-from hashslot.client.replies import NodeReplyError
+from hashslot.client.blocking import BlockingConnection
+from hashslot.client.replies import NodeReplyError, parse_info_fields
 from tests.hashslot.testing.checks import check_no_write_is_lost
 from tests.support.nodejs import SCRIPTS_DIR
 from tests.support.polling import until
@@ -43,6 +46,46 @@ def test_redis_py_discovers_all_nodes(group, protocol):
         endpoint.sentinel_master("other")
     with pytest.raises(redis.ResponseError, match="unknown command"):
         group.connect(redis.Redis).sentinel_masters()
+
+
+def test_endpoint_answers_as_a_real_sentinel_does(group, tmp_path):
+    port, config = find_free_port_range(1), tmp_path / "sentinel.conf"
+    config.write_text(f"port {port}\nbind 127.0.0.1\nsentinel monitor mymaster {group.host} {group.port} 2\n")
+    command = [require_tool("redis-server", "redis-server"), config, "--sentinel"]
+
+    def describe(address):
+        with closing(BlockingConnection(*address)) as connection:
+            ask = lambda *requests: connection.execute_all([request.split() for request in requests])  # noqa: E731
+            errors = ask("SET a 1", "GET", "SELECT 1", "MULTI", "CONFIG GET port", "REHEARSE RESET", "PUBLISH x y")
+            role, hello, info, names, other = ask("ROLE", "HELLO 2", "INFO", "COMMAND LIST", "INFO replication")
+            master, replicas = ask("SENTINEL MASTER mymaster", "SENTINEL REPLICAS mymaster")
+        fields = parse_info_fields(info)
+        return {
+            "replies": [*map(str, errors), role, other, hello[::2], hello[-3:]],
+            "info": [re.findall(rb"# \w+", info), fields["redis_mode"], fields["master0"].rpartition(",")[0]],
+            "commands": {name for name in names if b"|" not in name} - {b"quit"},
+            "fields": [master[::2], [replica[::2] for replica in replicas]],
+        }
+
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as process:
+        try:
+            until(lambda: len(Sentinel([("127.0.0.1", port)]).discover_slaves("mymaster")) == 2, "monitored")
+            assert describe(group.sentinels[0]) == describe(("127.0.0.1", port))
+        finally:
+            process.kill()
+
+
+def test_failover_publishes_the_events_of_a_real_sentinel(group):
+    old, events = group.primary, group.get_client().sentinels[0].pubsub()
+    events.psubscribe("*")
+    assert events.get_message(timeout=20)["type"] == "psubscribe"
+    group.kill()
+    messages = [events.get_message(timeout=20) for _ in range(6)]
+    channels = [message["channel"].decode() for message in messages]
+    assert channels == ["+sdown", "+odown", "+switch-master", "+slave", "+slave", "+sdown"]
+    assert messages[1]["data"].decode() == f"master mymaster {old.host} {old.port} #quorum 3/2"
+    replica = f"slave {old.host}:{old.port} {old.host} {old.port} @ mymaster {group.host} {group.port}"
+    assert messages[-1]["data"].decode() == replica
 
 
 def test_redis_py_follows_each_switch(group):

@@ -8,7 +8,6 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.engine.changes import NewOptions
-from hashslot.node.engine.rehearse_dir import CONTROL_CLIENT_NAME
 from hashslot.node.runtime.node import COMMANDS
 from hashslot.node.settings.setting_types import SettingError
 from hashslot.node.text.command_syntax import parse_syntax
@@ -58,7 +57,7 @@ def test_the_primary_and_the_control_connection_may_send_everything(is_primary: 
     if is_primary:
         redis.client.mark_as_primary()
     else:
-        redis.client.name = CONTROL_CLIENT_NAME
+        redis.client.is_controller = True
     for request in (
         "HSETEX h EX 9 FIELDS 1 f v",
         "EXPIRE h 50 NX",

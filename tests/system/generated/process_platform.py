@@ -70,7 +70,7 @@ class ProcessPlatform:
 
     def set_wall_clock(self, now_ms: int, run_on_all_nodes: Callable[..., None]) -> None:
         RehearseDirectory(self._directory).write_clock(ClockState(frozen_ms=now_ms))
-        run_on_all_nodes("REHEARSE", "SETCLOCK", "0", str(now_ms), "0")
+        run_on_all_nodes("REHEARSE", "SETCLOCK", ClockState(frozen_ms=now_ms).encode())
 
     def delay_data_links(self, delay_ms: int, *, only_new: bool) -> None:
         """Do nothing: loopback links have their own speed."""

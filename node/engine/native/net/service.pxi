@@ -26,7 +26,7 @@ cdef class NativeService:
     cdef NativeSettings settings
     cdef Dispatcher dispatcher
     cdef ScriptFastPath scripting
-    cdef object node, context, flags, expiry, observers, loop, guard, send_stream
+    cdef object node, context, flags, expiry, observers, recent_requests, loop, guard, send_stream
     cdef object add_label  # the function of node/engine/output_labels.py
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
@@ -49,6 +49,7 @@ cdef class NativeService:
     cdef object slot_counters  # the CLUSTER SLOT-STATS arrays that the engine adds to
     cdef int64_t only_database  # the only database with keys, where native eviction is allowed; -1 if there are several
     cdef int evict_policy
+    cdef bint is_recording  # whether requests are added to `recent_requests`
     cdef bint in_iteration, send_scheduled
     cdef bint needs_event_loop  # whether Python code has run or been scheduled in this iteration
     cdef bint out_of_time  # whether `serve` stopped because the client used up its time slice
@@ -77,6 +78,7 @@ cdef class NativeService:
             raise MemoryError
         self.node, self.loop, self.guard, self.send_stream, self.clock = node, loop, guard, send_stream, clock
         self.context, self.flags, self.expiry, self.observers = node.context, node.flags, node.expiry, node.observers
+        self.recent_requests = node.recent_requests if node.config.enable_rehearse_command else None
         self.served, self.readable = memoryview(served), memoryview(readable)
         self.engine.served = <const unsigned char *>PyByteArray_AS_STRING(served)
         self.engine.readable = <const unsigned char *>PyByteArray_AS_STRING(readable)
@@ -199,6 +201,7 @@ cdef class NativeService:
             flags &= ~self.exporting_flag
             self.engine.migrating = <const unsigned char *>PyByteArray_AS_STRING(self.node.migrations.slow_path_slots)
         self.fast_path_allowed = not flags & ~self.read_only_flags
+        self.is_recording = self.recent_requests is not None and self.recent_requests.is_enabled
         self.feed.refresh()
         self.engine.call.propagates = self.feed.propagates
         self.engine.reads_allowed = self.fast_path_allowed and not self.context.notifies_misses
@@ -639,6 +642,8 @@ cdef class NativeService:
                 self.select_client(link)
             self.dispatcher.pubsub.end_buffering(link, last)
         link.total_requests += index - first
+        if self.is_recording and index > first:
+            record_requests(self, link, &engine.batch.requests[first], index - first, reply_start)
         if link.out.size > reply_start:
             self.record_replies(link, reply_start)
         if last != NULL and link.last_command != last:

@@ -1,0 +1,62 @@
+"""Combines the user's node options with the launcher's own. No I/O.
+
+A later option overrides an earlier one. The launcher's defaults therefore come first, then the user's options, and last what
+the launcher needs even if an included file says otherwise. An option that the user names directly always wins.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from hashslot.node.access.launcher_login import CONTROL_USER
+
+if TYPE_CHECKING:
+    from hashslot.node.settings.config import Config
+
+_INCLUDE_OPTION = re.compile(r"\A--include(?=\s|\Z)", re.IGNORECASE)
+
+
+def list_option_names(arguments: Sequence[str]) -> set[str]:
+    """Return the names of the settings in the command-line `arguments`, in lower case."""
+    return {argument[2:].partition(" ")[0].lower() for argument in arguments if argument.startswith("--")}
+
+
+def format_options(options: Mapping[str, str]) -> list[str]:
+    """Convert `{name: value}` to the command-line arguments `["--name", "value", ...]`."""
+    return [argument for name, value in options.items() for argument in (f"--{name}", value)]
+
+
+def override_includes(arguments: Sequence[str], options: Mapping[str, str]) -> list[str]:
+    """Return the user's `arguments`, followed by those of `options` that they do not name."""
+    named = list_option_names(arguments)
+    return [*arguments, *format_options({name: value for name, value in options.items() if name not in named})]
+
+
+def share_includes(arguments: Sequence[str]) -> list[str]:
+    """Return `arguments` such that their included files cannot change the addresses and paths of a node."""
+    return [_INCLUDE_OPTION.sub("--include-shared", argument) for argument in arguments]
+
+
+def may_restrict_default_user(config: Config) -> bool:
+    """Return whether `config` may keep the default user from running some commands, even with `requirepass`."""
+    return bool(config.aclfile) or any(name == "default" for name, *_ in config.user_lines)
+
+
+def needs_launcher_login(config: Config) -> bool:
+    """Return whether the launcher logs in to nodes with `config` by its own secret, and not as the default user."""
+    return config.enable_rehearse_command or may_restrict_default_user(config) or bool(config.renamed_commands)
+
+
+def choose_replication_login(config: Config, arguments: Sequence[str], secret: str) -> dict[str, str]:
+    """Return the settings with which the nodes log in to each other, unless the user has chosen them.
+
+    `config` is the result of the user's `arguments`. An included `masterauth` without `masteruser` is the password of
+    another cluster's default user, which the arguments may have replaced.
+    """
+    if config.masteruser or (config.masterauth and list_option_names(arguments) & {"masterauth", "primaryauth"}):
+        return {}
+    if may_restrict_default_user(config):
+        return {"masteruser": CONTROL_USER, "masterauth": secret}
+    return {"masterauth": config.requirepass} if config.requirepass or config.masterauth else {}

@@ -1,0 +1,104 @@
+"""What test servers report about a failed test: its faults and commands, and the nodes' roles and log lines."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from operator import itemgetter
+
+from hashslot.node.net.clock import ticks_ns
+from hashslot.testing.processes import NodeHandle, NodeProcesses
+
+_EVENTS_MAX = 30
+_COMMANDS_MAX = 20
+_LOG_LINES_MAX = 8
+_LOG_TAIL_BYTES = 8192
+
+
+class ReportingServers(NodeProcesses):
+    """Test servers that remember what has happened to them since the last reset."""
+
+    def __init__(self, plan: Mapping[str, object], settings: Mapping[str, str]) -> None:
+        """Store the configuration; nothing runs until `start`."""
+        super().__init__(plan, settings)
+        self.is_disturbed = False
+        """True if a failure has been injected since the nodes were last started, so `reset` must restart them."""
+        self.history: list[object] = []
+        """The faults and clock changes since the last reset."""
+        self._event_times_ns: list[int] = []
+        """When each of them happened, by the clock that the nodes use for their requests."""
+        self._saved_requests: set[tuple[int, str]] = set()
+        """The time and description of the last requests of nodes that have been killed or paused since."""
+        self._saved_roles: dict[int, str] = {}
+        self._log_starts: dict[str, int] = {}
+        """The size of each log file at the last reset."""
+
+    def _add_event(self, event: object) -> None:
+        """Add a fault or a clock change, which is about to happen, to the history."""
+        self.history.append(event)
+        self._event_times_ns.append(ticks_ns())
+
+    def _clear_history(self) -> None:
+        """Leave all that has happened so far out of later reports."""
+        self.history, self._event_times_ns, self._saved_requests = [], [], set()
+        for path in self._require_launcher().details["logs"]:
+            with suppress(OSError):
+                self._log_starts[path] = os.stat(path).st_size
+
+    def _start_recording(self, nodes: Iterable[NodeHandle]) -> None:
+        """Make `nodes`, which have just started, record their last requests."""
+        self._execute(nodes, ["REHEARSE", "RECORD"])
+
+    def _save_for_report(self, node: NodeHandle) -> None:
+        """Fetch the role and the last requests of `node`, unless it has exited or a script keeps it busy."""
+        with suppress(OSError):
+            self._saved_roles[node.number] = self._describe_role(node)
+            for time_ns, request, reply in self._execute([node], ["REHEARSE", "RECENT"])[0][0]:
+                self._saved_requests.add((time_ns, f"node {node.number}: {request.decode()} -> {reply.decode()}"))
+
+    def _describe_role(self, node: NodeHandle) -> str:
+        """Return the role of the running `node` in its own view, such as "replica of node 0"."""
+        info = self._fetch_info(node, "replication")
+        if info["role"] == "master":
+            return "primary"
+        port = int(info["master_port"])
+        return f"replica of node {self.ports.index(port)}" if port in self.ports else f"replica of port {port}"
+
+    def report(self) -> str:
+        """Describe what has happened since the last reset, to explain a failed test.
+
+        The text has the faults and clock changes, each node's role and state, the last commands with their nodes and
+        replies, and the nodes' new log lines. It shows no password.
+        """
+        for node in self._running_nodes:
+            self._save_for_report(node)
+        lines = ["Injected faults:" if self.history else "No faults were injected."]
+        if len(self.history) > _EVENTS_MAX:
+            lines.append(f"  ({len(self.history) - _EVENTS_MAX} earlier ones)")
+        lines += [f"  {event}" for event in self.history[-_EVENTS_MAX:]]
+        for node in self.nodes:
+            details = ", ".join(filter(None, [self._saved_roles.get(node.number), node.zone]))
+            lines.append(f"Node {node.number} at {node.host}:{node.port} ({self.describe_state(node)}): {details}".rstrip())
+            lines += [f"  {line}" for line in self._read_new_log_lines(node)]
+        text = "\n".join([*lines, *self._list_last_commands()])
+        return text.replace(self._require_launcher().details["secret"], "(redacted)")
+
+    def _list_last_commands(self) -> list[str]:
+        """Return the report's lines with the last commands of all nodes, and the events among them, in order."""
+        requests = sorted(self._saved_requests)[-_COMMANDS_MAX:]
+        if not requests:
+            return ["No commands were received."]
+        events = zip(self._event_times_ns, self.history, strict=False)
+        later = [(time_ns, f"-- {event}") for time_ns, event in events if time_ns > requests[0][0]][-_EVENTS_MAX:]
+        return ["Last commands:", *(f"  {text}" for _, text in sorted([*requests, *later], key=itemgetter(0)))]
+
+    def _read_new_log_lines(self, node: NodeHandle) -> list[str]:
+        """Return the last of the lines that `node` has logged since the last reset, or none if it logs elsewhere."""
+        path = self._require_launcher().details["logs"][node.number]
+        try:
+            with open(path, "rb") as file:
+                file.seek(max(self._log_starts.get(path, 0), file.seek(0, os.SEEK_END) - _LOG_TAIL_BYTES))
+                return file.read().decode(errors="replace").splitlines()[-_LOG_LINES_MAX:]
+        except OSError:
+            return []

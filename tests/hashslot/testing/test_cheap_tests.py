@@ -1,0 +1,92 @@
+"""What keeps tests with a cluster cheap: clients reuse the command table, and a reset restarts few nodes."""
+
+import asyncio
+
+import pytest
+import redis
+
+from hashslot import Cluster
+
+pytestmark = pytest.mark.real
+
+
+def count_command_calls(cluster):
+    stats = [cluster._fetch_info(node, "commandstats").get("cmdstat_command", "calls=0,") for node in cluster.nodes]
+    return sum(int(line.partition(",")[0].removeprefix("calls=")) for line in stats)
+
+
+@pytest.mark.parametrize("options", [{}, {"protocol": 2}, {"protocol": 3, "decode_responses": True}])
+def test_later_clients_get_their_own_copy_of_the_command_table(cluster, options):
+    with cluster.get_client(**options) as first, cluster.connect(redis.RedisCluster, **options) as plain:
+        before = count_command_calls(cluster)
+        first.commands_parser.commands["get"]["arity"] = 99
+        with cluster.get_client(**options) as second:
+            assert count_command_calls(cluster) == before
+            assert dict(second.commands_parser.commands) == plain.commands_parser.commands
+            assert type(second) is redis.RedisCluster and second.command() == plain.command()
+            assert second.zadd("{a}z", {"m": 1}) == second.zunionstore("{a}y", ["{a}z"]) == 1
+
+
+def test_later_asyncio_clients_reuse_the_command_table(cluster):
+    async def use_client():
+        async with cluster.get_async_client() as client:
+            assert await client.zadd("{a}z", {"m": 1}, ch=True) <= await client.zunionstore("{a}y", ["{a}z"]) == 1
+            return dict(client.commands_parser.commands)
+
+    first, before = asyncio.run(use_client()), count_command_calls(cluster)
+    assert asyncio.run(use_client()) == first and count_command_calls(cluster) == before
+
+
+def test_client_sends_command_if_a_fault_may_refuse_it(cluster):
+    cluster.get_client().close()
+    cluster.answer(what="ERR no", command="COMMAND")
+    with pytest.raises(redis.ResponseError, match="no"):
+        cluster.get_client()
+
+
+def fill(client):
+    for key in "abc":
+        client.set(key, "seed", ex=1000)
+
+
+@pytest.fixture(scope="module")
+def seeded():
+    with Cluster(load=fill) as cluster:
+        with cluster.get_client() as client:
+            client.set("{a}layer", 1)
+            client.config_set("maxclients", 77, target_nodes="all")
+        cluster.keep_changes()
+        yield cluster
+
+
+@pytest.mark.parametrize(
+    ("faults", "restarted"),
+    [
+        (lambda cluster: cluster.kill("a"), [2]),
+        (lambda cluster: cluster.kill(3), [0, 3]),
+        (lambda cluster: cluster.failover("a"), [2]),
+        (lambda cluster: (cluster.restart("a"), cluster.restart("a")), [2, 5]),
+        (lambda cluster: (cluster.pause("a"), cluster.partition("b", clients=False)), [0, 2]),
+        (lambda cluster: (cluster.lag("a"), cluster.slow("b", 0.01)), []),
+        (lambda cluster: (cluster.move_slot("a", "b"), cluster.kill("c")), [0, 1, 2, 3, 4, 5]),
+    ],
+    ids=["kill", "kill replica", "failover", "restart both", "pause and partition", "lag and slow", "move slot"],
+)
+def test_reset_after_faults_restores_everything_and_restarts_only_what_it_must(seeded, faults, restarted):
+    seeded.reset()
+    before, layout = seeded.nodes, seeded._fetch_layout(seeded.nodes[0])
+    with seeded.get_client() as client:
+        client.mset_nonatomic(dict.fromkeys(["a", "b", "c", "{a}new", "{a}layer"], "changed"))
+        client.config_set("maxclients", 88, target_nodes="all")
+        seeded.advance(500)
+    faults(seeded)
+    for _ in range(2):  # The second one shows that all nodes have the right state to return to.
+        seeded.reset()
+        assert [node.number for node in seeded.nodes if node not in before] == restarted
+        assert all(seeded._fetch_layout(node) == layout for node in seeded.nodes)
+        replies = seeded._execute(seeded.nodes, ["KEYS", "*"], ["CONFIG", "GET", "maxclients"])
+        assert [sorted(keys) for keys, _ in replies] == [[b"b"], [b"c"], [b"a", b"{a}layer"]] * 2
+        assert {setting[1] for _, setting in replies} == {b"77"}
+        with seeded.get_client() as client:
+            assert client.mget_nonatomic("a", "b", "c") == [b"seed"] * 3 and 900 < client.ttl("a") <= 1000
+            client.set("{a}new", 1)
