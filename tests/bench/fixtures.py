@@ -1,4 +1,4 @@
-"""Measures what the pytest fixtures cost: importing the plugin, startup, each reset and each failure. Not a test.
+"""Measures what the pytest fixtures cost: the plugin's import, whole tests, startup, resets and failures. Not a test.
 
     python -m tests.bench.fixtures [ROUNDS]
 
@@ -7,11 +7,14 @@ The fastest round is reported, because other load on the machine only makes roun
 
 from __future__ import annotations
 
+import resource
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import redis.cluster  # noqa: F401  As applications do, whose tests these are.
@@ -19,6 +22,37 @@ import redis.cluster  # noqa: F401  As applications do, whose tests these are.
 from hashslot import Cluster
 
 _IMPORT = "import pytest, time; began = time.perf_counter(); import hashslot.plugin; print(time.perf_counter() - began)"
+_SET_AND_GET = "client.set('a', 1); {fault}assert client.get('a') == b'1'"
+_TESTS = {
+    "fakeredis": ("", "client = __import__('fakeredis').FakeRedis(); " + _SET_AND_GET.format(fault=""), 300, 0),
+    "redis_node": ("redis_node", "client = redis_node; " + _SET_AND_GET.format(fault=""), 300, 0),
+    "redis_cluster": ("redis_cluster", "client = redis_cluster; " + _SET_AND_GET.format(fault=""), 300, 10),
+    "redis_cluster and a kill": (
+        "redis_cluster, redis_cluster_proc",
+        "client = redis_cluster; " + _SET_AND_GET.format(fault="redis_cluster_proc.kill('a'); "),
+        20,
+        200,
+    ),
+}
+"""For each kind of test: its fixtures, its body, how often it runs, and the target for its CPU time in ms."""
+
+
+def measure_session_cpu_ms(fixtures: str, body: str, count: int) -> float:
+    """Return the CPU time of a pytest session with `count` tests, including that of the launcher and all nodes."""
+    with tempfile.TemporaryDirectory() as directory:
+        source = f"import pytest\n@pytest.mark.parametrize('n', range({count}))\ndef test(n, {fixtures}):\n    {body}\n"
+        (Path(directory) / "test_cost.py").write_text(source)
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
+        subprocess.run(command, cwd=directory, check=True, stdout=subprocess.DEVNULL)
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1000
+
+
+def measure_test_cpu_ms(fixtures: str, body: str, count: int, rounds: int) -> float:
+    """Return the CPU time that one more test adds to a session, with the reset that it needs."""
+    short, long = (min(measure_session_cpu_ms(fixtures, body, tests) for _ in range(rounds)) for tests in (1, count + 1))
+    return (long - short) / count
 
 
 def measure_best_ms(action: Callable[[], object], rounds: int, before: Callable[[], object] = lambda: None) -> float:
@@ -49,6 +83,8 @@ def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 5
     command = [sys.executable, "-c", _IMPORT]
     print_result("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
+    for name, (fixtures, body, count, target_ms) in _TESTS.items():
+        print_result(f"CPU of a test with {name}", measure_test_cpu_ms(fixtures, body, count, min(rounds, 3)), target_ms)
     print_result("six nodes are ready", min(measure_start_ms() for _ in range(rounds)), 700)
     with Cluster() as cluster:
         client = cluster.get_client()
