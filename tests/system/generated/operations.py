@@ -213,6 +213,25 @@ class Operations(Operator):
     def close_replication_links(self) -> bool:
         return self._close_links()
 
+    def delay_input(self) -> bool:
+        """Make one node slow and one lag for a moment, while all record their requests."""
+        world, random, members = self.world, self.random, self.world.list_members()
+        if not world.features.rehearse:
+            return False
+        slow, lagging = random.choice(members), random.choice(members)
+        world.note(f"{slow.name} is slow, and {lagging.name} lags")
+        for host in members:
+            world.call(host, "REHEARSE", "RECORD")
+        world.call(slow, "REHEARSE", "SLOW", random.choice((1, 20)), *random.choice(((), ("PEERS",))))
+        world.call(lagging, "REHEARSE", "LAG", 1)
+        world.actors.sleep(random.choice((0.1, 0.4)))
+        world.call(lagging, "REHEARSE", "LAG", 0)
+        world.actors.sleep(0.5)
+        world.call(slow, "REHEARSE", "SLOW", 0)
+        if not sum(len(world.call(host, "REHEARSE", "RECENT")) for host in members):
+            raise Finding("no request was recorded", "")
+        return True
+
     def force_full_sync(self) -> bool:
         return self._close_links("DEBUG", "CHANGE-REPL-ID")
 

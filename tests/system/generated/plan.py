@@ -32,6 +32,8 @@ class Features(Struct, frozen=True):
     hostnames: bool = False
     resp3: bool = False
     small_encodings: bool = False
+    rehearse: bool = False
+    """Whether the nodes are test servers, which can record requests, lag and be slow."""
 
 
 class Step(Struct, frozen=True):
@@ -114,7 +116,10 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
     def to_steps(names: list[str]) -> tuple[Step, ...]:
         return tuple(Step(name, random.getrandbits(32)) for name in names)
 
-    return Plan(seed, features, to_steps(clients), to_steps(["upgrade_each_node"] * bool(upgrade_from) + operations))
+    client_steps, steps = to_steps(clients), to_steps(["upgrade_each_node"] * bool(upgrade_from) + operations)
+    if flip(0.3) and not upgrade_from:  # Chosen last, so that the fixed seeds keep their other choices.
+        features, steps = replace(features, rehearse=True), steps + to_steps(["delay_input"])
+    return Plan(seed, features, client_steps, steps)
 
 
 def list_simpler_plans(plan: Plan) -> Iterator[Plan]:
@@ -124,6 +129,6 @@ def list_simpler_plans(plan: Plan) -> Iterator[Plan]:
         for index in reversed(range(len(steps))):
             yield replace(plan, **{field: steps[:index] + steps[index + 1 :]})
     defaults = Features()
-    for name in ("tls", "acl", "maxmemory_policy", "hostnames", "small_encodings", "resp3", "sync", "native"):
+    for name in ("tls", "acl", "maxmemory_policy", "hostnames", "small_encodings", "resp3", "sync", "rehearse", "native"):
         if getattr(plan.features, name) != getattr(defaults, name):
             yield replace(plan, features=replace(plan.features, **{name: getattr(defaults, name)}))

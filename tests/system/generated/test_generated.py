@@ -82,7 +82,7 @@ def test_write_command_without_a_generator_is_refused_in_a_cluster(line: str) ->
 def test_fixed_seeds_include_every_client_operation_and_feature() -> None:
     plans = [generate_plan(seed) for seed in SEEDS]
     steps = {step.name for plan in plans for step in (*plan.clients, *plan.operations)}
-    assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses"} - steps == set()
+    assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses", "delay_input"} - steps == set()
     features = plans[0].features.__struct_fields__
     constant = [name for name in features if len({getattr(plan.features, name) for plan in plans}) == 1]
     assert constant == ["processes", "upgrade_from"]

@@ -123,6 +123,8 @@ class World:
             options += ["--port", "0", *self._certificates.build_server_options(host.port, cluster=True)]
         else:
             options += ["--port", str(host.port)]
+        if self.features.rehearse:
+            options += ["--enable-rehearse-command", "yes"]
         if self.features.hostnames:
             options += ["--cluster-announce-hostname", host.name]
         for user, rules in _USERS.items() if self.features.acl else ():
