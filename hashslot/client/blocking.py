@@ -131,6 +131,8 @@ class BlockingConnectionPool:
         """Create an empty pool whose connections send AUTH if there is a `password`, and take any `client_name`."""
         self.credentials = [password] if password else []
         """The arguments of AUTH for new connections."""
+        self.passwords: dict[Address, str] = {}
+        """The passwords of the nodes that have one of their own."""
         self._client_name = client_name
         self.tls: ssl.SSLContext | None = None
         self._connections: dict[Address, BlockingConnection] = {}
@@ -165,7 +167,8 @@ class BlockingConnectionPool:
         """Return the connection to `address`, opening it if necessary."""
         if address not in self._connections:
             connection = self._connections[address] = BlockingConnection(*address, tls=self.tls)
-            connection.log_in(self.credentials)
+            own = self.passwords.get(address)
+            connection.log_in(self.credentials if own is None else [own] if own else [])
             if self._client_name:
                 connection.send([["CLIENT", "SETNAME", self._client_name]])
                 with suppress(NodeReplyError):  # An ACL may forbid it.

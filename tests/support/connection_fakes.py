@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from types import SimpleNamespace
 from typing import Any, cast
 
+from hashslot.node.engine.adjustable_clock import ClockState
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError, ProtocolError
@@ -113,7 +114,8 @@ class FakeNode:
             tls_auth_clients_user="off",
         )
         self.reply_gate = ReplyGate()
-        self.fault_injection = SimpleNamespace(clock=SimpleNamespace(state=SimpleNamespace(read=lambda ms: ms)))
+        self.fault_injection = SimpleNamespace(latency_ms=0, clock=SimpleNamespace(state=ClockState()))
+        self.recent_requests = SimpleNamespace(is_enabled=False)
         self.replication = SimpleNamespace(
             is_feeding=False, has_unflushed_data=False, on_client_closed=self.gone, offset=1, held_replies=HeldReplies()
         )
