@@ -21,6 +21,11 @@ TLS_DIR = "tls"
 REDIS_PY_ARGUMENTS = {"cacert": "ssl_ca_certs", "cacertdir": "ssl_ca_path", "cert": "ssl_certfile", "key": "ssl_keyfile"}
 """redis-py's name for each of redis-cli's TLS options."""
 _WILDCARD_ADDRESSES = ("0.0.0.0", "*", "::", "::*")
+_REPLACED_SETTINGS = (
+    "tls-key-file-pass", "tls-client-cert-file", "tls-client-key-file", "tls-client-key-file-pass", "tls-ca-cert-dir",
+    "tls-dh-params-file",
+)  # fmt: skip
+"""An included file may set these for its own certificates. The generated ones need none of them."""
 
 
 def build_node_options(directory: Path) -> dict[str, str]:
@@ -33,6 +38,7 @@ def build_node_options(directory: Path) -> dict[str, str]:
         "tls-key-file": str(tls_dir / KEY_FILE),
         "tls-ca-cert-file": str(tls_dir / CA_FILE),
         "tls-auth-clients": "no",
+        **dict.fromkeys(_REPLACED_SETTINGS, ""),
     }
 
 

@@ -31,6 +31,7 @@ class ReportingServers(NodeProcesses):
         self._saved_requests: set[tuple[int, str]] = set()
         """The time and description of the last requests of nodes that have been killed or paused since."""
         self._saved_roles: dict[int, str] = {}
+        """The role of each node that has been asked for it since the last reset, or the error that it gave instead."""
         self._log_starts: dict[str, int] = {}
         """The size of each log file at the last reset."""
 
@@ -41,7 +42,7 @@ class ReportingServers(NodeProcesses):
 
     def _clear_history(self) -> None:
         """Leave all that has happened so far out of later reports."""
-        self.history, self._event_times_ns, self._saved_requests = [], [], set()
+        self.history, self._event_times_ns, self._saved_requests, self._saved_roles = [], [], set(), {}
         for path in self._require_launcher().details["logs"]:
             with suppress(OSError):
                 self._log_starts[path] = os.stat(path).st_size
@@ -51,11 +52,15 @@ class ReportingServers(NodeProcesses):
         self._execute(nodes, ["REHEARSE", "RECORD"])
 
     def _save_for_report(self, node: NodeHandle) -> None:
-        """Fetch the role and the last requests of `node`, unless it has exited or a script keeps it busy."""
-        with suppress(OSError):
-            self._saved_roles[node.number] = self._describe_role(node)
+        """Fetch the role and the last requests of `node`. While a script keeps it busy, it gives only the requests."""
+        try:
             for time_ns, request, reply in self._execute([node], ["REHEARSE", "RECENT"])[0][0]:
                 self._saved_requests.add((time_ns, f"node {node.number}: {request.decode()} -> {reply.decode()}"))
+            self._saved_roles[node.number] = self._describe_role(node)
+        except ConnectionError:
+            self._saved_roles.pop(node.number, None)
+        except OSError as error:
+            self._saved_roles[node.number] = f"does not answer: {error}"
 
     def _describe_role(self, node: NodeHandle) -> str:
         """Return the role of the running `node` in its own view, such as "replica of node 0"."""
@@ -71,6 +76,7 @@ class ReportingServers(NodeProcesses):
         The text has the faults and clock changes, each node's role and state, the last commands with their nodes and
         replies, and the nodes' new log lines. It shows no password.
         """
+        self.refresh_nodes()
         for node in self._running_nodes:
             self._save_for_report(node)
         lines = ["Injected faults:" if self.history else "No faults were injected."]
@@ -78,8 +84,9 @@ class ReportingServers(NodeProcesses):
             lines.append(f"  ({len(self.history) - _EVENTS_MAX} earlier ones)")
         lines += [f"  {event}" for event in self.history[-_EVENTS_MAX:]]
         for node in self.nodes:
-            details = ", ".join(filter(None, [self._saved_roles.get(node.number), node.zone]))
-            lines.append(f"Node {node.number} at {node.host}:{node.port} ({self.describe_state(node)}): {details}".rstrip())
+            role = self._saved_roles.get(node.number, "has exited by itself, so its last commands are unknown")
+            zone = f", {node.zone}" if node.zone else ""
+            lines.append(f"Node {node.number} at {node.host}:{node.port} ({self.describe_state(node)}): {role}{zone}")
             lines += [f"  {line}" for line in self._read_new_log_lines(node)]
         text = "\n".join([*lines, *self._list_last_commands()])
         return text.replace(self._require_launcher().details["secret"], "(redacted)")
@@ -88,7 +95,7 @@ class ReportingServers(NodeProcesses):
         """Return the report's lines with the last commands of all nodes, and the events among them, in order."""
         requests = sorted(self._saved_requests)[-_COMMANDS_MAX:]
         if not requests:
-            return ["No commands were received."]
+            return ["No commands were recorded."]
         events = zip(self._event_times_ns, self.history, strict=False)
         later = [(time_ns, f"-- {event}") for time_ns, event in events if time_ns > requests[0][0]][-_EVENTS_MAX:]
         return ["Last commands:", *(f"  {text}" for _, text in sorted([*requests, *later], key=itemgetter(0)))]

@@ -59,6 +59,12 @@ class ManagedServers(ResettableServers):
         self._sent_network_faults: dict[int, tuple[bool, int]] = {}
         """Whether each running process has been told to lag, and its latency in ms, by PID."""
 
+    def _forget_failures(self, restarted: list[NodeHandle]) -> None:
+        """Note that all nodes are up, and that none lags or is slow, even if its process has survived the reset."""
+        super()._forget_failures(restarted)
+        self._final_offsets.clear()
+        self._sent_network_faults.clear()
+
     # Taking nodes down ------------------------------------------------------------------------------------------------
 
     def kill(self, which: NodeName | None = None, *, failover: bool = True, save: bool = True) -> None:

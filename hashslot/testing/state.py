@@ -215,12 +215,10 @@ class ResettableServers(ClockedServers):
         return self._connections.execute_each(requests)
 
     def _forget_faults(self) -> None:
-        """Finish the faults for requests, and forget the lag and the latencies. The nodes no longer have them."""
+        """Finish the faults for requests. The nodes no longer have them."""
         for fault in self._request_faults:
             fault.finish()
         self._request_faults = []
-        self._lagging.clear()
-        self._latencies_ms.clear()
 
     # Seed layers ------------------------------------------------------------------------------------------------------
 

@@ -18,6 +18,7 @@ from hashslot.node.commands.cluster.commands import require_cluster
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server import rehearse_state, sentinel
 from hashslot.node.commands.server.rehearse_clock import build_control_port_error, rehearse_clock, rehearse_set_clock
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
@@ -241,16 +242,19 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
 @group.command(
     "REHEARSE subcommand [argument ...]",
     arity=-2,
-    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.NO_MULTI,
+    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.NO_MULTI | Flag.ALLOW_BUSY,
     since="0.1.0",
     summary="Injects faults and resets state for tests of applications.",
     complexity="Depends on the subcommand.",
 )
 def rehearse(ctx: Context, args: Args) -> Reply:
     """Handle REHEARSE, hashslot's command for injecting faults and resetting state in tests: run the given subcommand."""
-    entry = _SUBCOMMANDS.get(args[1].upper())
-    if args[1].upper() in _CONTROL_PORT_ONLY:
-        raise build_control_port_error(ctx.node, args[1].upper().decode())
+    node, name = ctx.node, args[1].upper()
+    if node.flags.mask & SlowPathFlags.BUSY and name != b"RECENT":  # The others could change state under the script.
+        raise CommandError(node.script_runner.busy_error)
+    if name in _CONTROL_PORT_ONLY:
+        raise build_control_port_error(node, name.decode())
+    entry = _SUBCOMMANDS.get(name)
     if entry is None or not entry[0] <= len(args) <= entry[1]:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for REHEARSE. Try REHEARSE HELP.")
     return entry[2](ctx, args)

@@ -77,7 +77,9 @@ def test_fixture_runs_fails_over_and_resets_with_a_production_file(tmp_path, kin
 
 
 def test_explicit_options_and_generated_certificates_override_the_file(tmp_path):
-    (tmp_path / "redis.conf").write_text(PRODUCTION + "tls-cluster yes\nrequirepass theirs\nmasterauth theirs")
+    files = ("tls-dh-params-file", "tls-client-cert-file", "tls-client-key-file", "tls-ca-cert-dir")
+    missing = "".join(f"{name} /etc/no-such-redis/{name}\n" for name in files)
+    (tmp_path / "redis.conf").write_text(PRODUCTION + missing + "tls-cluster yes\nrequirepass theirs\nmasterauth theirs")
     with pytest.raises(NotStarted, match="tls=True"):
         Cluster(nodes=2, replicas=1, include=tmp_path / "redis.conf").start()
     cluster = Cluster(nodes=2, replicas=1, maxmemory="50mb", password="ours", tls=True, include=tmp_path / "redis.conf")

@@ -133,3 +133,20 @@ def test_cluster_survives_the_loss_of_each_zone():
             assert [ask(cluster.node(key), "INCR", key) for key in keys] == [count] * 3
             cluster.heal()
         assert client.mget_nonatomic(list(keys)) == [b"3"] * 3
+
+
+def test_lag_and_latency_apply_again_to_nodes_that_a_reset_did_not_restart(cluster):
+    pids = [node.pid for node in cluster.nodes]
+    for _ in range(2):
+        primary, replica = find_shard(cluster)
+        cluster.lag(replica)
+        cluster.slow(0, 0.05)
+        with redis.Redis(*primary.address, single_connection_client=True) as client:
+            assert client.set("a", 1) and client.wait(1, 50) == 0
+        with (
+            redis.Redis(*cluster.nodes[0].address, socket_timeout=0.02, **ONCE) as client,
+            pytest.raises(redis.TimeoutError),
+        ):
+            client.ping()
+        cluster.reset()
+    assert [node.pid for node in cluster.nodes] == pids

@@ -7,6 +7,7 @@ import redis
 
 from hashslot import Server
 from hashslot.client.blocking import BlockingConnection
+from hashslot.client.replies import NodeReplyError
 from hashslot.node.engine.choice import NATIVE
 from tests.hashslot.testing.checks import ONCE
 
@@ -23,7 +24,7 @@ def test_report_has_only_what_happened_since_the_reset(cluster):
         cluster.restart("earlier")
     cluster.reset()
     lines = cluster.report().splitlines()
-    assert lines[0] == "No faults were injected." and lines[-1] == "No commands were received." and len(lines) == 8
+    assert lines[0] == "No faults were injected." and lines[-1] == "No commands were recorded." and len(lines) == 8
     assert lines[1].endswith("(up): primary of slots 0-5460") and lines[4].endswith("(up): replica of node 0")
 
 
@@ -82,3 +83,29 @@ def test_report_shows_no_password():
         with closing(BlockingConnection(*server.node().address, "hunter2")) as connection:
             connection.execute_all([command.split() for command in commands])
         assert len(list_commands(server)) == len(commands) and "hunter" not in server.report()
+
+
+def test_node_that_a_script_keeps_busy_is_named_and_lists_its_commands(server):
+    with closing(BlockingConnection(*server.node().address)) as connection:
+        connection.execute_all([["CONFIG", "SET", "busy-reply-threshold", 1], ["SET", "a", 1]])
+        connection.send([["EVAL", "while true do end", 0]])
+        server._wait_until(lambda: "(up): does not answer: BUSY" in server.report(), "the script has not started")
+        assert "node 0: SET a 1 -> OK" in list_commands(server)
+        with pytest.raises(NodeReplyError, match="BUSY"):
+            server._execute(server.nodes, ["REHEARSE", "RESET"])
+        server._execute(server.nodes, ["SCRIPT", "KILL"])
+
+
+def test_node_that_has_exited_by_itself_is_not_reported_as_up(server):
+    with server.get_client(**ONCE) as client:
+        client.shutdown(nosave=True)
+    server._wait_until(lambda: "(killed): has exited by itself" in server.report(), "the node has not exited")
+
+
+def test_client_pause_holds_up_neither_the_report_nor_a_fault(cluster):
+    with redis.Redis(*cluster.nodes[0].address) as client:
+        client.client_pause(3_600_000)
+    assert list_commands(cluster) == ["node 0: CLIENT PAUSE 3600000 -> OK"]
+    assert "(up): primary of slots 0-5460" in cluster.report()
+    cluster.kill("a")
+    assert cluster.node("a").number == 5
