@@ -119,7 +119,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         try:
             self.refresh_nodes()
             kept = self._choose_kept_nodes()
-            if not kept or self._require_launcher().details["has_elections"]:
+            if not kept or self._has_elections:
                 return False
             restarted = [node.number for node in self.nodes if node not in kept]
             self._set_clock(self._kept_clock, is_mocked=True)
@@ -216,17 +216,16 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """Return the REHEARSE CUT with `scope` that keeps a reachable node apart from the paused and partitioned ones."""
         return ["REHEARSE", "CUT", scope, *(self.nodes[number].id for number in self._paused | self._partitioned)]
 
-    def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool) -> None:
-        """Stop `nodes` from serving clients, then cut the bus and replication between them and all other nodes.
+    def _cut_links(self, lost: Mapping[NodeHandle, list[str]], *, announces: bool) -> None:
+        """Cut the bus and replication between each node in `lost` and the nodes with those IDs.
 
-        With `keeps_clients`, they are left to notice that by themselves.
+        With `announces`, it marks them as failed at once. Otherwise it is left to notice that by itself.
         """
-        super()._isolate(nodes, keeps_clients=keeps_clients)
         self._execute(self._reachable_nodes, self._build_cut_request("BUS"))
-        ids = [member.id for member in self.nodes if member not in nodes]
-        self._execute(
-            nodes, ["REHEARSE", "CUT", "CLIENTS", *ids], *([] if keeps_clients else [["REHEARSE", "FAILED", *ids]])
-        )
+        for node, ids in lost.items():
+            self._execute([node], ["REHEARSE", "CUT", "CLIENTS", *ids])
+        for node, ids in lost.items() if announces else ():
+            self._execute([node], ["REHEARSE", "FAILED", *ids])
 
     def _announce_unreachable(self) -> None:
         """Make the reachable nodes mark exactly the others as failed at once, instead of after the node timeout."""

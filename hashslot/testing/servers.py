@@ -91,7 +91,7 @@ class ManagedServers(ResettableServers):
         """
         if nodes := self._select_running_nodes([which]):
             self._record("pause", nodes, failover)
-            self._isolate(nodes, keeps_clients=False)
+            self._isolate(nodes, keeps_clients=False, failover=failover)
             for node in nodes:
                 self._save_for_report(node)
                 self._send_launcher_command("stop", node.number)
@@ -101,7 +101,8 @@ class ManagedServers(ResettableServers):
     def partition(self, *which: NodeName, failover: bool = True, clients: bool = True) -> None:
         """Partition nodes from all other nodes until `heal` is called.
 
-        The partitioned nodes can still reach each other. Killed and paused nodes are skipped.
+        The partitioned nodes can still reach each other. In a cluster with `sync=True` or automatic failover, that holds
+        only if both `failover` and `clients` are False. Killed and paused nodes are skipped.
 
         Args:
             *which: The nodes, keys that they serve, or availability zones.
@@ -111,7 +112,7 @@ class ManagedServers(ResettableServers):
         """
         nodes = self._select_running_nodes(which)
         self._record("partition", nodes, failover, "" if clients else "but not its clients")
-        self._isolate(nodes, keeps_clients=not clients)
+        self._isolate(nodes, keeps_clients=not clients, failover=failover)
         self._on_nodes_lost(nodes, failover)
         for node in () if clients else nodes:
             self._execute([node], ["REHEARSE", "CUT", "BUS", *self._keeping_clients[node.number]])
@@ -260,16 +261,28 @@ class ManagedServers(ResettableServers):
             self._add_event(f"node {node.number} could not save its data: {error}")
         return True
 
-    def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool) -> None:
+    def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool, failover: bool) -> None:
         """Partition `nodes` from their clients and then, once their writes are replicated, from the other nodes.
 
-        With `keeps_clients`, the caller lets them serve their clients again.
+        With `keeps_clients`, the caller lets them serve their clients again. With `failover`, it promotes their replicas.
         """
         self._stop_serving(nodes)
         self._partitioned.update(node.number for node in nodes)
+        # If they were a majority, they could win elections, and `heal` would discard the writes of the other side.
+        separates = self._has_elections and (failover or not keeps_clients)
+        lost = {node: [other.id for other in self.nodes if other not in ([node] if separates else nodes)] for node in nodes}
+        self._cut_links(lost, announces=not keeps_clients)
         if keeps_clients:
-            lost = [member.id for member in self.nodes if member not in nodes]
-            self._keeping_clients |= {node.number: lost for node in nodes}
+            self._keeping_clients |= {node.number: ids for node, ids in lost.items()}
+
+    def _cut_links(self, lost: Mapping[NodeHandle, list[str]], *, announces: bool) -> None:
+        """Cut the bus between each node in `lost` and the nodes with those IDs. A standalone server has no bus."""
+        return
+
+    @property
+    def _has_elections(self) -> bool:
+        """Whether the nodes hold elections by themselves: for synchronous replication, or for automatic failover."""
+        return self._clustered and bool(self._require_launcher().details["has_elections"])
 
     def _stop_serving(self, nodes: list[NodeHandle]) -> None:
         """Stop `nodes` from serving clients, and wait until their reachable replicas have all their writes."""

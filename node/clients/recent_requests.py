@@ -40,7 +40,8 @@ class RecentRequests:
         """Start disabled. `redact` removes the passwords from a request."""
         self._commands, self._redact = commands, redact
         self.is_enabled = False
-        self._batches: deque[tuple[int, Sequence[Args], bytes]] = deque(maxlen=_BATCHES_MAX)
+        self._batches: deque[tuple[int, int, Sequence[Args], bytes]] = deque(maxlen=_BATCHES_MAX)
+        """The client's ID, the time, the requests and their replies."""
 
     def restart(self) -> None:
         """Forget all requests, and record from now on."""
@@ -59,14 +60,18 @@ class RecentRequests:
     def add_shortened(self, client: Client, time_ns: int, requests: Sequence[Args], replies: bytes) -> None:
         """Record `requests` and their concatenated `replies`, which the caller has cut to the limits."""
         if not (client.is_internal or client.is_replica):
-            self._batches.append((time_ns, requests, replies))
+            self._batches.append((client.id, time_ns, requests, replies))
 
     def describe(self) -> Iterator[tuple[int, bytes, bytes]]:
         """Yield the time, the request and the reply of each request, as one line of text each, without passwords.
 
-        The times of a batch differ by a nanosecond each, so that sorting keeps their order.
+        The times of a batch differ by a nanosecond each, so that sorting keeps their order. The handshakes of other nodes
+        are left out.
         """
-        for time_ns, requests, replies in self._batches:
+        nodes = {batch[0] for batch in self._batches if any(args[0].lower() == b"replconf" for args in batch[2])}
+        for client_id, time_ns, requests, replies in self._batches:
+            if client_id in nodes:
+                continue
             position: int | None = 0
             for offset, args in enumerate(requests):
                 reply, is_error = b"...", False

@@ -150,3 +150,13 @@ def test_lag_and_latency_apply_again_to_nodes_that_a_reset_did_not_restart(clust
             client.ping()
         cluster.reset()
     assert [node.pid for node in cluster.nodes] == pids
+
+
+def test_heal_keeps_the_writes_of_replicas_that_replaced_a_synchronous_majority():
+    with Cluster(sync=True) as cluster:
+        for count, clients in enumerate((True, False), 1):
+            cluster.partition("a", "b", "c", clients=clients)
+            promoted = cluster.node("a")
+            assert ask(promoted, "INCR", "a") == count
+            cluster.heal()
+            assert cluster.node("a") == promoted and ask(promoted, "GET", "a") == b"%d" % count

@@ -109,3 +109,10 @@ def test_client_pause_holds_up_neither_the_report_nor_a_fault(cluster):
     assert "(up): primary of slots 0-5460" in cluster.report()
     cluster.kill("a")
     assert cluster.node("a").number == 5
+
+
+def test_handshake_of_a_replica_is_not_listed_among_the_commands(cluster):
+    with cluster.get_client() as client:
+        client.set("a", 1)
+    cluster.restart("a")
+    assert list_commands(cluster) == ["node 2: SET a 1 -> OK", f"-- restart node 2 (127.0.0.1:{cluster.ports[2]})"]
