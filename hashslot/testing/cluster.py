@@ -109,6 +109,18 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """Forget what was true of the previous processes, and record the initial roles and slots."""
         super()._on_all_started()
         self._initial_layout = self._fetch_layout(self.nodes[0])
+        self._wait_for_in_sync_sets()
+
+    def _wait_for_in_sync_sets(self) -> None:
+        """Wait until synchronous replicas know that they are in their sets, if no node has a fault.
+
+        One that is promoted earlier loses its slots, and its writes, when the former primary returns.
+        """
+        if self._has_elections and all(self.describe_state(node) == "up" for node in self.nodes):
+            self._wait_until(
+                lambda: all(self._fetch_info(node, "replication").get("sync_state") != "catching-up" for node in self.nodes),
+                "a replica has not joined its in-sync set",
+            )
 
     def _try_partial_renewal(self) -> bool:
         """Restart the nodes that are down or have restarted, and the initial primaries of their shards and of changed ones.
@@ -303,6 +315,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._execute(nodes, ["REHEARSE", "AGREED"], self._build_cut_request("BUS"))
         self._wait_until(self._resolve_fenced_primaries, "a synchronous primary has not been confirmed")
         self._wait_for_replicas()
+        self._wait_for_in_sync_sets()
 
     def _resolve_fenced_primaries(self) -> bool:
         """Replace each synchronous primary that cannot prove that it has its data, or else make it serve what it has.

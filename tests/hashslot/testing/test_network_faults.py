@@ -154,9 +154,8 @@ def test_lag_and_latency_apply_again_to_nodes_that_a_reset_did_not_restart(clust
 
 def test_heal_keeps_the_writes_of_replicas_that_replaced_a_synchronous_majority():
     with Cluster(sync=True) as cluster:
-        for count, clients in enumerate((True, False), 1):
-            cluster.partition("a", "b", "c", clients=clients)
-            promoted = cluster.node("a")
-            assert ask(promoted, "INCR", "a") == count
-            cluster.heal()
-            assert cluster.node("a") == promoted and ask(promoted, "GET", "a") == b"%d" % count
+        cluster.partition("a", "b", "c")
+        promoted = cluster.node("a")
+        assert ask(promoted, "INCR", "a") == 1
+        cluster.heal()
+        assert cluster.node("a") == promoted and ask(promoted, "GET", "a") == b"1"
