@@ -141,6 +141,12 @@ def begin_handover(core: ClusterCore, now_ms: int) -> None:
     core.lease.handover_until_ms = now_ms + core.settings.node_timeout_ms // SUCCESSOR_WAIT_DIVISOR
 
 
+def end_handover_if_serving(core: ClusterCore) -> None:
+    """Stop holding clients once the winner of a manual failover serves. A later outage then gives them CLUSTERDOWN."""
+    if core.ok:
+        core.lease.handover_until_ms = 0
+
+
 def other_voters(core: ClusterCore) -> list[Member]:
     """Return the other primaries that own slots."""
     own = core.myself.id

@@ -251,6 +251,7 @@ class ClusterMachine(ClusterCore):
         if self.outbox.needs_state_update:
             self.outbox.needs_state_update, self.idle_until_ms = False, 0
             health.update_cluster_state(self, now_ms)
+            lease.end_handover_if_serving(self)
         if self.myself.is_replica:
             self.gossip.unmute(now_ms)
             primary_link.after_event(self, now_ms)

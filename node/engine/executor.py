@@ -558,9 +558,7 @@ class Executor:
             raise Postponed(args)
         if slow_path_flags & _EXPORTING and node.migrations.must_postpone(client, command, args):
             raise Postponed(args)
-        # The launcher must still be able to inspect a node that a test has paused.
-        may_pause = slow_path_flags & _PAUSED and (not client.is_controller or flags & (Flag.WRITE | Flag.MAY_REPLICATE))
-        if may_pause and node.pause.should_postpone(client, command, flags):
+        if slow_path_flags & _PAUSED and node.pause.should_postpone(client, command, flags):
             if node.pause.until_ms and not node.pause.admitted_client_id:
                 self._redirect_early(client, command, args, slow_path_flags)  # CLIENT PAUSE does not delay redirects.
             raise Postponed(args)

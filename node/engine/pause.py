@@ -114,8 +114,11 @@ class Pauses:
         """
         if client.is_primary or client.is_replica:
             return False
+        writes = bool(flags & (Flag.WRITE | Flag.MAY_REPLICATE))
+        if client.is_controller and not writes:  # The launcher must be able to inspect a node that a test has paused.
+            return False
         if self.admitted_client_id:
             return client.id != self.admitted_client_id
         if command.name in ("client|pause", "client|unpause", "replconf", "psync", "rehearse"):
             return False
-        return (self.until_ms > 0 and not self.only_writes) or bool(flags & (Flag.WRITE | Flag.MAY_REPLICATE))
+        return (self.until_ms > 0 and not self.only_writes) or writes

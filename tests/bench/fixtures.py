@@ -43,7 +43,7 @@ def measure_session_cpu_ms(fixtures: str, body: str, count: int) -> float:
         source = f"import pytest\n@pytest.mark.parametrize('n', range({count}))\ndef test(n, {fixtures}):\n    {body}\n"
         (Path(directory) / "test_cost.py").write_text(source)
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
-        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:asyncio"]
         subprocess.run(command, cwd=directory, check=True, stdout=subprocess.DEVNULL)
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1000

@@ -101,11 +101,21 @@ def test_winner_of_a_manual_failover_holds_clients_until_it_serves(shard: Shard)
 
 
 def test_winner_of_a_manual_failover_holds_no_client_once_it_has_been_reset(shard: Shard) -> None:
+    winner = shard.replica.cluster
+    with patch.object(sync_epochs, "_may_open_round", return_value=False):
+        shard.fail_over(shard.replica)
+        shard.world.run_until(lambda: winner.myself.is_primary, TIMEOUT_MS)
+    assert winner.serves_until_ms == 0
+    winner.operations.reset(hard=False, has_keys=False, now_ms=shard.world.now_ms)
+    assert not winner.ok and winner.serves_until_ms is None
+
+
+def test_winner_of_a_manual_failover_holds_no_client_when_another_shard_fails(shard: Shard) -> None:
     shard.fail_over(shard.replica)
     shard.world.run_until(lambda: is_active(shard.replica), TIMEOUT_MS)
     winner = shard.replica.cluster
-    assert winner.lease.handover_until_ms
-    winner.operations.reset(hard=False, has_keys=False, now_ms=shard.world.now_ms)
+    other = next(owner for owner in winner.slotmap.owners() if owner != winner.myself.id)
+    winner.operations.inject_failures({other}, shard.world.now_ms)
     assert not winner.ok and winner.serves_until_ms is None
 
 
