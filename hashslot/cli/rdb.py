@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import io
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
 import click
 
+from hashslot.cli.input_file import STANDARD_INPUT, InputFile, UnreadableFileError
 from hashslot.cli.output import format_table
 from hashslot.cli.rdb_json import key_to_json
 from hashslot.cli.rdb_summary import RdbSummary
@@ -19,9 +19,7 @@ from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord, RdbRecord
 
-_CHUNK_BYTES = 256 * 1024
 _KEY_SHOWN_MAX = 60
-_STANDARD_INPUT = "-"
 
 
 class UnreadableRdbFileError(Exception):
@@ -31,58 +29,9 @@ class UnreadableRdbFileError(Exception):
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
-class _CountingReader(io.RawIOBase):
-    """Wraps a binary file and counts the bytes read from it, for the progress bar."""
-
-    def __init__(self, file: IO[bytes]) -> None:
-        """Wrap `file` so that the bytes read from it are counted in `bytes_read`."""
-        self._file = file
-        self.bytes_read = 0
-
-    def readable(self) -> bool:
-        """Return True, because this stream supports reading."""
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        """Read from the wrapped file into `buffer`, add the byte count to `bytes_read`, and return that count."""
-        data = self._file.read(len(buffer))
-        buffer[: len(data)] = data
-        self.bytes_read += len(data)
-        return len(data)
-
-
-def _open_decompressed(file: io.BufferedReader[_CountingReader]) -> tuple[io.BufferedIOBase, str]:
-    """Return a decompressed stream of `file` and the compression format ("" for none), detected from its first bytes.
-
-    Raises: UnreadableRdbFileError for zstd and lz4, which are not supported.
-    """
-    head = file.peek(6)[:6]
-    if head.startswith(b"\x1f\x8b"):
-        import gzip
-
-        return gzip.GzipFile(fileobj=file), "gzip"
-    if head.startswith(b"BZh"):
-        import bz2
-
-        return bz2.BZ2File(file), "bzip2"
-    if head == b"\xfd7zXZ\0":
-        import lzma
-
-        return lzma.LZMAFile(file), "xz"
-    for program, magic in (("zstd", b"\x28\xb5\x2f\xfd"), ("lz4", b"\x04\x22\x4d\x18")):
-        if head.startswith(magic):
-            raise UnreadableRdbFileError(
-                f"{program} compression is not supported. Use `{program} -dc FILE | hashslot rdb check -`"
-            )
-    return file, ""
-
-
 @contextmanager
-def _show_progress(name: str, size: int | None, source: _CountingReader) -> Iterator[Any]:
-    """Show a progress bar labelled `name` for reading a file of `size` bytes, if stderr is a terminal.
-
-    Yields a callback that moves the bar to `source.bytes_read`. `size` is None if it is unknown.
-    """
+def _show_progress(name: str, file: InputFile) -> Iterator[Callable[[], None]]:
+    """Show a progress bar labelled `name` for reading `file`, if stderr is a terminal. Yield the callback that moves it."""
     if not sys.stderr.isatty():
         yield lambda: None
         return
@@ -91,13 +40,13 @@ def _show_progress(name: str, size: int | None, source: _CountingReader) -> Iter
 
     columns = TextColumn("{task.description}", markup=False), BarColumn(), DownloadColumn(), TimeRemainingColumn()
     with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task(name, total=size)
-        yield lambda: bar.update(task, completed=source.bytes_read)
+        task = bar.add_task(name, total=None)
+        yield lambda: bar.update(task, total=file.size or None, completed=file.bytes_read)
 
 
 def _format_path(path: Path) -> str:
     """Return the name of `path` for messages: "standard input" for `-`."""
-    return "standard input" if str(path) == _STANDARD_INPUT else click.format_filename(path)
+    return "standard input" if str(path) == STANDARD_INPUT else click.format_filename(path)
 
 
 def read_records(path: Path) -> Iterator[RdbRecord]:
@@ -105,44 +54,21 @@ def read_records(path: Path) -> Iterator[RdbRecord]:
 
     Raises: UnreadableRdbFileError if the file is corrupt or cannot be read.
     """
-    name, reader, compression = _format_path(path), RdbReader(), ""
-    is_stdin = str(path) == _STANDARD_INPUT
+    name, file, reader = _format_path(path), InputFile(str(path)), RdbReader()
     try:
-        with ExitStack() as exit_stack:
-            file = exit_stack.enter_context(
-                io.BufferedReader(_CountingReader(sys.stdin.buffer if is_stdin else path.open("rb")))
-            )
-            update_progress = exit_stack.enter_context(
-                _show_progress(name, None if is_stdin else path.stat().st_size, file.raw)
-            )
-            data, compression = _open_decompressed(file)
-            while not reader.finished and (chunk := data.read(_CHUNK_BYTES)):
-                yield from reader.feed(chunk)
+        with _show_progress(name, file) as update_progress:
+            blocks = file.read_blocks()
+            while not reader.finished and (block := next(blocks, b"")):
+                yield from reader.feed(block)
                 update_progress()
         reader.close()
     except RdbError as error:
         position = f" at byte {error.offset}" if error.offset is not None else ""
-        raise UnreadableRdbFileError(
-            f"{name} is corrupt{position}{f' of the decompressed {compression} data' if compression else ''}: {error.reason}"
-        ) from error
-    except UnreadableRdbFileError as error:
-        raise UnreadableRdbFileError(f"{name} cannot be read: {error}") from error
-    except (OSError, EOFError, ValueError) as error:
-        raise _make_read_error(name, compression, reader, error) from error
-    except Exception as error:
-        if type(error).__module__ in ("zlib", "lzma", "_lzma"):
-            raise _make_read_error(name, compression, reader, error) from error
-        raise
-
-
-def _make_read_error(name: str, compression: str, reader: RdbReader, error: Exception) -> UnreadableRdbFileError:
-    """Return the exception to raise when reading or decompressing the RDB file `name` has failed with `error`.
-
-    The message gives the `compression` format ("" for none) and the byte offset that `reader` had reached.
-    """
-    problem = f"{compression} decompression failed" if compression else "reading failed"
-    reason = getattr(error, "strerror", None) or str(error)
-    return UnreadableRdbFileError(f"{name}: {problem} after byte {reader.offset} of the RDB data: {reason}")
+        position += f" of the decompressed {file.compression} data" if file.compression else ""
+        raise UnreadableRdbFileError(f"{name} is corrupt{position}: {error.reason}") from error
+    except (UnreadableFileError, ValueError) as error:
+        step = f"{file.compression} decompression" if file.compression else "reading"
+        raise UnreadableRdbFileError(f"{name}: {step} failed after byte {reader.offset} of the RDB data: {error}") from error
 
 
 # Commands -------------------------------------------------------------------------------------------------------------

@@ -22,6 +22,7 @@ from itertools import accumulate, islice
 from random import Random
 from typing import Any
 
+from hashslot.cli.input_file import STANDARD_INPUT
 from hashslot.client.asynchronous import AsyncConnection, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError, Request, parse_redirection
@@ -29,7 +30,6 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.records import FunctionRecord
-from hashslot.plan.files import STANDARD_INPUT
 from hashslot.plan.operations import LoggedOperation, group_operations
 from hashslot.plan.problems import DATABASE, uses_other_database
 from hashslot.plan.records import KeyCount, LoggedRequest, PlanError, SourceRecord, StoredKey

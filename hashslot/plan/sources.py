@@ -19,10 +19,11 @@ from pathlib import Path
 
 from hashslot.admin.options import AUTH_VARIABLES
 from hashslot.cli.aof import list_aof_files
+from hashslot.cli.input_file import STANDARD_INPUT
 from hashslot.client.options import ConnectOptions
 from hashslot.node.aof.file_format import CorruptAofError
 from hashslot.plan.data_files import convert_to_stored_keys, parse_aof, parse_rdb_and_aof
-from hashslot.plan.files import STANDARD_INPUT, convert_to_utf8, read_blocks, split_lines
+from hashslot.plan.files import convert_to_utf8, read_blocks, split_lines
 from hashslot.plan.key_list import detect_key_list, parse_key_list
 from hashslot.plan.live import parse_server_address, read_server
 from hashslot.plan.monitor_log import is_monitor_log, parse_monitor_log

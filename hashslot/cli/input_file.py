@@ -1,0 +1,96 @@
+"""Stream a file or standard input, and decompress it if its first bytes call for that. Performs I/O: reads files."""
+
+from __future__ import annotations
+
+import io
+import os
+import sys
+import zlib
+from collections.abc import Iterator
+from contextlib import nullcontext
+from importlib import import_module
+from typing import IO, Any
+
+STANDARD_INPUT = "-"
+BLOCK_BYTES = 1 << 18
+_HEAD_BYTES = 8
+_COMPRESSIONS = {
+    "gzip": ((b"\x1f\x8b",), "gzip"),
+    "bzip2": (tuple(b"BZh%d1AY" % level for level in range(1, 10)), "bz2"),
+    "xz": ((b"\xfd7zXZ\0",), "lzma"),
+}
+"""Each supported compression -> the bytes with which its files may start, and the module that reads them."""
+_UNPACKERS = {b"\x28\xb5\x2f\xfd": "zstd -dc", b"\x04\x22\x4d\x18": "lz4 -dc", b"PK\x03\x04": "unzip -p"}
+"""The first bytes of a file with any other compression -> the command that unpacks it."""
+
+
+class UnreadableFileError(Exception):
+    """A file cannot be read or decompressed. The message gives the reason, but not the file's name."""
+
+
+class _PeekedFile(io.RawIOBase):
+    """A file or pipe whose first bytes, `head`, can be seen before it is read."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        """Read the first bytes of `file`."""
+        self._file = file
+        self.head = self._unread = file.read(_HEAD_BYTES)
+        self.bytes_read = 0
+
+    def readinto(self, buffer: Any) -> int:
+        """Fill `buffer` as far as the file has data, and return the number of bytes."""
+        data, self._unread = self._unread[: len(buffer)], self._unread[len(buffer) :]
+        data += self._file.read(len(buffer) - len(data))
+        buffer[: len(data)] = data
+        self.bytes_read += len(data)
+        return len(data)
+
+
+class InputFile:
+    """A file that may be compressed. Its attributes are set as it is read.
+
+    Attributes:
+        compression: "gzip", "bzip2", "xz" or "".
+        size: Its bytes before decompression, or 0 if that is unknown.
+        bytes_read: How many of those have been read.
+    """
+
+    def __init__(self, name: str) -> None:
+        """Prepare to read the file `name`, or `STANDARD_INPUT`."""
+        self._name = name
+        self.compression = ""
+        self.size = self.bytes_read = 0
+
+    def read_blocks(self) -> Iterator[bytes]:
+        """Yield the decompressed contents in blocks of `BLOCK_BYTES`.
+
+        Raises: UnreadableFileError if the file cannot be read or decompressed.
+        """
+        is_standard_input = self._name == STANDARD_INPUT
+        try:
+            with nullcontext(sys.stdin.buffer) if is_standard_input else open(self._name, "rb") as file:
+                self.size = 0 if is_standard_input else os.fstat(file.fileno()).st_size
+                raw = _PeekedFile(file)
+                with self._decompress(raw) as data:
+                    while block := data.read(BLOCK_BYTES):
+                        self.bytes_read = raw.bytes_read
+                        yield block
+        except Exception as error:
+            # Python may lack lzma, so it is imported only for a file that needs it.
+            if isinstance(error, OSError | EOFError | zlib.error) or type(error).__name__ == "LZMAError":
+                raise UnreadableFileError(getattr(error, "strerror", None) or str(error)) from None
+            raise
+
+    def _decompress(self, raw: _PeekedFile) -> Any:
+        """Return a stream of the decompressed contents of `raw`.
+
+        Raises: UnreadableFileError if its compression is not supported.
+        """
+        for compression, (starts, module) in _COMPRESSIONS.items():
+            if raw.head.startswith(starts):
+                self.compression = compression
+                return import_module(module).open(raw)
+        for start, command in _UNPACKERS.items():
+            if raw.head.startswith(start):
+                raise UnreadableFileError(f"its compression is not supported. Unpack it first, with `{command}`.")
+        return raw
