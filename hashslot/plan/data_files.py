@@ -6,7 +6,8 @@ from collections.abc import Generator, Iterable, Iterator
 from itertools import chain
 
 from hashslot.node.engine.errors import ProtocolError
-from hashslot.node.engine.value_size import estimate_value_size
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.memory.sizes import estimate_key_size
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord
@@ -22,17 +23,17 @@ _AOF_CLIENT = b"aof"
 def parse_rdb(blocks: Iterator[bytes]) -> Generator[StoredKey | FunctionRecord, None, bytes]:
     """Yield the keys and function libraries of the RDB data in `blocks`, and return the rest of its last block.
 
-    A key's TTL is the one that it had when the file was written. Its memory is estimated from its value, because the
-    file compresses it.
+    A key's TTL is the one that it had when the file was written. Its memory is what a hashslot node would need.
 
     Raises: PlanError if the data is corrupt.
     """
+    database = Database(0, clustered=False)  # First, so that the reader builds values with the engine's own tables.
     reader, written_ms = RdbReader(relaxed=True), None
     try:
         while not reader.finished and (block := next(blocks, b"")):
             for record in reader.feed(block):
                 if type(record) is KeyRecord:
-                    memory = _KEY_OVERHEAD_BYTES + len(record.key) + estimate_value_size(record.value)
+                    memory = _measure_key(database, record)
                     ttl_ms = None if record.expire_ms is None or written_ms is None else record.expire_ms - written_ms
                     yield StoredKey(record.db, record.key, memory, record.value, ttl_ms)
                 elif type(record) is FunctionRecord:
@@ -43,6 +44,15 @@ def parse_rdb(blocks: Iterator[bytes]) -> Generator[StoredKey | FunctionRecord, 
     except RdbError as error:
         raise PlanError(f"its RDB data is corrupt: {error}") from None
     return reader.leftover
+
+
+def _measure_key(database: Database, record: KeyRecord) -> int:
+    """Return the MEMORY USAGE of `record`, which is stored in the empty `database` for a moment."""
+    keys = database.get_mapping(record.key)
+    keys[record.key] = record.value
+    memory = estimate_key_size(database, record.key)
+    del keys[record.key]
+    return memory
 
 
 def parse_aof(blocks: Iterable[bytes], notes: list[str]) -> Iterator[LoggedRequest]:

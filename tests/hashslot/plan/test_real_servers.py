@@ -5,6 +5,8 @@ from __future__ import annotations
 import gzip
 import itertools
 import json
+import subprocess
+import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -64,6 +66,20 @@ def test_log_and_rdb_file_give_problems_load_and_memory(kind: str, tmp_path: Pat
         **{("database", command): 1 for command in ("SELECT", "SET", "")},
     }
     assert report.distinct_keys == 6 and report.large_keys[0].memory == pytest.approx(memory, rel=0.2)
+
+
+def test_memory_of_the_keys_in_an_rdb_file_is_that_of_a_node(tmp_path: Path) -> None:
+    members = {f"member:{number}": number for number in range(3000)}
+    with start("hashslot", tmp_path) as server:
+        server.client.set("string", "x" * 20)
+        server.client.pipeline(transaction=False).hset("hash", mapping=members).sadd("set", *members).zadd(
+            "zset", members
+        ).save().execute()
+        expected = {name: server.client.memory_usage(name) for name in ("hash", "set", "zset", "string")}
+    # A new process, in which no node has set up the engine.
+    command = [sys.executable, "-m", "hashslot", "plan", "--json", "--shards", "1", server.directory / "dump.rdb"]
+    report = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+    assert {key["name"]: key["memory"] for key in report["large_keys"]} == pytest.approx(expected, rel=0.1)
 
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
