@@ -22,6 +22,7 @@ from hashslot.plan.records import (
     SourceRecord,
     StoredKey,
 )
+from hashslot.plan.script_flags import NoClusterScripts
 
 SCRIPT_COMMANDS = frozenset(("eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"))
 _TRANSACTION_COMMANDS = frozenset(("multi", "exec", "discard", "reset", "watch", "unwatch"))
@@ -39,6 +40,7 @@ class LoggedOperation(Struct, gc=False):
         keys: The keys that the client has named, by which a cluster routes it.
         parts: The commands of a transaction, or those that a script ran.
         watched: The keys that the client watched for a transaction.
+        is_no_cluster: Whether it runs a script that has the flag `no-cluster`.
     """
 
     request: LoggedRequest
@@ -47,6 +49,7 @@ class LoggedOperation(Struct, gc=False):
     keys: list[bytes]
     parts: list[LoggedOperation] | None = None
     watched: Sequence[bytes] = ()
+    is_no_cluster: bool = False
 
     @property
     def request_count(self) -> int:
@@ -94,27 +97,25 @@ def group_operations(
     Raises: PlanError if a request lacks the arguments that hold its keys.
     """
     commands: dict[bytes, Command] | None = None
-    transactions = _Transactions()
+    transactions, no_cluster = _Transactions(), NoClusterScripts()
     script: LoggedOperation | None = None  # The last request, if it ran a script.
     is_script_pending = False
     for record in records:
         if not isinstance(record, LoggedRequest):
+            if isinstance(record, FunctionRecord):
+                no_cluster.add_library(record.code)
             yield record
             continue
         commands = commands or _get_command_table().spellings
         args = record.args
         command = commands.get(args[0]) or find_command(args)
-        if command is None:
-            operation = LoggedOperation(record, None, "", [])
-        elif 0 < (index := command.key_index) < len(args):
+        if command is not None and 0 < (index := command.key_index) < len(args):
             operation = LoggedOperation(record, command, command.name, [args[index]])
             if script is None and not transactions.open:  # The most common case.
                 yield operation
                 continue
-        elif index and len(args) < command.min_args:
-            raise PlanError(f"line {record.line:,} has too few arguments for {command.name.upper()}, so no server ran it.")
         else:
-            operation = LoggedOperation(record, command, command.name, command.get_keys(args) if index else [])
+            operation = _create_operation(record, command, no_cluster)
         if script is not None:
             if record.client == SCRIPT_CLIENT:
                 assert script.parts is not None
@@ -133,6 +134,26 @@ def group_operations(
     if script is not None and is_script_pending:
         yield script
     yield from transactions.open.values()
+
+
+def _create_operation(request: LoggedRequest, command: Command | None, no_cluster: NoClusterScripts) -> LoggedOperation:
+    """Return the operation of `request`, which runs `command`. Add any script that it loads to `no_cluster`.
+
+    Raises: PlanError if it lacks the arguments that hold its keys.
+    """
+    if command is None:
+        return LoggedOperation(request, None, "", [])
+    name, args = command.name, request.args
+    if not command.key_index:
+        if name == "script|load":
+            no_cluster.add_script(args[-1])
+        elif name == "function|load":
+            no_cluster.add_library(args[-1])
+        return LoggedOperation(request, command, name, [])
+    if len(args) < command.min_args:
+        raise PlanError(f"line {request.line:,} has too few arguments for {name.upper()}, so no server ran it.")
+    is_no_cluster = name in SCRIPT_COMMANDS and no_cluster.is_run_by(name, args[1])
+    return LoggedOperation(request, command, name, command.get_keys(args), is_no_cluster=is_no_cluster)
 
 
 class _Transactions:

@@ -14,6 +14,7 @@ UNDECLARED_KEYS = "undeclared-keys"
 WATCH = "watch"
 DATABASE = "database"
 SINGLE_NODE = "single-node"
+NO_CLUSTER = "no-cluster"
 UNDECLARED_IN_SLOT = "undeclared-in-slot"
 UNKNOWN_COMMAND = "unknown-command"
 
@@ -47,6 +48,10 @@ KINDS = {
         "Commands that would reach only one node",
         "Send {commands} to every primary, and combine the replies.",
     ),
+    NO_CLUSTER: ProblemKind(
+        "Scripts with the flag no-cluster, which a cluster refuses to run",
+        "Make those scripts use the keys of only one slot, and remove their flag no-cluster.",
+    ),
     UNDECLARED_IN_SLOT: ProblemKind(
         "Scripts that use undeclared keys in their own slot, which is safe except while that slot moves", "", True
     ),
@@ -77,6 +82,8 @@ def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Call
                 found.setdefault(SINGLE_NODE, (SINGLE_NODE, command, ()))
         elif command.name in ("sort", "sort_ro") and _sorts_by_other_slots(command, find_slot):
             found.setdefault(CROSS_SLOT, (CROSS_SLOT, command, [*command.keys, *_find_sort_patterns(command)]))
+        if command.is_no_cluster:
+            found.setdefault(NO_CLUSTER, (NO_CLUSTER, command, command.keys))
         if (command.request.database or command.name in _DATABASE_COMMANDS) and uses_other_database(command):
             found.setdefault(DATABASE, (DATABASE, operation, used))
     return list(found.values())

@@ -16,7 +16,7 @@ from hashslot.client.replies import NodeReplyError, Request
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.registry import Flag
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation
-from hashslot.plan.problems import CROSS_SLOT, UNDECLARED_KEYS, is_for_whole_database
+from hashslot.plan.problems import CROSS_SLOT, NO_CLUSTER, UNDECLARED_KEYS, is_for_whole_database
 from hashslot.plan.tags import TagRules
 
 REDIRECT, RETRY = "redirect", "retry"
@@ -28,6 +28,7 @@ _REJECTIONS = {
     "option of SORT denied in Cluster mode": CROSS_SLOT,
     "non local key": UNDECLARED_KEYS,
     "hash to the same slot": UNDECLARED_KEYS,
+    "'no-cluster' flag": NO_CLUSTER,
 }
 """Part of an error of Redis, Valkey or hashslot -> the kind of problem. The first match is used."""
 _STAND_IN_SCRIPT = b"""
@@ -125,10 +126,12 @@ class RequestBuilder:
     def _build_script_call(self, script: LoggedOperation, setup: list[tuple[bytes, ...]]) -> Request:
         """Return the request that runs `script`, and add what a node must load for it to `setup`.
 
-        If its source is unknown, or it makes up key names that the tags change, a stand-in runs its logged commands.
+        A stand-in runs its logged commands instead if its source is unknown, if it makes up key names that the tags
+        change, or if it runs a command such as FLUSHALL.
         """
         args, calls = self._rename_keys(script), script.parts or ()
-        if all(key in script.keys or self._tags.rename(key) == key for call in calls for key in call.keys):
+        keeps_its_keys = all(key in script.keys or self._tags.rename(key) == key for call in calls for key in call.keys)
+        if keeps_its_keys and not any(map(_is_administrative, calls)):
             if script.name in ("eval", "eval_ro"):
                 return args
             if script.name.startswith("evalsha") and (source := self._scripts.get(args[1].lower())):
@@ -143,14 +146,21 @@ class RequestBuilder:
         return [b"EVALSHA", self._stand_in_sha, len(script.keys), *map(self._tags.rename, script.keys), *packed]
 
 
+def _is_administrative(operation: LoggedOperation) -> bool:
+    """Return whether the command `operation` manages the server, writes all keys as FLUSHALL does, or is `_NEVER_SENT`."""
+    if (command := operation.command) is None:
+        return False
+    writes_all_keys = is_for_whole_database(command) and command.flags & Flag.WRITE
+    return bool(writes_all_keys or command.flags & Flag.ADMIN or operation.name in _NEVER_SENT)
+
+
 def _is_replayed(operation: LoggedOperation) -> bool:
-    """Return whether a replay sends the command `operation`: it uses data, and is not administrative like FLUSHALL."""
-    command = operation.command
-    if command is None or command.flags & Flag.ADMIN or operation.name in _NEVER_SENT:
+    """Return whether a replay sends the command `operation`: it uses data, and is not administrative."""
+    if operation.command is None or _is_administrative(operation):
         return False
     if operation.keys or operation.name == "publish" or operation.name in SCRIPT_COMMANDS:
         return True
-    return is_for_whole_database(command) and not command.flags & Flag.WRITE
+    return is_for_whole_database(operation.command)
 
 
 def classify_replies(unit: ReplayUnit, replies: Sequence[Any]) -> tuple[str, NodeReplyError | None]:

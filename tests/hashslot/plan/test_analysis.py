@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from hashlib import sha1
 from pathlib import Path
 from random import Random
 
@@ -17,6 +18,13 @@ from hashslot.plan.sources import WorkloadSource
 from hashslot.plan.tags import TagRules
 from hashslot.plan.workload import WorkloadTotals
 from tests.hashslot.plan.logs import write_log
+
+FLAGGED = "#!lua flags=no-writes,no-cluster\nreturn 1"
+FLAGGED_SHA = sha1(FLAGGED.encode()).hexdigest()
+LIBRARY = """#!lua name=mine
+redis.register_function("plain", function() return 1 end)
+redis.register_function{flags = {"no-writes", "no-cluster"}, callback = function() return 1 end, function_name = "flagged"}
+"""
 
 
 def checkout(user: object) -> list[str]:
@@ -56,6 +64,10 @@ def draw_zipf_keys(count: int, distinct: int) -> list[str]:
         (["[1 x:1] MGET a b"], ["cross-slot", "database"]),
         (["KEYS *", "SCAN 0", "FLUSHALL", "FLUSHDB", "DBSIZE", "RANDOMKEY", "PSUBSCRIBE __key*"], ["single-node"] * 7),
         (["EVAL s 0", "[0 lua] KEYS *"], ["single-node"]),
+        ([f"EVAL '{FLAGGED}' 1 a", f"EVALSHA_RO {FLAGGED_SHA.upper()} 0", "EVALSHA other 0"], ["no-cluster"] * 2),
+        ([f"SCRIPT LOAD '{FLAGGED}'", "MULTI", f"EVALSHA {FLAGGED_SHA} 1 a", "EXEC"], ["no-cluster"]),
+        (["EVAL '#!lua flags=no-writes\n--no-cluster' 0", "EVAL '#!js flags=no-cluster\n' 0"], []),
+        ([f"FUNCTION LOAD '{LIBRARY}'", "FCALL plain 1 a", "FCALL flagged 1 a"], ["no-cluster", "single-node"]),
     ],
 )
 def test_each_operation_counts_once_for_its_problem(tmp_path: Path, requests: list[str], kinds: list[str]) -> None:

@@ -152,3 +152,14 @@ def test_file_that_cannot_be_replayed_is_refused(tmp_path: Path) -> None:
         LogReplay("127.0.0.1:1", [])
     with pytest.raises(PlanError, match="no requests"):
         LogReplay(write_log(tmp_path), [])
+
+
+def test_script_with_the_flag_no_cluster_is_counted_as_rejected(cluster: ProcessCluster, tmp_path: Path) -> None:
+    log = write_log(tmp_path, f"EVAL '#!lua flags=no-cluster\nreturn 1' 1 {NEAR}")
+    assert replay(cluster, log).rejected == {"no-cluster": 1}
+
+
+def test_flushall_in_a_script_is_skipped_too(cluster: ProcessCluster, client: Any, tmp_path: Path) -> None:
+    script = 'redis.call("flushall"); redis.call("incr", KEYS[1])'
+    log = write_log(tmp_path, f"SET {NEAR} 5", f"EVAL '{script}' 1 {NEAR}", "[0 lua] flushall", f"[0 lua] incr {NEAR}")
+    assert replay(cluster, log).served == 2 and client.get(NEAR) == b"6"
