@@ -31,9 +31,19 @@ _ANY_NUMBER = rb'"?[-+]?\d[\d., \x27\xc2\xa0\xe2\x80\xaf]{0,24}(?:[eE][-+]\d+)?"
 """A number as any program may write it. Only plain ones are accepted, but the others must not be taken for keys."""
 _CONTROL_BYTES = bytes(set(range(32)) - set(b"\t"))
 _USE_HEADER = "If each line is a key, add a first line that says: key"
+_TOTAL_LABELS = (b"total", b"totals", b"grand total", b"sum")
 
 _LineParser = Callable[[bytes], Sequence[KeyCount | StoredKey]]
 """Returns the records on a line. Raises ValueError, with what it expected, if the line has another form."""
+
+
+class AmbiguousKeysError(PlanError):
+    """Each line may be one key, but there is a `doubt`, which names a line."""
+
+    def __init__(self, doubt: str, remedy: str = "") -> None:
+        """Create the error. `remedy` says what to do if the lines are not keys."""
+        super().__init__("\n".join(filter(None, [doubt, remedy, _USE_HEADER])))
+        self.doubt = doubt
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +58,7 @@ class KeyListForm:
 def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     """Return the form of the key list whose first lines are `sample`. At least one is not blank.
 
-    Raises: PlanError if they look like something else, or are ambiguous.
+    Raises: PlanError if they look like something else, or AmbiguousKeysError if they may still be keys.
     """
     lines = [line for line in sample if line.strip()]
     if form := _detect_header(lines):
@@ -57,8 +67,10 @@ def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     text = b"".join(lines)
     if len(text) > 64 and len(text.translate(None, _CONTROL_BYTES)) < 0.95 * len(text):
         raise PlanError(f"{first} is binary data of no known format. List binary keys with `redis-cli --no-raw --scan`.")
-    if _holds_for_most(lines, lambda line: b" " in line and find_command(line.replace(b'"', b"").split() or [b""])):
-        raise PlanError(f"{first} is a command without MONITOR's time and client. Record with `redis-cli monitor > FILE`.")
+    if _holds_for_most(lines, _is_command):
+        raise PlanError(
+            f"{first} is a command without MONITOR's time and client. Record with `redis-cli monitor > FILE`.\n{_USE_HEADER}"
+        )
     for delimiter in _DELIMITERS:
         ends_in_number = re.compile(rb"\S *%b *%b[\s,;]*$" % (re.escape(delimiter.encode()), _ANY_NUMBER))
         if _holds_for_most(lines, ends_in_number.search):
@@ -66,28 +78,41 @@ def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     if _holds_for_most(lines, _QUOTED.fullmatch):
         return KeyListForm("key list", _parse_quoted)
     if _holds_for_most(lines, lambda line: len(line.split()) > 3):
-        raise PlanError(f"{first} is neither a line of MONITOR nor a key: {format_key(lines[0], 40)}\n{_USE_HEADER}")
+        raise AmbiguousKeysError(f"{first} is neither a line of MONITOR nor a typical key: {format_key(lines[0], 40)}")
     if _holds_for_most(lines, _COUNT_FIRST.fullmatch):
         return KeyListForm("key list with counts", _parse_count_first)
     if _holds_for_most(lines, re.compile(rb"\t|^\d+[,;]|[,;]\d+[,;]").search):
-        raise PlanError(f"{first} starts a table without a header. Add one, such as: key,count\n{_USE_HEADER}")
-    return KeyListForm("key list", _parse_bare)
+        raise AmbiguousKeysError(f"{first} may start a table without a header", "For a table, add one such as key,count.")
+    is_padded = _holds_for_most(lines, lambda line: line.endswith(b" "))
+    return KeyListForm("key list", lambda line: _parse_bare(line.rstrip())) if is_padded else BARE_KEYS
 
 
 def parse_key_list(lines: Iterable[bytes], form: KeyListForm) -> Iterator[KeyCount | StoredKey]:
-    """Yield the records on `lines`, skipping blank lines and the header.
+    """Yield the records on `lines`, skipping blank lines, the header, and a row such as "Total" with the sum of the others.
 
     Raises: PlanError if a line does not have the `form`.
     """
-    header = form.header
+    header, total = form.header, 0
     for number, line in enumerate(lines, 1):
         if line == header:
             header = header if form.parse is not _parse_bare else None  # Tables that were joined repeat their header.
-        elif line.strip():
-            try:
-                yield from form.parse(line)
-            except (ValueError, csv.Error) as error:
-                raise PlanError(f"line {number:,} does not fit a {form.description}: {format_key(line)}\n{error}") from None
+            continue
+        try:
+            records = form.parse(line) if line.strip() else ()
+        except (ValueError, csv.Error) as error:
+            raise PlanError(f"line {number:,} does not fit a {form.description}: {format_key(line)}\n{error}") from None
+        if records:
+            amount = records[0].requests if isinstance(records[0], KeyCount) else records[0].memory
+            if not (amount == total > 1 and records[0].key.lower().rstrip(b":") in _TOTAL_LABELS):
+                total += amount
+                yield from records
+
+
+def _is_command(line: bytes) -> bool:
+    """Return whether `line` is a command with arguments. "GET /index.html" is not, because caches have such keys."""
+    if b" " not in line or line.startswith((b"GET /", b"GET http")):
+        return False
+    return find_command(line.replace(b'"', b"").split() or [b""]) is not None
 
 
 def _holds_for_most(lines: Sequence[bytes], test: Callable[[bytes], object]) -> bool:
@@ -118,13 +143,19 @@ def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
 def _detect_counts(lines: Sequence[bytes], delimiter: str, first: str) -> KeyListForm:
     """Return the form of `lines`, most of which end in `delimiter` and a number. `first` names the first of them.
 
-    Raises: PlanError if the numbers may as well be part of the keys.
+    Raises: AmbiguousKeysError if the numbers may as well be part of the keys.
     """
-    keys = [line.rpartition(delimiter.encode())[0] for line in lines]
-    if delimiter in " |" and len(set(keys)) < len(keys):
-        raise PlanError(f"{first} may be a key, or a key and its count. For counts, write key,count. {_USE_HEADER}")
-    has_header = lines[0].decode("latin-1").rpartition(delimiter)[2].strip(' "').lower() in _COUNT_COLUMNS
-    return KeyListForm("key list with counts", _Columns(delimiter, 2, 0, 1, None).parse, lines[0] if has_header else None)
+    columns = _Columns(delimiter, 2, 0, 1, None)
+    if lines[0].decode("latin-1").rpartition(delimiter)[2].strip(' "').lower() in _COUNT_COLUMNS:
+        return KeyListForm("key list with counts", columns.parse, lines[0])
+    if not columns.can_parse(lines[0]) and not _holds_for_most(lines, columns.can_parse):
+        doubt = f"{first} does not fit a key list with counts, but ends in a number: {format_key(lines[0])}"
+        raise AmbiguousKeysError(doubt, "For counts, write two columns and whole numbers without separators.")
+    keys = {line.rpartition(delimiter.encode())[0] for line in lines}
+    if delimiter == "|" or len(keys) < len(lines):
+        remedy = f"For counts, add a first line that says: key{delimiter}count"
+        raise AmbiguousKeysError(f"{first} may be a key, or a key and its count", remedy)
+    return KeyListForm("key list with counts", columns.parse)
 
 
 def _parse_bare(line: bytes) -> list[KeyCount]:
@@ -132,6 +163,10 @@ def _parse_bare(line: bytes) -> list[KeyCount]:
     if b'] "' in line and is_monitor_log([line]):
         raise ValueError("It is a line of MONITOR. Give the log as a source of its own.")
     return [KeyCount(line, 1)]
+
+
+BARE_KEYS = KeyListForm("key list", _parse_bare)
+"""The form in which each line is one key, exactly as it stands."""
 
 
 def _parse_quoted(line: bytes) -> list[KeyCount]:
@@ -144,7 +179,7 @@ def _parse_quoted(line: bytes) -> list[KeyCount]:
 
 def _parse_count_first(line: bytes) -> list[KeyCount]:
     """Return the key and its count on a `line` of `uniq -c`."""
-    if (match := _COUNT_FIRST.fullmatch(line)) is None:
+    if (match := _COUNT_FIRST.fullmatch(line.rstrip())) is None:
         raise ValueError(f"Expected a count and a key, as on the other lines. {_USE_HEADER}")
     key = _parse_quoted(match[2])[0].key if _QUOTED.fullmatch(match[2]) else match[2]
     return [KeyCount(key, int(match[1]))]
@@ -159,6 +194,14 @@ class _Columns:
     key: int
     count: int | None
     size: int | None
+
+    def can_parse(self, line: bytes) -> bool:
+        """Return whether `line` has these columns."""
+        try:
+            self.parse(line)
+        except (ValueError, csv.Error):
+            return False
+        return True
 
     def parse(self, line: bytes) -> list[KeyCount | StoredKey]:
         """Return the records on `line`, which is quoted as in CSV."""

@@ -24,7 +24,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.node.aof.file_format import CorruptAofError
 from hashslot.plan.data_files import convert_to_stored_keys, parse_aof, parse_rdb_and_aof
 from hashslot.plan.files import convert_to_utf8, read_blocks, split_lines
-from hashslot.plan.key_list import detect_key_list, parse_key_list
+from hashslot.plan.key_list import BARE_KEYS, AmbiguousKeysError, detect_key_list, parse_key_list
 from hashslot.plan.live import parse_server_address, read_server
 from hashslot.plan.monitor_log import is_monitor_log, parse_monitor_log
 from hashslot.plan.options import DEFAULT_MONITOR_S
@@ -68,15 +68,18 @@ class WorkloadSource:
         connect_options: ConnectOptions | None = None,
         monitor_s: float = DEFAULT_MONITOR_S,
         on_progress: ProgressCallback | None = None,
+        assumes_keys: bool = False,
     ) -> None:
         """Prepare to read `name`. A running server is monitored for `monitor_s`, with the login in `connect_options`.
+
+        With `assumes_keys`, ambiguous lines are read as one key each, with a note in place of the error.
 
         Raises: PlanError if it is neither a file nor a valid address.
         """
         self.name = os.fspath(name)
         self.format = ""
         self.notes: list[str] = []
-        self._monitor_s, self._on_progress = monitor_s, on_progress
+        self._monitor_s, self._on_progress, self._assumes_keys = monitor_s, on_progress, assumes_keys
         self._server = None
         if is_server_address(self.name):
             self._server = parse_server_address(self.name, connect_options or get_default_connect_options())
@@ -162,7 +165,13 @@ class WorkloadSource:
         if is_monitor_log(sample):
             self.format = "MONITOR log"
             return parse_monitor_log(chain(sample, lines), self.notes)
-        form = detect_key_list(sample)
+        try:
+            form = detect_key_list(sample)
+        except AmbiguousKeysError as error:
+            if not self._assumes_keys:
+                raise
+            form = BARE_KEYS
+            self.notes.append(f"each line was read as one key, although {error.doubt}")
         self.format = form.description
         return parse_key_list(chain(sample, lines), form)
 

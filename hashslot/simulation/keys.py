@@ -32,15 +32,15 @@ class KeySource:
     It is read only once. Being callable, it keeps all runs in this process, and results show its `__name__`.
     """
 
-    def __init__(self, name: str) -> None:
-        """Prepare to read the file or server `name`.
+    def __init__(self, name: str, *, assumes_keys: bool = False) -> None:
+        """Prepare to read the file or server `name`. `assumes_keys` is that of `WorkloadSource`.
 
         Raises: ScenarioError if it is neither.
         """
         from hashslot.plan.sources import WorkloadSource
 
         with convert_plan_errors():
-            self._source = WorkloadSource(name)
+            self._source = WorkloadSource(name, assumes_keys=assumes_keys)
         self.__name__ = self._source.name
 
     @cached_property
@@ -94,15 +94,18 @@ def convert_plan_errors() -> Iterator[None]:
 
 
 def wrap_key_source(keys: Any) -> Any:
-    """Return the value of a parameter `keys` as a `KeySource` if it names a file or a server, and otherwise as it is."""
+    """Return the value of a parameter `keys` as a `KeySource` if it names a file or a server, and otherwise as it is.
+
+    Ambiguous lines are read as keys, as `placement` always has. The source's description says so.
+    """
     is_source = isinstance(keys, str) and keys not in GENERATED_KEY_SETS and ".py:" not in keys
-    return _open_key_source(keys) if is_source else keys
+    return _open_key_source(keys, assumes_keys=True) if is_source else keys
 
 
-def _open_key_source(name: str) -> KeySource:
+def _open_key_source(name: str, *, assumes_keys: bool = False) -> KeySource:
     """Return the source `name`. Raises: ScenarioError, with everything that `keys` accepts, if there is none."""
     try:
-        return KeySource(name)
+        return KeySource(name, assumes_keys=assumes_keys)
     except ScenarioError as error:
         choices = f"{', '.join(GENERATED_KEY_SETS)}, a MONITOR log, a file with one key per line, or FILE.py:FUNCTION"
         raise ScenarioError(f"{error} keys can be {choices}.") from None

@@ -92,6 +92,9 @@ def test_last_line_that_was_cut_off_is_left_out_with_a_note(tmp_path: Path) -> N
         "count,type,key\n2,hash,a:1\n1,set,b c\n",
         'a:1 2\n"b c" 1\n',
         "      2 a:1\n      1 b c\n",
+        "      2 a:1  \n      1 b c \n      3 total\n",
+        "a:1 \na:1  \nb c \n",
+        "key,count\na:1,2\nb c,1\nTotal,3\n",
     ],
 )
 def test_key_list_gives_the_same_counts_in_every_form(read: Read, text: str) -> None:
@@ -101,6 +104,8 @@ def test_key_list_gives_the_same_counts_in_every_form(read: Read, text: str) -> 
 def test_header_declares_sizes_or_keys_that_look_like_counts(read: Read) -> None:
     assert read("database,key,size_in_bytes\n0,a,70\n") == [StoredKey(0, b"a", 70)]
     assert read("key\nroom 1\nroom 2\n") == [KeyCount(b"room 1", 1), KeyCount(b"room 2", 1)]
+    assert read("a,5\ntotal,2\n") == [KeyCount(b"a", 5), KeyCount(b"total", 2)]
+    assert read("GET /a\ntotal\nGET /b\n") == [KeyCount(b"GET /a", 1), KeyCount(b"total", 1), KeyCount(b"GET /b", 1)]
     assert read("{a}b\nREDIS0011:x\n") == [KeyCount(b"{a}b", 1), KeyCount(b"REDIS0011:x", 1)]
 
 
@@ -127,6 +132,7 @@ def test_slot_statistics_are_detected(read: Read) -> None:
         ("a,n/a\nb,2\nc,3\n", "line 1 does not fit"),
         ("a;1\xa0250\nb;1.2E+04\n", "line 1 does not fit"),
         ("room 1\nroom 2\n", "line 1 may be a key, or a key and its count"),
+        ("tile:1,1\ntile:1,2\n", "line 1 may be a key, or a key and its count"),
         ("5,a\n7,b\n", "table without a header"),
         ("key,type\na,hash\n", "names no column `count` or `size`"),
         ("a\n" * 300 + LOG, "line 301 does not fit a key list"),

@@ -187,3 +187,14 @@ def test_what_if_adds_or_removes_nodes_to_reach_a_number_of_shards(shards: int) 
     for row in (by_slots, by_load):
         assert row["shares"].count("%") == shards
         assert row["commands"].count("add-node") - row["commands"].count("del-node") == shards - 3
+
+
+@pytest.mark.parametrize("form", ["room {}", "tile:7,{}", "geo:52.5,13.{}", "user:{0}|{0}", "a\tb{}", "q:how to {} it now"])
+def test_placement_still_reads_ambiguous_lines_as_keys_and_says_so(tmp_path: Path, form: str) -> None:
+    keys = [form.format(number) for number in range(300)]
+    (tmp_path / "keys").write_text("\n".join(keys))
+    from_file, from_function = (
+        run("placement", keys=each, scheme="slots", nodes=4).rows()[0] for each in (tmp_path / "keys", lambda: keys)
+    )
+    assert from_file["largest_over_mean"] == from_function["largest_over_mean"]
+    assert "each line was read as one key, although line 1" in from_file["source"]
