@@ -114,7 +114,7 @@ def build_report(workload: WorkloadTotals, sources: list[SourceSummary], shards:
         ],
         hot_keys=_find_top(table.usage, "uses", tags.rename),
         hot_tags=_find_top(by_tag, "uses" if metric == "requests" else "memory", lambda tag: tag),
-        large_keys=_find_top(table.usage, "memory", tags.rename),
+        large_keys=_find_top(table.usage, "memory", tags.rename) if any(named["memory"]) else [],
         limits=[
             _find_limit(each, totals[each], representatives, by_tag, tags)
             for each in dict.fromkeys((metric, "memory"))

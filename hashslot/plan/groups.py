@@ -52,21 +52,27 @@ class OperationGroups:
         command = "" if operation is None else _format_command(operation)
         patterns = frozenset(map(self.patterns.find, keys))
         name = kind, command, patterns if len(patterns) <= _MAX_PATTERNS else frozenset()
-        if name not in self._groups and len(self._groups) >= _MAX_GROUPS:
-            if not self._overflow_count % (10 * _MAX_GROUPS):
-                self._merge()
-            self._overflow_count += 1
-            name = name if len(self._groups) < _MAX_GROUPS else (kind, command if keys else "", frozenset())
-        group = self._groups.get(name)
-        if group is None:
-            line, example = (
-                (operation.request.line, describe_operation(operation)) if operation else (0, format_key(keys[0]))
-            )
-            group = self._groups[name] = OperationGroup(*name, source, line, example)
+        group = self._groups.get(name) or self._start_group(name, operation, keys, source)
         group.count += 1
         index = int(self._random.random() * group.count) if len(group.samples) == SAMPLES else len(group.samples)
         if index < SAMPLES:
             group.samples[index : index + 1] = [tuple(dict.fromkeys(keys))[:_MAX_SAMPLE_KEYS]]
+
+    def _start_group(
+        self, name: _GroupName, operation: LoggedOperation | None, keys: Sequence[bytes], source: str
+    ) -> OperationGroup:
+        """Return a group for the first operation with `name`: a new one or, if there are too many, one without patterns."""
+        if len(self._groups) >= _MAX_GROUPS:
+            if not self._overflow_count % (10 * _MAX_GROUPS):
+                self._merge()
+            self._overflow_count += 1
+            if len(self._groups) >= _MAX_GROUPS:
+                name = name[0], name[1] if keys else "", frozenset()
+        if name not in self._groups:
+            line = operation.request.line if operation else 0
+            example = describe_operation(operation) if operation else format_key(keys[0])
+            self._groups[name] = OperationGroup(*name, source, line, example)
+        return self._groups[name]
 
     def _merge(self) -> None:
         """Bring the patterns up to date, and merge the groups that then have the same."""

@@ -7,8 +7,9 @@ stay exact. The numbers of keys, and the figures of single keys and hash tags, b
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable
-from itertools import compress, repeat
+from itertools import compress, islice, repeat
 from operator import attrgetter, gt
 
 from msgspec import Struct
@@ -57,13 +58,14 @@ def add_to_slots(totals: SlotTotals, usages: Iterable[tuple[bytes, KeyUsage]], f
 
 
 class KeyTable:
-    """The `usage` of each key. The caller looks a key up there, and calls `add` if it is missing."""
+    """The `usage` of each key. Looking a key up there adds it, so the caller must call `trim` from time to time."""
 
     def __init__(self, find_slot: Callable[[bytes], int], max_keys: int = MAX_KEYS) -> None:
         """Start an empty table of at most `max_keys` keys, which `find_slot` places."""
-        self.usage: dict[bytes, KeyUsage] = {}
+        self.usage: defaultdict[bytes, KeyUsage] = defaultdict(KeyUsage)
         self._find_slot, self._max_keys = find_slot, max_keys
-        self._name_bytes = 0
+        self._counted_keys = self._name_bytes = 0
+        """The number of keys at the last `trim`, and the bytes of their names."""
         self._hash_limit = _ALL_HASHES
         """The keys with a lower hash are the sample."""
         self._dropped = create_slot_totals()
@@ -73,20 +75,19 @@ class KeyTable:
         """Whether the table still has every key."""
         return self._hash_limit == _ALL_HASHES
 
-    def add(self, key: bytes) -> KeyUsage:
-        """Add `key`, and return its usage, which the caller must update before it adds another."""
-        if len(self.usage) >= self._max_keys or self._name_bytes > _MAX_NAME_BYTES:
+    def trim(self) -> None:
+        """Drop keys if the table has too many, or their names take too much memory."""
+        self._name_bytes += sum(map(len, islice(reversed(self.usage), len(self.usage) - self._counted_keys)))
+        if len(self.usage) > self._max_keys or self._name_bytes > _MAX_NAME_BYTES:
             self._make_room()
-        self._name_bytes += len(key)
-        usage = self.usage[key] = KeyUsage()
-        return usage
+        self._counted_keys = len(self.usage)
 
     def _make_room(self) -> None:
         """Drop about four fifths of the keys, and add their usage to the totals of their slots."""
         kept = self._find_heavy_keys(len(self.usage) // 30)
         self._hash_limit, sample = self._draw_sample(len(self.usage) // 6 + 1)
         kept.update(sample)
-        dropped, self.usage = self.usage, {key: self.usage.pop(key) for key in sorted(kept)}
+        dropped, self.usage = self.usage, defaultdict(KeyUsage, {key: self.usage.pop(key) for key in sorted(kept)})
         add_to_slots(self._dropped, dropped.items(), self._find_slot)
         self._name_bytes = sum(map(len, kept))
 

@@ -91,6 +91,8 @@ def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Call
 
 def _find_slot_problem(operation: LoggedOperation, used: Sequence[bytes], find_slot: Callable[[bytes], int]) -> str:
     """Return the kind of problem that the slots of `operation` cause, or ""."""
+    if len(used) == 1 and operation.keys and not operation.watched:
+        return ""
     slots = set(map(find_slot, operation.keys))
     if len(slots) > 1:
         return CROSS_SLOT

@@ -22,14 +22,14 @@ SLOT_METRICS = {"bytes": BYTES_IN, "keys": KEY_COUNT, "memory": MEMORY_BYTES}
 """The metrics that CLUSTER SLOT-STATS has too, with their names there."""
 _WORKING_SAMPLED_FROM = 2000
 _WORKING_SAMPLE_STEP = 17
+_RECORDS_PER_TRIM = 128
 
 
 class WorkloadTotals:
     """The sum of any number of sources, with keys placed as if they had the hash `tags`.
 
     Attributes:
-        requests: The requests that clients sent. MULTI and EXEC count, and the commands that a script runs do not.
-        checked: The part of those whose commands are known, unlike those of a key list.
+        checked: The part of the `requests` whose commands are known, unlike those of a key list.
         duration_s: The time that the longest log covers.
     """
 
@@ -39,13 +39,18 @@ class WorkloadTotals:
         self.find_slot = lru_cache(4096)(tags.find_slot) if tags.rules else key_slot
         self.keys = KeyTable(self.find_slot, max_keys)
         self.groups = OperationGroups()
-        self.requests = self.checked = 0
+        self.checked = self._listed = 0
         self.duration_s = 0.0
         self.unnamed = create_slot_totals()
         """The totals of keys whose names are unknown."""
         self.saved_statistics: SlotStatistics | None = None
         """The last slot statistics that came with the slots of a cluster's primaries."""
         self._working_count = 0
+
+    @property
+    def requests(self) -> int:
+        """The requests that clients sent. MULTI and EXEC count, and the commands that a script runs do not."""
+        return self.checked + self._listed
 
     def add_source(self, source: WorkloadSource) -> None:
         """Read `source` to its end, and add it.
@@ -54,24 +59,27 @@ class WorkloadTotals:
         """
         first_s = last_s = None
         try:
-            for item in group_operations(source.read()):
+            for number, item in enumerate(group_operations(source.read())):
+                if not number % _RECORDS_PER_TRIM:
+                    self.keys.trim()
                 if isinstance(item, LoggedOperation):
                     last_s = item.request.time_s
                     first_s = first_s or last_s
                     self._add_operation(item, source.name)
                 elif isinstance(item, KeyCount):
-                    usage = self.keys.usage.get(item.key) or self.keys.add(item.key)
+                    usage = self.keys.usage[item.key]
                     usage.uses += item.requests
                     usage.requests += item.requests
-                    self.requests += item.requests
+                    self._listed += item.requests
                 elif isinstance(item, StoredKey):
-                    (self.keys.usage.get(item.key) or self.keys.add(item.key)).memory += item.memory
+                    self.keys.usage[item.key].memory += item.memory
                     if item.database:
                         self.groups.add(DATABASE, None, [item.key], source.name)
                 elif isinstance(item, SlotStatistics):
                     self._add_statistics(item)
         except PlanError as error:
             raise source.locate_error(error) from None
+        self.keys.trim()
         if first_s and last_s and math.isfinite(last_s - first_s):
             self.duration_s = max(self.duration_s, last_s - first_s)
 
@@ -88,11 +96,10 @@ class WorkloadTotals:
             keys = operation.list_used_keys()
             self._check(operation, keys, source)
             for key in keys[1:]:
-                (self.keys.usage.get(key) or self.keys.add(key)).uses += 1
-        self.requests += count
+                self.keys.usage[key].uses += 1
         self.checked += count
         if keys:
-            usage = self.keys.usage.get(keys[0]) or self.keys.add(keys[0])
+            usage = self.keys.usage[keys[0]]
             usage.uses += 1
             usage.requests += count
             usage.bytes += size
