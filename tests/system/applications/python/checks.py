@@ -16,6 +16,8 @@ URL, _, _KIND = (os.environ.get("APP_URL") or " ".join(sys.argv[1:])).partition(
 parse argv themselves.
 """
 CLUSTERED = _KIND == "cluster"
+_STOP_TIMEOUT_S = 2
+"""No check depends on how a worker stops, and RQ's often does not exit for over 15 s, also on Redis."""
 
 
 def ok(name: str, holds: object = True) -> None:
@@ -45,7 +47,7 @@ def worker(*command: str | Path) -> Iterator[subprocess.Popen[bytes]]:
     finally:
         process.terminate()
         with suppress(subprocess.TimeoutExpired):
-            process.wait(15)
+            process.wait(_STOP_TIMEOUT_S)
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)  # Also kills its children, which may not exit otherwise.
         process.wait()
