@@ -28,6 +28,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError, Request, parse_redirection
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
 from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.records import FunctionRecord
 from hashslot.plan.operations import LoggedOperation, group_operations
@@ -52,6 +53,8 @@ _RETRY_INTERVAL_S = 0.1
 _REDIRECTS_BEFORE_DELAY = 5
 _MAX_LATENCIES = 100_000
 _MAX_SHUFFLED_KEYS = 100_000
+_DUMP_OPTIONS = SaveOptions(version=RDB_VERSION_OLDEST_WRITTEN)
+"""Redis 7.0 cannot restore the sets and streams of later versions."""
 
 
 @dataclass(slots=True)
@@ -186,7 +189,8 @@ class LogReplay:
                 self._builder.add_library(record.code)
             elif isinstance(record, StoredKey) and not record.database and record.value is not None:
                 key, ttl_ms = self._tags.rename(record.key), 0 if record.ttl_ms is None else max(1, record.ttl_ms)
-                self._submit(ReplayUnit(0, 0, key_slot(key), [(b"RESTORE", key, ttl_ms, dump(record.value), b"REPLACE")]))
+                payload = dump(record.value, _DUMP_OPTIONS)
+                self._submit(ReplayUnit(0, 0, key_slot(key), [(b"RESTORE", key, ttl_ms, payload, b"REPLACE")]))
             if not number % _UNITS_PER_TURN:
                 await self._wait_until_pending(_MAX_PENDING_KEYS)
         await self._wait_until_pending(0)

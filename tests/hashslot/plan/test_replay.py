@@ -102,6 +102,16 @@ def test_rdb_file_is_loaded_first_and_tags_rename_keys(cluster: ProcessCluster, 
     assert client.lrange("user:{1}:cart", 0, -1) == [b"book", b"pen"]
 
 
+def test_sets_and_streams_of_an_rdb_file_are_loaded_into_redis_7_0(tmp_path: Path) -> None:
+    with start("valkey", tmp_path) as server:
+        server.client.sadd("set", "member")
+        server.client.xadd("stream", {"field": "value"})
+        server.execute("SAVE")
+    with ProcessCluster(tmp_path, ["redis"] * 3, formed_by="files") as cluster:
+        stats = replay(cluster, write_log(tmp_path, "SCARD set"), rdb=server.directory / "dump.rdb")
+    assert (stats.keys_loaded, stats.error_replies) == (2, {})
+
+
 def test_key_list_is_sent_as_reads(cluster: ProcessCluster, tmp_path: Path) -> None:
     (tmp_path / "keys.csv").write_text(f"{NEAR},900\n{FAR},100\n")
     stats = replay(cluster, tmp_path / "keys.csv")
