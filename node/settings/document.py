@@ -51,7 +51,7 @@ _CLOSING_SECTIONS = """
 - `include PATH` reads another file at this point. The wildcards `*` and `?` can select several files.
 - `rename-command NAME OTHER` renames a command for clients, or disables it if `OTHER` is `""`. Replicas and the AOF receive
   the original name. To load the AOF of a Redis or Valkey server, or to replicate one, give the node the same lines.
-- `user NAME RULE ...` defines an ACL user ([access.md](access.md)).
+- `user NAME RULE ...` defines an ACL user ([security.md](security.md)).
 - `loadmodule PATH` is accepted for the JSON and Bloom modules, whose commands are built in. Other modules are rejected.
 - `sentinel` and `--sentinel` are rejected: Sentinel is not supported.
 

@@ -1,8 +1,10 @@
-"""`python -m tests.bench`: compare hashslot with redis-server and valkey-server. `docs/performance.md` explains the output.
+"""`python -m tests.bench`: compare hashslot with redis-server and valkey-server.
+
+`docs/internals/benchmarks.md`, the report, explains the output.
 
 Subcommands:
     apps                real libraries, application mixes, value sizes, latency and idle clusters
-    page                rewrite the chart and tables of docs/performance.md from the stored results of `apps`
+    page                rewrite the chart and tables of the report from the stored results of `apps`
     complexity          the cost of operations on small and very large collections
     elements            memory per element
     stalls              how long requests on large collections delay other clients
@@ -38,11 +40,10 @@ from tests.bench.comparison import MODES, BenchPlan
 from tests.bench.report import BenchReport
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
 from tests.bench.servers import NAMES, OURS, ServerProgram, find_real_server, prepare_hashslot, read_version
-from tests.bench.tables import ResultTable, write_page
+from tests.bench.tables import REPORT, ResultTable, write_page
 from tests.support.tools import ROOT
 
 PARTS = ("SPEED", "REPLICA", "MEMORY", "PING", "UP")
-TLS_PAGE = ROOT / "docs" / "tls.md"
 WIDTH_OF_FILES = 150
 PIPELINED_SETS = 1_000_000
 
@@ -125,7 +126,7 @@ _add_share_option = click.option(
 @_servers_option("redis,redis8,valkey,hashslot")
 @click.option("--no-memory", is_flag=True, help="Skip the memory measurement.")
 @_add_format_options
-@click.option("--page", is_flag=True, help="Also write the tables to docs/performance.md.")
+@click.option("--page", is_flag=True, help="Also write the tables to the report.")
 @click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), default=ROOT, help="Measure another checkout.")
 @click.option(
     "--baseline", type=click.Path(path_type=Path, file_okay=False), help="Compare with this checkout, not with real servers."
@@ -179,7 +180,7 @@ def main(
         if "UP" in wanted:
             results.start = cluster.measure(max(round_count, 3), show_status)
     if page:
-        write_page(applications.PAGE, _format_markdown(results.tables(), results.caption()))
+        write_page(REPORT, _format_markdown(results.tables(), results.caption()))
     _print_results(form, results.as_json(), results.tables(), results.caption())
 
 
@@ -191,7 +192,7 @@ def main(
 @_add_share_option
 @_servers_option("redis,redis8,valkey,hashslot")
 @_add_format_options
-@click.option("--page", is_flag=True, help="Also store the results, and rewrite docs/performance.md.")
+@click.option("--page", is_flag=True, help="Also store the results, and rewrite the report.")
 def apps(parts: str, only: str, modes: str, rounds: int, share: float, servers: str, form: str, page: bool) -> None:
     """Measure real libraries, application mixes, value sizes, latency and idle clusters."""
     selected = _parse_names(only, [name.upper() for name in applications.WORKLOADS])
@@ -217,7 +218,7 @@ def apps(parts: str, only: str, modes: str, rounds: int, share: float, servers: 
 
 @main.command("page")
 def update_page() -> None:
-    """Rewrite the chart and the tables of docs/performance.md from the results that `apps --page` has stored."""
+    """Rewrite the chart and the tables of the report from the results that `apps --page` has stored."""
     applications.update_page()
 
 
@@ -313,7 +314,7 @@ def states_of_node(count: int, form: str) -> None:
 )
 @_servers_option("redis,hashslot")
 @_add_format_options
-@click.option("--page", is_flag=True, help="Also write the table to docs/tls.md.")
+@click.option("--page", is_flag=True, help="Also write the table to the report.")
 def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
     """Measure the cost of a request over TLS."""
     with _show_progress() as show_status:
@@ -321,7 +322,7 @@ def encrypted_requests(count: int, servers: str, form: str, page: bool) -> None:
     result_tables = [encrypted.build_table(results)]
     if page:
         write_page(
-            TLS_PAGE, encrypted.build_table(results, tls_only=True).to_markdown().strip(), "python -m tests.bench tls --page"
+            REPORT, encrypted.build_table(results, tls_only=True).to_markdown().strip(), "python -m tests.bench tls --page"
         )
     _print_results(form, encrypted.as_json(results), result_tables)
 
@@ -345,7 +346,7 @@ def stalls_of_big(size: int, servers: str, form: str) -> None:
 @_servers_option("redis,valkey,hashslot")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of Markdown tables.")
 def persistence_of_keys(count: int, servers: str, as_json: bool) -> None:
-    """Measure the cost and client latency of snapshots and append-only files, for the end of docs/persistence.md."""
+    """Measure the cost and client latency of snapshots and append-only files, for the report."""
     with _show_progress() as show_status:
         results = persistence.measure(_parse_servers(servers), count, show_status)
     _print_results("json" if as_json else "markdown", results.as_json(), results.tables(), results.caption())

@@ -10,11 +10,9 @@ from hashslot.simulation.charts import draw_bar_chart
 from tests.bench import idle, latency, libraries, mixes, value_sizes
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
 from tests.bench.servers import describe_machine, read_version
-from tests.bench.tables import ResultTable, write_page
-from tests.support.tools import ROOT
+from tests.bench.tables import REPORT, ResultTable, write_page
 
-PAGE = ROOT / "docs" / "performance.md"
-RESULTS = ROOT / "docs" / "performance" / "results.json"
+RESULTS = REPORT.with_name("benchmarks") / "results.json"
 CHART = RESULTS.with_name("libraries.svg")
 PARTS = {"libraries": libraries, "mixes": mixes, "values": value_sizes, "latency": latency, "idle": idle}
 WORKLOADS = (*libraries.LIBRARIES, *mixes.MIXES, *[f"{size}-nodes" for size in idle.SIZES], "connections")
@@ -87,18 +85,20 @@ def store_results(part: str, results: Comparison) -> None:
 
 
 def update_page() -> None:
-    """Rewrite the chart and the tables of the manual from the stored results."""
+    """Rewrite the chart and the tables of the report from the stored results."""
     results = load_results()
     sections = {
         part: [table.to_markdown() for table in PARTS[part].build_tables(comparison)] for part, comparison in results.items()
     }
     if "libraries" in results:
         CHART.write_text(draw_libraries_chart(results["libraries"]), encoding="utf-8")
-        sections["libraries"].insert(0, f"![A bar chart of the table below]({CHART.relative_to(PAGE.parent).as_posix()})\n")
+        sections["libraries"].insert(
+            0, f"![A bar chart of the table below]({CHART.relative_to(REPORT.parent).as_posix()})\n"
+        )
     sections["slower"] = [build_slower_table(results).to_markdown()]
     parts_by_caption: dict[str, list[str]] = {}
     for part, comparison in results.items():
         parts_by_caption.setdefault(comparison.caption, []).append(part)
     sections["machine"] = [f"Measured ({', '.join(parts)}) with {caption}\n" for caption, parts in parts_by_caption.items()]
     for name, texts in sections.items():
-        write_page(PAGE, "\n".join(texts).strip(), f"python -m tests.bench page ({name})")
+        write_page(REPORT, "\n".join(texts).strip(), f"python -m tests.bench page ({name})")

@@ -1,4 +1,4 @@
-"""`python -m tests.bench maxmemory`: measure the figures of docs/memory.md beside their targets."""
+"""`python -m tests.bench maxmemory`: measure the memory figures of docs/internals/benchmarks.md beside their targets."""
 
 from __future__ import annotations
 

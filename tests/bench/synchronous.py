@@ -2,7 +2,7 @@
 
 python -m tests.bench.synchronous                       about a minute
 python -m tests.bench.synchronous --appendonly yes      with the AOF on all nodes
-python -m tests.bench.synchronous --page                also writes the table to docs/durability.md
+python -m tests.bench.synchronous --page                also writes the table to docs/internals/benchmarks.md
 
 Fifty clients write to one primary of a cluster of three, each with one replica. redis-benchmark cannot send WAIT after a
 pipeline, so this module generates the load for all three servers. The exit status is 1 if a target is missed.
@@ -24,10 +24,9 @@ from pathlib import Path
 from tests.bench.client import BenchError, encode
 from tests.bench.load import CLIENTS
 from tests.bench.requests import KEYS
-from tests.bench.tables import ResultTable, format_number, write_page
+from tests.bench.tables import REPORT, ResultTable, format_number, write_page
 from tests.support.cluster import NODES, ProcessCluster, tag_of
 from tests.support.faults.trial import MODES
-from tests.support.tools import ROOT
 
 DEPTHS = (1, 16)
 SHARE_OF_DEFAULT_MIN = 0.5
@@ -136,7 +135,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=4, help="runs per row; the best counts")
     parser.add_argument("--seconds", type=float, default=2.0, help="the duration of a run")
     parser.add_argument("--appendonly", choices=("yes", "no"), default="no")
-    parser.add_argument("--page", action="store_true", help="write the table to docs/durability.md")
+    parser.add_argument("--page", action="store_true", help="write the table to docs/internals/benchmarks.md")
     args = parser.parse_args()
     best = measure_all(args.rounds, args.seconds, args.appendonly)
     table = ResultTable(
@@ -150,7 +149,7 @@ def main() -> None:
         table.rows.append([str(depth), server, *map(format_number, figures)])
     print(table.to_markdown())
     if args.page:
-        write_page(ROOT / "docs" / "durability.md", table.to_markdown().rstrip(), _PAGE_COMMAND)
+        write_page(REPORT, table.to_markdown().rstrip(), _PAGE_COMMAND)
     missed = [
         f"Missed at depth {depth}: synchronous mode must reach {share:.0%} of {MODES[other].heading}."
         for depth in DEPTHS

@@ -9,6 +9,8 @@ from pathlib import Path
 from rich.markup import escape
 from rich.table import Table as Grid
 
+from tests.support.tools import ROOT
+
 
 @dataclass(frozen=True)
 class RatedValue:
@@ -64,6 +66,7 @@ class ResultTable:
         return f"**{self.title}**\n\n{body}\n" + (f"\n{self.note}\n" if self.note else "")
 
 
+REPORT = ROOT / "docs" / "internals" / "benchmarks.md"
 END = "<!-- end of tables -->\n"
 
 

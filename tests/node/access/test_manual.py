@@ -1,4 +1,4 @@
-"""The example in docs/access.md produces the output shown there."""
+"""The example in docs/security.md produces the output shown there."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.tools import ROOT
 def test_documented_example_produces_the_documented_output(tmp_path: Path) -> None:
     if shutil.which("redis-cli") is None:
         pytest.skip("redis-cli is missing: apt-get install redis-tools")
-    example = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "access.md").read_text(), re.DOTALL)[0]
+    example = re.findall(r"```sh\n(.*?)```", (ROOT / "docs" / "security.md").read_text(), re.DOTALL)[0]
     shown = re.findall(r"^redis-cli (.*?)(?: +# (.*))?$", example, re.MULTILINE)
     assert len(shown) > 5
     with start("hashslot", tmp_path) as server:

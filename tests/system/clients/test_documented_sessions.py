@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import shlex
 import subprocess
@@ -40,8 +41,9 @@ def test_script_debugging_session_matches_the_docs(tmp_path: Path) -> None:
 
 
 def test_documented_cluster_with_the_default_user_disabled_works() -> None:
-    """Runs the last two commands of docs/access.md."""
-    up, check = (shlex.split(line) for line in shell_lines("docs/access.md")[-2:])
+    """Runs the commands of "Authentication in a cluster" in docs/security.md, on free ports and in the foreground."""
+    commands = [shlex.split(line.replace(" --detach", "")) for line in shell_lines("docs/security.md")]
+    up, check = next(pair for pair in itertools.pairwise(commands) if "--masteruser" in pair[0])
     assert (up[:2], check[:3]) == (["hashslot", "up"], ["hashslot", "cluster", "check"])
     with UpProcess(*up[2:]) as cluster:
         words = [word.replace("7000", str(cluster.port)) for word in check[1:]]
