@@ -1,4 +1,4 @@
-"""In the documentation, code blocks parse and links resolve."""
+"""In the documentation, code blocks parse, commands are tested and links resolve."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.manual import PAGES, blocks, read_page, shell_lines
+from tests.support.manual import PAGES, RUN_ELSEWHERE, USER_PAGES, blocks, read_page, shell_blocks, shell_lines
 from tests.support.tools import ROOT
 
 for_every_page = pytest.mark.parametrize("page", PAGES)
@@ -32,6 +32,16 @@ def test_python_parses(page: str) -> None:
 def test_shell_parses(page: str) -> None:
     for line in shell_lines(page):
         assert shlex.split(line, comments=True)
+
+
+@pytest.mark.parametrize("page", sorted({*USER_PAGES, *RUN_ELSEWHERE}))
+def test_every_shell_block_is_run_by_a_test(page: str) -> None:
+    """`tests/system/manual` runs the blocks that have no marker."""
+    runners = RUN_ELSEWHERE.get(page, {})
+    assert {block.marker for block in shell_blocks(page)} - {""} == runners.keys(), "Update RUN_ELSEWHERE."
+    for marker, path in runners.items():
+        reads_marker = rf'"{marker}"|commands?:? {marker}\b'
+        assert re.search(reads_marker, (ROOT / path).read_text(encoding="utf-8")), f"{path} does not run {marker!r}"
 
 
 @for_every_page

@@ -1,9 +1,15 @@
-"""The pages of the manual, and the code blocks and commands in them."""
+"""The pages of the manual, and the code blocks and commands in them.
+
+Every shell block of a user page runs in CI. `tests/system/manual` runs it, unless it has a marker such as
+`<!-- command: start -->` on the line above. `RUN_ELSEWHERE` then names the test that does.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from textwrap import dedent
+from typing import NamedTuple
 
 from tests.support.tools import ROOT
 
@@ -11,6 +17,35 @@ _PATHS = (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "deploy" / "REA
 PAGES = {path.relative_to(ROOT).as_posix(): path for path in _PATHS}
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
 SHELL = ("sh", "bash", "shell", "console")
+_MARKED_BLOCK = re.compile(r"^(?:<!-- commands?: (\S+) -->\n)?( *)```(\w*)\n(.*?)^\2```$", re.M | re.S)
+
+NOT_COVERED_YET = {
+    *("access", "admin", "compatibility", "durability", "kubernetes", "memory", "outgrowing", "performance"),
+    *("persistence", "scripts", "tls"),
+    "simulation",
+}
+USER_PAGES = sorted(
+    page for page in PAGES if re.fullmatch(r"README\.md|docs/[^/]+", page) and PAGES[page].stem not in NOT_COVERED_YET
+)
+
+RUN_ELSEWHERE = {
+    "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/run"},
+    "docs/containers.md": {
+        "compose": "tests/deploy/containers/compose.py",
+        **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
+    },
+    "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
+    "docs/testing.md": dict.fromkeys(("install", "options", "detach"), "tests/hashslot/testing/test_documented_examples.py"),
+}
+"""For each page, the markers of its shell blocks, and the file that runs each of them as printed."""
+
+
+class ShellBlock(NamedTuple):
+    """A block of commands. In the language `console`, each follows a prompt and is followed by its output."""
+
+    marker: str
+    language: str
+    text: str
 
 
 def read_page(page: str) -> str:
@@ -21,8 +56,18 @@ def blocks(page: str, *languages: str) -> Iterator[str]:
     return (found[2] for found in _BLOCK.finditer(read_page(page)) if found[1] in languages)
 
 
+def shell_blocks(page: str) -> list[ShellBlock]:
+    """Return the shell blocks of a page in order, including those inside lists."""
+    found = _MARKED_BLOCK.findall(read_page(page))
+    return [ShellBlock(marker, language, dedent(text)) for marker, _, language, text in found if language in SHELL]
+
+
 def shell_lines(page: str) -> list[str]:
     """Return the lines of a page's shell blocks, without prompts and comments, and with continuation lines joined."""
-    joined = "\n".join(blocks(page, *SHELL)).replace("\\\n", " ")
-    lines = [line.strip().removeprefix("$ ") for line in joined.splitlines()]
+    lines = [
+        line.strip().removeprefix("$ ")
+        for block in shell_blocks(page)
+        for line in block.text.replace("\\\n", " ").splitlines()
+        if block.language != "console" or line.startswith("$ ")
+    ]
     return [line for line in lines if line and not line.startswith("#")]

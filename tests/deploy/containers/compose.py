@@ -16,6 +16,7 @@ from docker.errors import ImageNotFound
 from docker.models.containers import Container
 from testcontainers.compose import DockerCompose
 
+from tests.deploy.containers.documented_commands import page_commands
 from tests.deploy.containers.engine import Engine
 from tests.support.polling import until
 from tests.support.tools import ROOT
@@ -144,7 +145,8 @@ def six_nodes(
         if prepare is not None:
             compose.run("up", "--no-start")
             prepare(nodes)
-        nodes.first_output = compose.run("up", "--wait" if waits else "--detach")
+        _, _, *documented = page_commands("compose")[0]
+        nodes.first_output = compose.run(*(documented if waits else ["up", "--detach"]))
         nodes.wait_healthy()
         yield nodes
     finally:

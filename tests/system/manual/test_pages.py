@@ -1,0 +1,60 @@
+"""The shell blocks of each user page run as printed. A page has its own network namespace, so its ports are free."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.support.manual import USER_PAGES, ShellBlock, shell_blocks
+from tests.support.namespaces import NamespaceHosts, missing_requirement
+from tests.support.tools import require_tool, skip_or_fail
+from tests.system.manual.terminal import Terminal
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
+
+SHOP_FILES = """
+redis-server --port 6379 --save ''
+redis-cli set user:1:name Ada && redis-cli save
+echo '1700000000.000001 [0 127.0.0.1:50000] "GET" "user:1:name"' > shop.log
+"""
+GIVEN = {
+    "docs/lab.md": SHOP_FILES,
+}
+"""For each page, commands that provide the files and servers which it assumes that the reader has."""
+
+
+@pytest.fixture
+def terminal(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
+    if reason := missing_requirement():
+        skip_or_fail(reason)
+    require_tool("redis-cli", "redis-tools")
+    require_tool("jq", "jq")
+    with NamespaceHosts(1) as hosts, Terminal(hosts, tmp_path_factory.mktemp("page")) as opened:
+        yield opened
+
+
+def list_unmarked_blocks(page: str) -> list[ShellBlock]:
+    """Return the shell blocks of `page` that no other test runs."""
+    return [block for block in shell_blocks(page) if not block.marker]
+
+
+@pytest.mark.parametrize("page", [page for page in USER_PAGES if list_unmarked_blocks(page)])
+def test_commands_run_as_printed(page: str, terminal: Terminal) -> None:
+    for block in [ShellBlock("", "sh", GIVEN.get(page, "")), *list_unmarked_blocks(page)]:
+        terminal.run_block(block)
+
+
+@pytest.mark.parametrize(
+    ("language", "text", "error"),
+    [
+        ("sh", "true\nfalse | cat\n", "status 1"),
+        ("sh", "false && true\n", "status 1"),
+        ("sh", "echo '(error)' NO''AUTH\n", "NOAUTH"),
+        ("sh", "redis-server --no-such-setting 1\n", "not started"),
+        ("console", "$ N=1\n$ echo $N 2 3\n1 ... 3\n$ echo 4\n5\n", "The page shows:\n5"),
+    ],
+)
+def test_failing_command_fails_its_page(terminal: Terminal, language: str, text: str, error: str) -> None:
+    with pytest.raises(AssertionError, match=error):
+        terminal.run_block(ShellBlock("", language, text))
