@@ -3,7 +3,7 @@
 - `SUPPORTED`: it works as in Redis or Valkey.
 - `NO_EFFECT`: hashslot has nothing that it could change. It is accepted and shown by CONFIG GET, and a non-default
   value is logged at startup.
-- `UNSUPPORTED`: it asks for a safeguard, limit or stored data that hashslot lacks and that a user may rely on. Any
+- `UNSUPPORTED`: it asks for a limit or a statistic that hashslot lacks and that a user may rely on. Any
   value but the default stops startup, and CONFIG SET rejects it.
 
 When you implement a setting, move it to `SUPPORTED`. `docs/settings.md` and `--help-settings` are generated from these
@@ -35,7 +35,7 @@ SUPPORTED = {
     "appendonly": "Log every write to the append-only file (AOF), which is loaded at the next start.",
     "auto-aof-rewrite-min-size": "Minimum size of the AOF for an automatic rewrite.",
     "auto-aof-rewrite-percentage": "Rewrite the AOF when it has grown by this percentage since the last rewrite. 0: never.",
-    "availability-zone": "This node's availability zone. INFO reports it, so that clients can prefer a nearby replica.",
+    "availability-zone": "This node's availability zone, which INFO and HELLO report.",
     "bind": "Addresses to listen on. An address with a leading `-` is skipped if the machine does not have it.",
     "bind-source-addr": "Source address for connections to other nodes.",
     "busy-reply-threshold": "Milliseconds that a script may run before other clients get BUSY and can kill it.",
@@ -123,10 +123,7 @@ SUPPORTED = {
         "machine (`local`)."
     ),
     "enable-rehearse-command": "Enable REHEARSE, with which the pytest fixtures and the lab inject faults.",
-    "redis-version": (
-        "[Emulate this Redis version](compatibility.md#emulating-a-redis-version): report it, and reject later commands and "
-        "options. One of 6.2, 7.0, 7.2, 7.4 and 8, or a release such as 7.2.4."
-    ),
+    "redis-version": ("Emulate this Redis version, from 6.2 to 8.8: report it, and reject later commands and options."),
     "launcher-secret-file": "The password with which `hashslot up` and the fixtures log in, whatever the ACL. They set it.",
     "rehearse-sentinel": "Answer as a Sentinel endpoint of a test. `SentinelGroup` sets it.",
     "rehearse-dir": "Where the nodes of a test cluster share their clock and fault counts. `hashslot up` sets it.",
@@ -152,8 +149,8 @@ SUPPORTED = {
     "lfu-decay-time": "Minutes after which an idle key's LFU counter drops by one. 0: no decay.",
     "lfu-log-factor": "The higher the value, the more accesses it takes to increase a key's LFU counter.",
     "list-max-listpack-size": "Size of a list's nodes: a number of elements, or -1 to -5 for 4, 8, 16, 32 or 64 KB.",
-    "log-format": "Format of log lines: Redis's (`legacy`), logfmt or JSON.",
-    "log-timestamp-format": "Format of log timestamps: Redis's (`legacy`), ISO 8601, or Unix time in milliseconds.",
+    "log-format": "Format of log lines: Redis's (`legacy`), `logfmt` or `json`.",
+    "log-timestamp-format": "Format of log timestamps: Redis's (`legacy`), `iso8601`, or Unix time in `milliseconds`.",
     "logfile": "Path of the log file. Empty: standard output.",
     "loglevel": "Minimum severity of the lines that are logged.",
     "masterauth": "Password for authenticating to this node's primary.",
@@ -162,7 +159,7 @@ SUPPORTED = {
     ),
     "maxclients": "Maximum number of client connections.",
     "maxmemory": (
-        "Memory limit for data and buffers; docs/memory.md explains what counts. Above it, keys are evicted or writes "
+        "Memory limit for data and buffers. Above it, keys are evicted or writes "
         "are rejected, according to `maxmemory-policy`. 0: no limit."
     ),
     "maxmemory-clients": (
@@ -295,7 +292,7 @@ _NO_EFFECT_BY_REASON = {
     "A full sync always uses a single connection.": (
         "dual-channel-replication-enabled repl-rdb-channel replica-full-sync-buffer-limit"
     ),
-    "A node always reports Redis's name and version.": "extended-redis-compatibility",
+    "INFO always reports both `redis_version` and `server_name:hashslot`.": "extended-redis-compatibility",
     "A node always exits if it cannot save nodes.conf.": "cluster-config-save-behavior",
     "A replica that cannot save always logs the error and continues.": "replica-ignore-disk-write-errors",
     "A replica's old data is always freed incrementally.": "replica-lazy-flush",
@@ -334,7 +331,7 @@ _NO_EFFECT_BY_REASON = {
     "Loadable modules are not supported.": "enable-module-command",
     "Scripts get only the documented Lua API.": "lua-enable-deprecated-api lua-enable-insecure-api",
     "hashslot does not issue these warnings.": "ignore-warnings",
-    "hashslot has no I/O or background threads to configure.": (
+    "Requests are served on one thread, and the fsync threads have no settings.": (
         "bio_cpulist events-per-io-thread io-threads-always-active io-threads-do-reads min-io-threads-avoid-copy-reply "
         "min-string-size-avoid-copy-reply-threaded"
     ),
@@ -346,8 +343,8 @@ _NO_EFFECT_BY_REASON = {
     "RDMA is not supported; any value is rejected.": "rdma-bind",
     "No logo is printed.": "always-show-logo",
     "DEBUG ASSERT is not implemented.": "enable-debug-assert",
-    "Timers always run ten times a second.": "dynamic-hz",
-    "Timers always run ten times a second. INFO reports the value.": "hz",
+    "Timers run ten times a second, or once a second on a quiet node.": "dynamic-hz",
+    "Timers run ten times a second, or once a second on a quiet node. INFO reports the value.": "hz",
     "Up to 32 connections are always accepted at a time.": "max-new-connections-per-cycle max-new-tls-connections-per-cycle",
     "Values are never logged.": "hide-user-data-from-log",
     "Keys are defragmented automatically whenever that frees much memory.": (

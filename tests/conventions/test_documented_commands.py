@@ -29,5 +29,5 @@ def test_documented_command_and_its_options_exist(command: str) -> None:
         found = inner
     known = {name for param in found.get_params(context) for name in (*param.opts, *param.secondary_opts)}
     if found.name in ("up", "node"):
-        known |= {f"--{name}" for name in (*BY_NAME, "user", "include", "include-shared", "option")}
+        known |= {f"--{name}" for name in (*BY_NAME, "user", "include", "include-shared", "help-settings", "option")}
     assert {word.partition("=")[0] for word in words if word.startswith("--")} <= known

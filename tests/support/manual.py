@@ -20,8 +20,6 @@ SHELL = ("sh", "bash", "shell", "console")
 _MARKED_BLOCK = re.compile(r"^(?:<!-- commands?: (\S+) -->\n)?( *)```(\w*)\n(.*?)^\2```$", re.M | re.S)
 
 NOT_COVERED_YET = {
-    *("access", "admin", "compatibility", "durability", "kubernetes", "memory", "outgrowing", "performance"),
-    *("persistence", "scripts", "tls"),
     "simulation",
 }
 USER_PAGES = sorted(
@@ -34,7 +32,12 @@ RUN_ELSEWHERE = {
         "compose": "tests/deploy/containers/compose.py",
         **dict.fromkeys(("image", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
     },
+    "docs/kubernetes.md": dict.fromkeys(
+        ("install", "check", "restart", "replace-volume", "scale", "add-nodes"), "tests/deploy/containers/test_kubernetes.py"
+    ),
+    "docs/outgrowing.md": {"outgrow": "tests/system/interop/test_rolling_replacement.py"},
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
+    "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},
     "docs/testing.md": dict.fromkeys(("install", "options", "detach"), "tests/hashslot/testing/test_documented_examples.py"),
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""

@@ -136,8 +136,8 @@ def test_replica_redirects_clients_that_declare_capa_redirect() -> None:
 
 @pytest.mark.real
 def test_every_redis_server_field_is_present_or_documented_as_missing(tmp_path: Path) -> None:
-    """Each INFO field of Redis 8.8 is reported, or is listed in docs/monitoring.md as not reported."""
-    page = (ROOT / "docs" / "monitoring.md").read_text(encoding="utf-8")
+    """Each INFO field of Redis 8.8 is reported, or is listed in docs/internals/compatibility.md as not reported."""
+    page = (ROOT / "docs" / "internals" / "compatibility.md").read_text(encoding="utf-8")
     named = re.findall(r"`(\w+)`", page.partition("are not reported")[2].partition("\n\n")[0])
 
     def observe(kind: str) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.manual import blocks, shell_lines
+from tests.support.manual import shell_blocks, shell_lines
 from tests.support.servers import start
 from tests.support.tools import ROOT, require_tool
 from tests.support.up import UpProcess
@@ -23,7 +23,7 @@ _COLOURS = re.compile(r"\x1b\[[\d;]*m")
 
 def test_script_debugging_session_matches_the_docs(tmp_path: Path) -> None:
     """docs/scripts.md shows only two of the script's lines. The test adds the last one, which decrements the stock."""
-    (session,) = blocks("docs/scripts.md", "console")
+    (session,) = (block.text for block in shell_blocks("docs/scripts.md") if block.marker == "debugger")
     script = [*re.findall(r"^-> \d+ +(.*)$", session, re.M), "return redis.call('decrby', KEYS[1], ARGV[1])"]
     (tmp_path / "stock.lua").write_text("\n".join(script))
     command = next(line for line in session.splitlines() if line.startswith("$ redis-cli"))

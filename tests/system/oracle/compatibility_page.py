@@ -1,4 +1,4 @@
-"""Generate the command comparison in docs/compatibility.md by querying real servers and our node. Not a test.
+"""Generate the command comparison in docs/internals/compatibility.md by querying real servers and our node. Not a test.
 
     python -m tests.system.oracle.compatibility_page
 
@@ -17,7 +17,7 @@ from tests.support.oracle.oracle import Oracle, split_arguments, start_reference
 from tests.support.oracle.replies import RawConnection, ReplyTree, parse_single_reply
 from tests.support.tools import ROOT
 
-PAGE = ROOT / "docs" / "compatibility.md"
+PAGE = ROOT / "docs" / "internals" / "compatibility.md"
 COMMAND = "python -m tests.system.oracle.compatibility_page"
 BEGIN, END = f"<!-- made by: {COMMAND} -->\n", "<!-- until here -->\n"
 SERVERS = {"redis": "redis-server", "redis8": "redis-server", "valkey": "valkey-server"}

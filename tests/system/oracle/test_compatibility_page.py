@@ -1,4 +1,4 @@
-"""Check that docs/compatibility.md reflects the current replies of the real servers and of our node."""
+"""Check that docs/internals/compatibility.md reflects the current replies of the real servers and of our node."""
 
 from __future__ import annotations
 
