@@ -30,7 +30,7 @@ _NO_EFFECT_SECTION = """
 ## Settings without effect
 
 These are accepted, but control nothing. CONFIG GET shows them, some only by their exact name. The log lists those that you
-have changed, and `--help-settings` gives the reasons.
+have changed, and `--help-settings` gives the reasons. `rdma-bind` and `rdma-port` accept only their defaults.
 """
 
 _UNSUPPORTED_SECTION = """
@@ -52,7 +52,7 @@ _CLOSING_SECTIONS = """
 
 ## Differences from Redis 7.2
 
-- `bind` defaults to `127.0.0.1 -::1` instead of all addresses.
+- `bind` defaults to `127.0.0.1 -::1` instead of all addresses, and `repl-diskless-sync-delay` to 0 instead of 5.
 - Settings that only Valkey has, such as `hide-user-data-from-log` and `rdb-version-check`, have Valkey's defaults. Settings
   that both have use Redis's defaults.
 - A size above 2^64-1 is rejected, as in Valkey 9, instead of being clamped. So is a `maxmemory-clients` above 2^63-1.
