@@ -19,12 +19,7 @@ _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
 SHELL = ("sh", "bash", "shell", "console")
 _MARKED_BLOCK = re.compile(r"^(?:<!-- commands?: (\S+) -->\n)?( *)```(\w*)\n(.*?)^\2```$", re.M | re.S)
 
-NOT_COVERED_YET = {
-    "simulation",
-}
-USER_PAGES = sorted(
-    page for page in PAGES if re.fullmatch(r"README\.md|docs/[^/]+", page) and PAGES[page].stem not in NOT_COVERED_YET
-)
+USER_PAGES = sorted(page for page in PAGES if re.fullmatch(r"README\.md|docs/[^/]+", page))
 
 RUN_ELSEWHERE = {
     "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/run"},
@@ -38,6 +33,7 @@ RUN_ELSEWHERE = {
     "docs/outgrowing.md": {"outgrow": "tests/system/interop/test_rolling_replacement.py"},
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},
+    "docs/simulation.md": {"plot": "tests/hashslot/simulation/test_documentation.py"},
     "docs/testing.md": dict.fromkeys(("install", "options", "detach"), "tests/hashslot/testing/test_documented_examples.py"),
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""

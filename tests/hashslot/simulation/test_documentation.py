@@ -1,11 +1,7 @@
-"""The examples in docs/simulation.md run, and each plot equals the output of the command next to it.
-
-The fast plots are regenerated in every test run; HASHSLOT_FIGURES=all regenerates all of them.
-"""
+"""The examples in docs/simulation.md run, and each plot equals the output of the command next to it."""
 
 from __future__ import annotations
 
-import os
 import shlex
 from pathlib import Path
 
@@ -15,16 +11,15 @@ from click.testing import CliRunner
 from hashslot.simulation.cli import simulate
 from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.sweep import run_sweep
-from tests.support.manual import blocks, shell_lines
+from tests.support.manual import blocks, shell_blocks
 from tests.support.tools import ROOT
 
 PAGE = "docs/simulation.md"
-COMMANDS = [line for line in shell_lines(PAGE) if " -o " in line]
-ALL = os.environ.get("HASHSLOT_FIGURES") == "all"
+COMMANDS = [block.text.strip() for block in shell_blocks(PAGE) if block.marker == "plot"]
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("command", [command for command in COMMANDS if ALL or "--seeds" not in command])
+@pytest.mark.parametrize("command", COMMANDS)
 def test_plot_equals_the_output_of_its_command(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
     *arguments, target = shlex.split(command)[2:]

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.manual import blocks
 from tests.support.nodejs import SCRIPTS_DIR
 from tests.support.ports import is_listening
 from tests.support.tools import ROOT, require_library, require_tool
@@ -80,6 +81,8 @@ def test_nodejs_example_passes_between_up_and_down(tmp_path: Path) -> None:
 
 def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
     """Reuses this environment's dependencies, and uses the Python engine so that nothing is compiled."""
+    (requirement,) = blocks("docs/testing.md", "text")
+    (tmp_path / "requirements-dev.txt").write_text(requirement.replace("URL", ROOT.as_uri()))
     venv.create(tmp_path / "venv", with_pip=False)
     python = tmp_path / "venv" / "bin" / "python"
     packages = sysconfig.get_path("purelib")
@@ -87,8 +90,8 @@ def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
     words = command("install")
     assert words[:2] == ["pip", "install"]
     installed = subprocess.run(
-        [python, "-m", *words, "--force-reinstall", "--no-deps"], cwd=ROOT, env=environment, capture_output=True, text=True,
-        timeout=100, check=False,
+        [python, "-m", *words, "--force-reinstall", "--no-deps"], cwd=tmp_path, env=environment, capture_output=True,
+        text=True, timeout=100, check=False,
     )  # fmt: skip
     assert installed.returncode == 0, installed.stderr
     (tmp_path / "test_it.py").write_text(TESTS[0])
@@ -97,3 +100,8 @@ def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
         text=True, timeout=100, check=False,
     )  # fmt: skip
     assert "2 passed" in ran.stdout, ran.stdout + ran.stderr
+
+
+def test_ci_example_has_only_the_tested_commands() -> None:
+    (steps,) = blocks("docs/testing.md", "yaml")
+    assert [shlex.split(line) for line in re.findall(r"^- run: (.*)", steps, re.M)] == [command("install"), ["pytest"]]

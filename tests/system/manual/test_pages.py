@@ -19,7 +19,10 @@ redis-cli set user:1:name Ada && redis-cli save
 echo '1700000000.000001 [0 127.0.0.1:50000] "GET" "user:1:name"' > shop.log
 """
 GIVEN = {
+    "README.md": SHOP_FILES,
     "docs/lab.md": SHOP_FILES,
+    "docs/simulation.md": "hashslot up\nredis-cli -c -p 7000 set cart:1 tea\n",
+    "docs/verify.md": "hashslot up\n",
 }
 """For each page, commands that provide the files and servers which it assumes that the reader has."""
 
