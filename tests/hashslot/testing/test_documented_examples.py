@@ -82,7 +82,7 @@ def test_nodejs_example_passes_between_up_and_down(tmp_path: Path) -> None:
 def test_install_command_provides_the_fixtures(tmp_path: Path) -> None:
     """Reuses this environment's dependencies, and uses the Python engine so that nothing is compiled."""
     (requirement,) = blocks("docs/testing.md", "text")
-    (tmp_path / "requirements-dev.txt").write_text(requirement.replace("URL", ROOT.as_uri()))
+    (tmp_path / "requirements-dev.txt").write_text(requirement.replace("git+URL", ROOT.as_uri()))
     venv.create(tmp_path / "venv", with_pip=False)
     python = tmp_path / "venv" / "bin" / "python"
     packages = sysconfig.get_path("purelib")

@@ -20,7 +20,7 @@ echo '1700000000.000001 [0 127.0.0.1:50000] "GET" "user:1:name"' > shop.log
 """
 GIVEN = {
     "README.md": SHOP_FILES,
-    "docs/lab.md": SHOP_FILES,
+    "docs/lab.md": SHOP_FILES + "hashslot up --nodes 3\n",
     "docs/simulation.md": "hashslot up\nredis-cli -c -p 7000 set cart:1 tea\n",
     "docs/verify.md": "hashslot up\n",
 }
