@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import selectors
 import socket
 import threading
 from collections.abc import Iterable, Mapping, Sequence
@@ -112,6 +113,10 @@ class BlockingConnection:
             raise
         return replies
 
+    def fileno(self) -> int:
+        """Return the socket's descriptor."""
+        return self._socket.fileno()
+
     def close(self) -> None:
         """Close the connection."""
         self._socket.close()
@@ -190,6 +195,15 @@ class BlockingConnectionPool:
         self.drop([address])
         self._connect(address).send(requests)
         return self._receive(address, requests, may_retry=False)
+
+    def are_all_open(self, addresses: Iterable[Address]) -> bool:
+        """Return whether there is a connection to each of `addresses`, which its node has not closed."""
+        with self._lock, selectors.DefaultSelector() as selector:
+            for address in addresses:
+                if address not in self._connections:
+                    return False
+                selector.register(self._connections[address], selectors.EVENT_READ)
+            return not selector.select(0)
 
     def drop(self, addresses: Iterable[Address]) -> None:
         """Close and forget the connections to `addresses`."""

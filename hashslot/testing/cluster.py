@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import itertools
+from collections import Counter
 from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from hashslot.client.replies import NodeReplyError, parse_info_fields
-from hashslot.testing.command_tables import CommandTableCache
+from hashslot.testing.cluster_clients import ClusterClientFactory, SlotRanges
 from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.options import SYNC_SETTINGS, Version, resolve_replica_count
 from hashslot.testing.processes import Key, NodeHandle, NodeName
@@ -18,6 +21,7 @@ _Layout = dict[str, tuple[tuple[tuple[int, int], ...], str]]
 """For each node ID, its slot ranges and the ID of its primary or ""."""
 
 _POLLS_PER_BROADCAST = 4
+_ANNOUNCEMENT_TIMEOUT_S = 2.0
 _RENEWAL_TIMEOUT_S = 3.0
 """After this time, restarting all nodes is the quicker way."""
 
@@ -81,20 +85,22 @@ class Cluster(ClusterEndpoint, ManagedServers):
             password=password, tls=tls, follow_time=follow_time, version=version, zones=zones,
         )  # fmt: skip
         self._primary_count = nodes // (1 + resolve_replica_count(nodes, replicas))
-        self._command_tables = CommandTableCache()
+        self._client_factory = ClusterClientFactory()
         self._initial_layout: _Layout = {}
+        self._initial_slots: SlotRanges = []
 
     def get_client(self, **options: Any) -> Any:
         """Return a new `redis.RedisCluster`, passing `options` to its constructor. The caller closes it."""
         if self._may_fail_command(options):
             return super().get_client(**options)
-        return self.connect(self._command_tables.create_client, **options)
+        slots = None if self._list_used_nodes() else self._initial_slots
+        return self.connect(partial(self._client_factory.create_client, slots), **options)
 
     def get_async_client(self, **options: Any) -> Any:
         """Return a new `redis.asyncio.RedisCluster`, passing `options` to its constructor. The caller closes it."""
         if self._may_fail_command(options):
             return super().get_async_client(**options)
-        return self.connect(self._command_tables.create_async_client, **options)
+        return self.connect(self._client_factory.create_async_client, **options)
 
     def _may_fail_command(self, options: Mapping[str, Any]) -> bool:
         """Return whether an ACL or an injected fault may refuse COMMAND for a client with `options`, which must send it."""
@@ -110,6 +116,29 @@ class Cluster(ClusterEndpoint, ManagedServers):
         super()._on_all_started()
         self._initial_layout = self._fetch_layout(self.nodes[0])
         self._wait_for_in_sync_sets()
+
+    def _finish_reset(self) -> None:
+        """Finish a reset, and record CLUSTER SLOTS for new clients if it lists every node at its own address."""
+        may_have_changed = self._needs_full_reset
+        super()._finish_reset()
+        if may_have_changed:
+            with suppress(TimeoutError):
+                self._wait_until(self._fetch_slots, "", _ANNOUNCEMENT_TIMEOUT_S)
+            listed = sorted(address for _, _, addresses in self._initial_slots for address in addresses)
+            if listed != sorted(node.address for node in self.nodes):
+                self._initial_slots = []
+
+    def _fetch_slots(self) -> bool:
+        """Read CLUSTER SLOTS, and return whether it has all nodes. If not, have the replicas announce their offsets.
+
+        As in Redis, a replica is listed only once the others know that it has received something.
+        """
+        ranges = self._connections.execute([self.nodes[0].address], ["CLUSTER", "SLOTS"])[0][0]
+        self._initial_slots = [(low, high, [((n[0] or b"").decode(), n[1]) for n in nodes]) for low, high, *nodes in ranges]
+        listed = {node[2].decode() for _, _, *nodes in ranges for node in nodes}
+        missing = [node.address for node in self.nodes if node.id not in listed]
+        self._connections.execute(missing, ["REHEARSE", "TELL"])
+        return not missing
 
     def _wait_for_in_sync_sets(self) -> None:
         """Wait until synchronous replicas know that they are in their sets, if no node has a fault.
@@ -172,9 +201,21 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._forget_failures(restarted)
         self._execute(kept, ["REHEARSE", "FAILED"])
         self._wait_for_agreement(self._initial_layout)
+        self._wait_until(self._do_epochs_agree, "the nodes disagree about epochs", _RENEWAL_TIMEOUT_S)
         self._execute(self.nodes, ["REHEARSE", "AGREED"])
         self._wait_for_replicas()
         self._finish_renewal(restarted)
+
+    def _do_epochs_agree(self) -> bool:
+        """Return whether all nodes have the same current epoch. If not, make them gossip.
+
+        A restarted primary that had kept its slots brings a new epoch, but no change of the layout.
+        """
+        replies = self._execute(self.nodes, ["CLUSTER", "INFO"])
+        if len({parse_info_fields(info)["cluster_current_epoch"] for (info,) in replies}) == 1:
+            return True
+        self._execute(self.nodes, ["REHEARSE", "TELL"])
+        return False
 
     # Topology ---------------------------------------------------------------------------------------------------------
 
@@ -307,7 +348,10 @@ class Cluster(ClusterEndpoint, ManagedServers):
     def _rejoin(self, isolated: list[NodeHandle]) -> None:
         """Wait until the reachable nodes have reconnected, agree on the topology, are in sync and serve clients."""
         nodes = self._reachable_nodes
-        self._execute([node for node in nodes if node not in isolated], self._build_cut_request("BUS"))
+        stayed = [node for node in nodes if node not in isolated]
+        self._execute(stayed, self._build_cut_request("BUS"))
+        if self._has_elections and stayed:
+            self._demote_replaced_primaries(isolated, stayed[0])
         # Their clients stay blocked until these nodes have learned the current slot owners.
         self._execute(isolated, self._build_cut_request("CLIENTS"))
         self._announce_unreachable()
@@ -316,6 +360,19 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._wait_until(self._resolve_fenced_primaries, "a synchronous primary has not been confirmed")
         self._wait_for_replicas()
         self._wait_for_in_sync_sets()
+
+    def _demote_replaced_primaries(self, isolated: list[NodeHandle], informed: NodeHandle) -> None:
+        """Reconnect `isolated` to the other nodes only, and wait until they know of the failovers that `informed` has seen.
+
+        Together, replaced primaries can be a majority in their outdated view. They would confirm each other, and take the
+        slots back from the promoted replicas, whose writes would be lost.
+        """
+        view = self._fetch_view(informed)
+        for node in isolated:
+            self._execute([node], [*self._build_cut_request("CLIENTS"), *(other.id for other in isolated if other != node)])
+        self._execute([node for node in self._reachable_nodes if node not in isolated], ["REHEARSE", "TELL"])
+        replaced = [node for node in isolated if not view[node.id].slots]
+        self._wait_until(lambda: not any(map(self._owns_slots, replaced)), "a replaced primary still claims its slots")
 
     def _resolve_fenced_primaries(self) -> bool:
         """Replace each synchronous primary that cannot prove that it has its data, or else make it serve what it has.
@@ -379,12 +436,19 @@ class Cluster(ClusterEndpoint, ManagedServers):
         return {node_id: (line.slots, line.primary_id) for node_id, line in self._fetch_view(node).items()}
 
     def _are_replicas_in_sync(self) -> bool:
-        """Return whether every reachable replica of a reachable primary has its link up, unless it lags."""
+        """Return whether both sides count each reachable replica of a reachable primary as online, unless it lags."""
         view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
-        reachable_ids = {member.id for member in nodes}
-        replicas = [node for node in nodes if view[node.id].primary_id in reachable_ids and not self._is_lagging(node)]
-        replies = self._execute(replicas, ["INFO", "replication"])
-        return all(b"master_link_status:up" in info for (info,) in replies)
+        infos = {node.id: info for node, (info,) in zip(nodes, self._execute(nodes, ["INFO", "replication"]), strict=True)}
+        replicas = {
+            node.id: view[node.id].primary_id
+            for node in nodes
+            if view[node.id].primary_id in infos and not self._is_lagging(node)
+        }
+        counts = Counter(replicas.values())
+        return all(
+            b"master_link_status:up" in infos[replica_id] and infos[primary_id].count(b"state=online") >= counts[primary_id]
+            for replica_id, primary_id in replicas.items()
+        )
 
     def _is_serving(self) -> bool:
         """Return whether all reachable nodes report `cluster_state:ok`, and no synchronous primary awaits confirmation.

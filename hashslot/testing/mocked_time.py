@@ -82,13 +82,18 @@ def listen_to_mocked_time(listener: Callable[[], None]) -> Iterator[None]:
             _patches.close()
 
 
-@functools.cache
 def _import_optional(name: str) -> Any:
-    """Return the module `name`, or None if it is not installed."""
+    """Return the module `name`, or None if it is not installed. It is not cached, because pytester reloads modules."""
+    return import_module(name) if _is_installed(name.partition(".")[0]) else None
+
+
+@functools.cache
+def _is_installed(package: str) -> bool:
+    """Return whether `package` can be imported."""
     try:
-        return import_module(name)
+        return bool(import_module(package))
     except ImportError:
-        return None
+        return False
 
 
 def _install_patches() -> None:

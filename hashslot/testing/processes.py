@@ -83,6 +83,8 @@ class NodeProcesses(ClientEndpoint):
         self.nodes: list[NodeHandle] = []
         self.closing = ExitStack()
         """Callbacks to run before the nodes are stopped."""
+        self._needs_full_reset = True
+        """Whether this object may have changed a node since the last reset. The nodes report their other clients."""
         self._paused: set[int] = set()
         self._partitioned: set[int] = set()
         self._keeping_clients: dict[int, list[str]] = {}
@@ -281,7 +283,20 @@ class NodeProcesses(ClientEndpoint):
         Raises: NotStarted if the nodes are not running; OSError if a connection fails or a reply is an error.
         """
         self._require_launcher()
+        self._needs_full_reset = True
         return self._connections.execute([node.address for node in nodes], *requests)
+
+    def _list_used_nodes(self) -> list[NodeHandle]:
+        """Return the nodes that may have changed since the last reset."""
+        may_change_alone = self._require_launcher().details["has_elections"]
+        if (
+            self._needs_full_reset
+            or may_change_alone
+            or not self._connections.are_all_open(node.address for node in self.nodes)
+        ):
+            return self.nodes
+        ports = self._shared_directory.list_used_ports()
+        return [node for node in self.nodes if node.port in ports]
 
     def _fetch_info(self, node: NodeHandle, *sections: str) -> dict[str, str]:
         """Return the fields of INFO `sections` on `node`."""

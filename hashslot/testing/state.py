@@ -63,7 +63,7 @@ class ResettableServers(ClockedServers):
         """Store the configuration; nothing runs until `start`. `load` writes the initial data."""
         super().__init__(plan, settings, follow_time)
         self._load = load
-        self._topology: list[Any] = []
+        self._topology: dict[int, Any] = {}
         """The replies to the first REHEARSE RESET. Different replies later mean that the topology has changed."""
         self._request_faults: list[RequestFault] = []
         self._fault_numbers = itertools.count(1)
@@ -82,7 +82,8 @@ class ResettableServers(ClockedServers):
         self._clock = self._kept_clock = ClockState()
         self._on_all_started()
         if not self._require_launcher().details["persistent"]:  # REHEARSE RESET would delete its data.
-            self._topology = self._restore_data()
+            self._topology = self._restore_data(self.nodes)
+            self._finish_reset()
         self.closing.callback(self._forget_faults)
         self._start_following()
         self._restore_clock(ClockState())
@@ -127,10 +128,8 @@ class ResettableServers(ClockedServers):
                 self._restore_clock(self._get_seeded_clock())
                 if not self._are_layers_pinned:
                     self._execute(self.nodes, ["REHEARSE", "UNPIN"])
-                if self._restore_data() == self._topology:
-                    self._apply_layers()
-                    self._forget_faults()
-                    self._clear_history()
+                if self._restore_data(self._list_used_nodes()).items() <= self._topology.items():
+                    self._finish_reset()
                     return
         elif self._try_partial_renewal():
             return
@@ -161,10 +160,15 @@ class ResettableServers(ClockedServers):
         self._execute([node for node in self._get_initial_primaries() if node in restarted], ["REHEARSE", "KEEP"])
         self._are_layers_pinned = False
         self._restore_clock(self._get_seeded_clock())
-        self._topology = self._restore_data()
+        self._topology = self._restore_data(self.nodes)
+        self._finish_reset()
+
+    def _finish_reset(self) -> None:
+        """Add the seed layers to the nodes, which have just been reset, and forget the last test."""
         self._apply_layers()
         self._forget_faults()
         self._clear_history()
+        self._needs_full_reset = False
 
     def load(self, fill: DataLoader) -> None:
         """Reset, write data with `fill`, and make the result the state that `reset` restores from now on.
@@ -202,17 +206,17 @@ class ResettableServers(ClockedServers):
         """Return a client that can read and write the data."""
         return self.get_client(**options)
 
-    def _restore_data(self) -> list[Any]:
-        """Reset all nodes with REHEARSE RESET, sparing the connections that belong to seed layers.
+    def _restore_data(self, nodes: list[NodeHandle]) -> dict[int, Any]:
+        """Reset `nodes` with REHEARSE RESET, sparing the connections that belong to seed layers.
 
-        Returns each node's replies, such as its replica count and epoch. Different replies than last time mean that
-        the topology has changed.
+        Returns the replies by node number, such as its replica count and epoch. Different replies than last time mean
+        that the topology has changed.
         """
         requests: dict[tuple[str, int], Sequence[Request]] = {}
-        for node in self.nodes:
+        for node in nodes:
             spared = [number for layer in self._layers for number in layer.nodes[node.number].client_ids]
             requests[node.address] = [["REHEARSE", "RESET", "EXCEPT", *spared]]
-        return self._connections.execute_each(requests)
+        return {node.number: replies for node, replies in zip(nodes, self._connections.execute_each(requests), strict=True)}
 
     def _forget_faults(self) -> None:
         """Finish the faults for requests. The nodes no longer have them."""
@@ -264,6 +268,7 @@ class ResettableServers(ClockedServers):
         """Let the next reset undo the changes in `layer`, a result of `keep_changes`."""
         if layer in self._layers:
             self._layers.remove(layer)
+            self._needs_full_reset = True
             self._are_layers_pinned &= not layer.changes_state
 
     def _apply_layers(self) -> None:
@@ -272,7 +277,7 @@ class ResettableServers(ClockedServers):
             for layer in self._layers:
                 self._replay_layer(layer)
             self._execute(self.nodes, ["REHEARSE", "PIN"])
-            self._restore_data()  # Waits for the replicas.
+            self._restore_data(self.nodes)  # Waits for the replicas.
         self._are_layers_pinned = True
 
     def _replay_layer(self, layer: SeedLayer) -> None:

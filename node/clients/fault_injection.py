@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -119,6 +120,9 @@ class FaultInjector:
         is_controlled = config.enable_rehearse_command and config.rehearse_dir
         self.directory = RehearseDirectory(config.rehearse_dir) if is_controlled else None
         self.clock = AdjustableClock(ClockState() if self.directory is None else self.directory.read_clock())
+        self._port = config.port or config.tls_port
+        self._is_used: bool | None = None
+        """What `set_used` has last recorded. An earlier process may have left either value."""
         self._is_counting_down = False
         """Whether a timer counts down timeouts, because the clock is frozen with `ClockState.real_timeouts`."""
         self._faults: list[InjectedFault] = []
@@ -137,6 +141,13 @@ class FaultInjector:
         self.monitored: MonitoredService | None = None
         """Set if this node serves as a Sentinel endpoint."""
         self._update_slow_path_flag()
+
+    def set_used(self, is_used: bool = True) -> None:
+        """Tell the controlling program whether its next reset must include this node."""
+        if self.directory is not None and is_used != self._is_used:
+            self._is_used = is_used
+            with suppress(OSError):  # The directory is being removed.
+                self.directory.set_used(self._port, is_used)
 
     def serve_as_sentinel(self, service: MonitoredService) -> None:
         """Make SENTINEL commands report `service`."""

@@ -36,9 +36,12 @@ class RecentRequests:
     """One more than is shown, which reveals that there was more."""
     reply_bytes_kept = _REPLY_BYTES_MAX
 
-    def __init__(self, commands: CommandTable, redact: Callable[[Args], Args]) -> None:
-        """Start disabled. `redact` removes the passwords from a request."""
-        self._commands, self._redact = commands, redact
+    def __init__(self, commands: CommandTable, redact: Callable[[Args], Args], on_first: Callable[[], None]) -> None:
+        """Start disabled. `redact` removes the passwords from a request.
+
+        `on_first` is called for the first request after each `restart`, before its reply is sent.
+        """
+        self._commands, self._redact, self._on_first = commands, redact, on_first
         self.is_enabled = False
         self._batches: deque[tuple[int, int, Sequence[Args], bytes]] = deque(maxlen=_BATCHES_MAX)
         """The client's ID, the time, the requests and their replies."""
@@ -60,6 +63,8 @@ class RecentRequests:
     def add_shortened(self, client: Client, time_ns: int, requests: Sequence[Args], replies: bytes) -> None:
         """Record `requests` and their concatenated `replies`, which the caller has cut to the limits."""
         if not (client.is_internal or client.is_replica):
+            if not self._batches:
+                self._on_first()
             self._batches.append((client.id, time_ns, requests, replies))
 
     def describe(self) -> Iterator[tuple[int, bytes, bytes]]:

@@ -6,6 +6,7 @@ Performs I/O: files. It holds the state that must be the same on all nodes at on
     start-N     when the clock that waited for the first request has started
     control     the address of the control port, for error messages
     temporary   exists if the cluster's files are deleted at its end, so that they need no fsync
+    used-PORT   exists while the node on that port has had a client's request since its last reset
     fault-HEX   one byte for each request that has matched an injected fault
 """
 
@@ -64,6 +65,19 @@ class RehearseDirectory:
     def mark_temporary(self) -> None:
         """Record that the cluster's files are deleted at its end."""
         (self._path / "temporary").touch()
+
+    def set_used(self, port: int, is_used: bool) -> None:
+        """Record whether the node on `port` needs a reset."""
+        path = f"{self._path}/used-{port}"  # This runs in every test, and pathlib would take longer than the system calls.
+        if is_used:
+            os.close(open_descriptor(path, os.O_WRONLY | os.O_CREAT, 0o600))
+        else:
+            with suppress(FileNotFoundError):
+                os.unlink(path)
+
+    def list_used_ports(self) -> set[int]:
+        """Return the ports of the nodes that need a reset."""
+        return {int(name.removeprefix("used-")) for name in os.listdir(self._path) if name.startswith("used-")}
 
     def read_control_address(self) -> str:
         """Return the control port's `host:port`, or "" if there is no control port."""

@@ -25,7 +25,7 @@ class LockHeldError(Exception):
     """Another process holds the lock."""
 
 
-def open_descriptor(path: Path, flags: int, mode: int = 0o644) -> int:
+def open_descriptor(path: Path | str, flags: int, mode: int = 0o644) -> int:
     """Open `path` like `os.open`, in binary mode. By default, Windows would write each LF as CR LF.
 
     Raises: OSError if the file cannot be opened.

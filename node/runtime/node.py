@@ -140,7 +140,7 @@ class Node:
         self.command_log = CommandLog(config, context, self.commands, self.latency, redact_passwords)
         self.slot_stats = SlotStats(config, databases[0], self.meters)
         self.monitors = Monitors(self.commands, config, context, flags, redact_passwords)
-        self.recent_requests = RecentRequests(self.commands, redact_passwords)
+        self.recent_requests = RecentRequests(self.commands, redact_passwords, self.fault_injection.set_used)
         self.users = Users(self)
         self.maint_notifications = MaintenanceNotifier(self)
         self.pause = Pauses(flags, context, self.maint_notifications.poll, self._resume_clients)

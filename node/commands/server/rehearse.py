@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from hashslot.cluster.events import ClusterError
+from hashslot.cluster.events import ClusterError, Tick
 from hashslot.gossip.ids import NodeId
 from hashslot.node.clients.fault_injection import InjectedFault
 from hashslot.node.commands.arguments import parse_integer
@@ -164,14 +164,16 @@ def _rehearse_lag(ctx: Context, args: Args) -> Reply:
 def _rehearse_failed(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE FAILED [node-id ...]`: flag the listed nodes as FAIL now, without waiting for the node timeout.
 
-    The FAIL flag is cleared on all nodes that are not listed.
+    The FAIL flag is cleared on all nodes that are not listed, and this node reconnects to them at once.
     """
-    node = ctx.node
+    node, cluster, failed = ctx.node, require_cluster(ctx), {node_id.decode("latin-1") for node_id in args[2:]}
+    has_returned = any(member.is_failed and member.id not in failed for member in cluster.members.values())
     try:
-        failed = {node_id.decode("latin-1") for node_id in args[2:]}
-        node.io.apply_effects(require_cluster(ctx).operations.inject_failures(failed, node.io.monotonic_ms()))
+        node.io.apply_effects(cluster.operations.inject_failures(failed, node.io.monotonic_ms()))
     except ClusterError as error:
         raise CommandError(str(error)) from None
+    if has_returned:
+        node.io.apply_effects(cluster.step(Tick(), node.io.monotonic_ms()))
     return OK
 
 
@@ -188,6 +190,7 @@ def _rehearse_agreed(ctx: Context, args: Args) -> Reply:
 def _rehearse_tell(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE TELL`: broadcast this node's state over the cluster bus now, instead of with the next pings."""
     node, cluster = ctx.node, require_cluster(ctx)
+    node.io.apply_effects(cluster.set_offset(node.replication.offset, node.io.monotonic_ms()))
     cluster.gossip.broadcast_pong(node.io.monotonic_ms())
     node.io.apply_effects(cluster.outbox.finish())
     return OK

@@ -86,6 +86,7 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
         node.fault_injection.clear_faults()
         if node.recent_requests.is_enabled:
             node.recent_requests.restart()
+            node.fault_injection.set_used(baselines.data.has_expiring_keys)  # Their TTLs must start again each time.
         if node.pause.until_ms:
             node.pause.unpause_clients()
         if node.fault_injection.directory is None:  # Otherwise the controlling program sets all nodes' clocks together.

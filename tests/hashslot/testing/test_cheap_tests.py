@@ -1,11 +1,14 @@
 """What keeps tests with a cluster cheap: clients reuse the command table, and a reset restarts few nodes."""
 
 import asyncio
+import os
+import signal
 
 import pytest
 import redis
 
 from hashslot import Cluster
+from tests.support.polling import until
 
 pytestmark = pytest.mark.real
 
@@ -42,6 +45,52 @@ def test_client_sends_command_if_a_fault_may_refuse_it(cluster):
     cluster.answer(what="ERR no", command="COMMAND")
     with pytest.raises(redis.ResponseError, match="no"):
         cluster.get_client()
+
+
+def describe_topology(client):
+    manager = client.nodes_manager
+    slots = {slot: [node.name for node in nodes] for slot, nodes in manager.slots_cache.items()}
+    roles = {node.name: node.server_type for node in client.get_nodes()}
+    return slots, roles, set(manager.startup_nodes), client.get_default_node().name, manager._require_full_coverage
+
+
+def test_client_of_an_unused_cluster_has_the_topology_without_connecting(cluster):
+    cluster.get_client().close()
+    cluster.reset()
+    with cluster.get_client() as first, cluster.get_client() as second:
+        assert cluster._list_used_nodes() == []
+        with cluster.connect(redis.RedisCluster) as plain:
+            assert describe_topology(first) == describe_topology(plain)
+        assert first.get_default_node() is not second.get_default_node()
+        assert first.set("a", 1) and first.client_info()["lib-ver"] == redis.__version__
+        cluster.kill("a")
+        assert first.get("a") == b"1"
+
+
+def test_client_asks_for_the_topology_once_the_cluster_has_been_used(cluster):
+    cluster.get_client().close()
+    cluster.reset()
+    with redis.Redis(*cluster.nodes[3].address) as replica, redis.Redis(*cluster.nodes[0].address) as primary:
+        replica.execute_command("CLUSTER", "FAILOVER")
+        until(lambda: primary.role()[0] == b"slave", "failed over")
+    with cluster.get_client() as client:
+        assert client.get_node_from_key("b").port == cluster.ports[3]
+    cluster.reset()
+    assert cluster.node("b") == cluster.nodes[0]
+
+
+def test_reset_skips_unused_nodes_but_notices_one_that_has_died(cluster):
+    cluster.reset()
+    with redis.Redis(*cluster.nodes[4].address) as replica:
+        replica.config_set("maxclients", 55)
+        assert cluster._list_used_nodes() == [cluster.nodes[4]]
+        cluster.reset()
+        assert cluster._list_used_nodes() == [] and replica.config_get("maxclients") != {"maxclients": "55"}
+    cluster.reset()
+    os.kill(pid := cluster.nodes[1].pid, signal.SIGKILL)
+    until(lambda: cluster._list_used_nodes() == cluster.nodes, "noticed")
+    cluster.reset()
+    assert cluster.nodes[1].pid not in (0, pid)
 
 
 def fill(client):

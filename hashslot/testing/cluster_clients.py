@@ -1,19 +1,28 @@
-"""Spares each new cluster client of a test the COMMAND request, whose reply takes redis-py longer than a whole test.
+"""Creates the cluster clients of tests cheaply. redis-py takes longer for that than a whole test takes on fakeredis.
 
-The first client fetches and parses the table. Later ones get copies of its entries, so that they share no state.
+The first client fetches and parses the reply to COMMAND, and later ones get copies of its entries, so that they share no
+state. While the cluster is as after a reset, they also skip CLUSTER SLOTS, and connect with their first command.
 """
 
 from __future__ import annotations
 
 import pickle
 from collections import UserDict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 _PARSER_TABLES = ("commands", "_movablekeys_specs")
 """The attributes in which redis-py's `CommandsParser` keeps the reply. Only version 8.2 and later have the second."""
 _REPLY_OPTIONS = ("protocol", "decode_responses", "encoding", "legacy_responses")
 """The client options that can change the parsed reply."""
+_KNOWN_VERSIONS = ((8, 1), (8, 2))
+"""The versions of redis-py whose slot cache `_initialize_offline` can fill."""
+_PLAIN_OPTIONS = {"host", "port", "protocol", "decode_responses", "socket_timeout", "socket_connect_timeout", "retry"}
+"""The options with which a client behaves the same if it connects later: none of them can be refused by a node."""
+
+SlotRanges = Sequence[tuple[int, int, Sequence[tuple[str, int]]]]
+"""The first and last slot of each range, with the addresses of its primary and its replicas."""
 
 
 class _CopiedTable(UserDict[str, Any]):
@@ -42,21 +51,24 @@ class _NodeWithoutCommands:
         return getattr(self._node, name)
 
 
-class CommandTableCache:
+class ClusterClientFactory:
     """Creates redis-py's cluster clients for one cluster, whose commands do not change."""
 
     def __init__(self) -> None:
         """Start without tables."""
         self._tables: dict[str, dict[str, dict[str, bytes]]] = {}
 
-    def create_client(self, **options: Any) -> Any:
-        """Return a new `redis.RedisCluster` with `options`."""
-        from redis import RedisCluster
+    def create_client(self, slots: SlotRanges | None, **options: Any) -> Any:
+        """Return a new `redis.RedisCluster` with `options`. `slots` are the cluster's current owners, if they are known."""
+        from redis import VERSION, RedisCluster
 
-        client: Any = RedisCluster.__new__(RedisCluster)
-        if (key := _get_key(options)) in self._tables:
-            client.command = dict
-        client.__init__(**options)
+        key, client = _get_key(options), RedisCluster.__new__(RedisCluster)
+        if key in self._tables:
+            vars(client)["command"] = dict
+        if slots and key in self._tables and VERSION[:2] in _KNOWN_VERSIONS and options.keys() <= _PLAIN_OPTIONS:
+            _initialize_offline(client, slots, options)
+        else:
+            RedisCluster.__init__(client, **options)
         vars(client).pop("command", None)
         self._exchange_tables(key, client.commands_parser)
         _allow_refresh(client)
@@ -96,6 +108,30 @@ class CommandTableCache:
             self._tables[key] = {
                 name: {command: pickle.dumps(entry) for command, entry in table.items()} for name, table in tables.items()
             }
+
+
+def _initialize_offline(client: Any, slots: SlotRanges, options: Mapping[str, Any]) -> None:
+    """Initialize the `redis.RedisCluster` `client` from `slots`, without connecting and without a loop over all slots."""
+    from redis import Redis, __version__
+    from redis.cluster import ClusterNode
+    from redis.driver_info import DriverInfo
+
+    driver = DriverInfo(lib_version=__version__)  # Version 8.1 would read its package's metadata for each node.
+    source = Redis(driver_info=driver)
+    vars(source)["execute_command"] = lambda *args: [[first, first, *map(list, nodes)] for first, _, nodes in slots]
+    others = {name: value for name, value in options.items() if name not in ("host", "port")}
+    startup = ClusterNode(options["host"], options["port"], redis_connection=source)  # type: ignore[no-untyped-call]
+    client.__init__(startup_nodes=[startup], require_full_coverage=False, driver_info=driver, **others)
+    manager = client.nodes_manager
+    manager._require_full_coverage = True
+    for first, last, _ in slots:
+        manager.slots_cache.update(dict.fromkeys(_make_slot_keys(first, last), manager.slots_cache[first]))
+
+
+@lru_cache(maxsize=64)
+def _make_slot_keys(first: int, last: int) -> dict[int, None]:
+    """Return a dict of the slots from `first` to `last`. Copying its keys is three times faster than counting."""
+    return dict.fromkeys(range(first, last + 1))
 
 
 def _allow_refresh(client: Any) -> None:
