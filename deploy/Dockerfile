@@ -7,15 +7,22 @@ FROM python:3.12-slim AS build
 RUN apt-get update \
  && apt-get install --yes --quiet --no-install-recommends gcc libc6-dev
 COPY . /src
-# Remove what is unused at run time: Lua versions other than 5.1, sources of compiled modules, debug symbols, installers,
-# and rich's syntax-highlighting dependencies.
+# Install the versions that CI tests. Newer releases of pip need the second variable for the build's own requirements.
+ENV PIP_CONSTRAINT=/src/.ci/constraints.txt PIP_BUILD_CONSTRAINT=/src/.ci/constraints.txt \
+    PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 HASHSLOT_NATIVE=1
+# By default the wheel is built from the checkout. With `--build-arg PREBUILT=yes` it is taken from wheelhouse/.
+ARG PREBUILT=no
 RUN python3 -m venv /opt/hashslot \
- && HASHSLOT_NATIVE=1 /opt/hashslot/bin/python3 -m pip install --no-cache-dir --disable-pip-version-check '/src[jsonpath]' \
+ && if [ "$PREBUILT" = yes ]; then set -- --no-index --find-links /src/wheelhouse hashslot; else set -- /src; fi \
+ && /opt/hashslot/bin/python3 -m pip wheel --no-deps --wheel-dir /wheel "$@"
+# Remove what is unused at run time: Lua versions other than 5.1, sources of compiled modules, debug symbols, installers,
+# and rich's syntax-highlighting dependencies. The last command fails if the native engine does not load.
+RUN /opt/hashslot/bin/python3 -m pip install "$(echo /wheel/*.whl)[jsonpath]" \
  && find /opt/hashslot \( -name '*.py[xi]' -o -name '*.px[di]' -o -name '*.[ch]' \) -delete \
  && find /opt/hashslot -path '*/lupa/lua*.so' ! -name 'lua51.*' -delete \
  && find /opt/hashslot -name '*.so' -exec strip --strip-unneeded {} + \
- && /opt/hashslot/bin/python3 -m pip uninstall --yes --quiet --disable-pip-version-check \
-    pygments markdown-it-py mdurl setuptools pip
+ && /opt/hashslot/bin/python3 -m pip uninstall --yes --quiet pygments markdown-it-py mdurl setuptools pip \
+ && /opt/hashslot/bin/hashslot --version
 
 FROM python:3.12-slim
 # Set the owner of /data before the volume is created, because a named volume inherits it.

@@ -5,7 +5,8 @@
 
 An installation gets the native engine if a C compiler is available. Otherwise it gets the Python engine, and a file
 that records the reason. `HASHSLOT_NATIVE=0` skips the compilation, and `HASHSLOT_NATIVE=1` makes a failure an error.
-`CFLAGS` adds compiler options: with `-O0`, a build takes a fraction of the time.
+`HASHSLOT_NATIVE=portable` builds the pure Python wheel of a release, which gives a reason that suits its users.
+The build honours CC, CPPFLAGS, CFLAGS, LDFLAGS and, on macOS, ARCHFLAGS. With `CFLAGS=-O0` it takes a fraction of the time.
 """
 
 from __future__ import annotations
@@ -21,8 +22,10 @@ import subprocess
 import sys
 import sysconfig
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from importlib import metadata
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -50,11 +53,16 @@ FLAGS = (
     "-ffp-contract=off",  # On ARM, compilers fuse multiplications and additions, which rounds differently than Python.
 )
 WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
-LINK = ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
 SANITIZE = (
     *("-O1", "-g", "-UNDEBUG", "-fno-omit-frame-pointer", "-fsanitize=address,undefined", "-fno-sanitize-recover"),
     "--param=asan-stack=0",  # greenlet copies the stack of a script, which would be reported as reading its red zones.
 )
+SKIP_REASONS = {
+    "0": "HASHSLOT_NATIVE=0 was set when it was installed",
+    "portable": "the pure Python wheel was installed (on Linux and macOS, pip's --no-binary hashslot compiles the engine)",
+}
+"""The values of HASHSLOT_NATIVE that skip the compilation, each with the reason that a node reports."""
+COMPILING_NOTICE = "hashslot: compiling the native engine, which takes a minute or two. HASHSLOT_NATIVE=0 skips this."
 
 
 class NativeBuildError(Exception):
@@ -68,6 +76,8 @@ def find_compiler() -> list[str]:
     """
     if sys.implementation.name != "cpython" or sys.platform == "win32":
         raise NativeBuildError("it requires CPython on Linux or macOS")
+    if sysconfig.get_config_var("Py_GIL_DISABLED"):  # The engine's allocator for Python objects has no locks.
+        raise NativeBuildError("it does not support free-threaded Python")
     for command in (os.environ.get("CC"), sysconfig.get_config_var("CC"), "cc", "gcc", "clang"):
         argv = shlex.split(command or "")
         if argv and shutil.which(argv[0]):
@@ -79,6 +89,23 @@ def find_compiler() -> list[str]:
     return argv
 
 
+def choose_compile_flags(environ: Mapping[str, str], platform: str) -> list[str]:
+    """Return the compiler's options on `platform`. Those from `environ` come last, so that they override ours."""
+    # Only Apple's compiler knows -arch, and shell profiles that are shared between systems often set ARCHFLAGS.
+    names = ["CPPFLAGS", "CFLAGS", *(["ARCHFLAGS"] if platform == "darwin" else [])]
+    return [*FLAGS, *(flag for name in names for flag in shlex.split(environ.get(name, "")))]
+
+
+def choose_link_flags(environ: Mapping[str, str], platform: str) -> list[str]:
+    """Return the options that follow the object files when the module is linked on `platform`.
+
+    They include the compiler's options, because some, such as -arch and -flto, must be given to both steps.
+    """
+    kind = ["-bundle", "-undefined", "dynamic_lookup"] if platform == "darwin" else ["-shared"]
+    libraries = ["-lm", "-ldl"] if platform == "linux" else ["-lm"]  # Before 2.34, glibc has dlopen in libdl.
+    return [*choose_compile_flags(environ, platform), *kind, *shlex.split(environ.get("LDFLAGS", "")), *libraries]
+
+
 def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
     """Compile the engine into the file `target` and return the number of files that had to be compiled.
 
@@ -86,7 +113,7 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
 
     Raises: NativeBuildError if there is no compiler or compilation fails.
     """
-    flags = [*FLAGS, *shlex.split(os.environ.get("CFLAGS", "")), *extra]
+    flags = [*choose_compile_flags(os.environ, sys.platform), *extra]
     command = [*find_compiler(), *flags, "-I", sysconfig.get_path("include"), "-I", str(SOURCES)]
     build_dir = objects / hashlib.sha256("\0".join([MODULE, *command]).encode()).hexdigest()[:16]
     build_dir.mkdir(parents=True, exist_ok=True)
@@ -114,8 +141,7 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         results = [future.result() for future in futures]
     names = [str(path) for path, _ in results]
     linked = build_dir / MODULE
-    if needs_rebuild(linked, [path for path, _ in results]):
-        _run([*find_compiler(), *extra, *LINK, *names, "-o", str(linked)])
+    _run([*find_compiler(), *names, *choose_link_flags(os.environ, sys.platform), *extra, "-o", str(linked)])
     # Running processes may have the old file mapped, so replace it instead of overwriting it.
     shutil.copy(linked, target.with_suffix(".new"))
     target.with_suffix(".new").replace(target)
@@ -214,6 +240,19 @@ def cythonize(source: Path, objects: Path) -> Path:
     return result
 
 
+def reuse_translation(source: Path, objects: Path) -> None:
+    """Copy the checkout's translation of `source` to `objects`, if this script and this version of Cython wrote it.
+
+    The copy keeps its modification time, so `cythonize` still replaces it if `source` has changed.
+    """
+    translation = OBJECTS / f"{source.stem}.c"
+    if needs_rebuild(translation, [Path(__file__)]):
+        return
+    with translation.open(encoding="utf-8") as text, suppress(metadata.PackageNotFoundError):
+        if f"Generated by Cython {metadata.version('cython')} " in text.readline():
+            shutil.copy2(translation, objects)
+
+
 def needs_rebuild(result: Path, sources: Iterable[Path]) -> bool:
     """Return whether `result` is missing or older than any of `sources`."""
     return not result.exists() or any(source.stat().st_mtime_ns > result.stat().st_mtime_ns for source in sources)
@@ -267,6 +306,7 @@ class NativeBuildHook(BuildHookInterface):  # type: ignore[misc]
         directory = Path(self._temp_dir.name)
         if self.target_name == "sdist":
             for source in list_cython_modules():
+                reuse_translation(source, directory)
                 build_data["force_include"][str(cythonize(source, directory))] = f"node/engine/native/{source.stem}.c"
         elif version == "editable":
             _build_or_record_reason(SOURCES, OBJECTS)
@@ -282,9 +322,19 @@ class NativeBuildHook(BuildHookInterface):  # type: ignore[misc]
 
 
 def _check_not_disabled() -> None:
-    """Raise NativeBuildError if `HASHSLOT_NATIVE=0` is set."""
-    if os.environ.get("HASHSLOT_NATIVE") == "0":
-        raise NativeBuildError("HASHSLOT_NATIVE=0 was set when it was installed")
+    """Raise NativeBuildError if HASHSLOT_NATIVE asks to skip the compilation."""
+    if reason := SKIP_REASONS.get(os.environ.get("HASHSLOT_NATIVE", "")):
+        raise NativeBuildError(reason)
+
+
+def _notify_user(message: str) -> None:
+    """Print `message` to stderr, and to the terminal if that is another file: pip and uv hide the output of a build."""
+    print(message, file=sys.stderr, flush=True)
+    if not sys.stderr.isatty():
+        with suppress(OSError), open("/dev/tty", "w", encoding="utf-8") as terminal:
+            # A background job would be stopped for writing, if the terminal is set to `tostop`.
+            if os.tcgetpgrp(terminal.fileno()) == os.getpgrp():
+                print(f"\n{message}", file=terminal)  # The cursor may be behind the installer's spinner.
 
 
 def _build_or_record_reason(directory: Path, objects: Path) -> Path:
@@ -297,6 +347,8 @@ def _build_or_record_reason(directory: Path, objects: Path) -> Path:
     module, reason_file = directory / MODULE, directory / NOT_BUILT
     try:
         _check_not_disabled()
+        find_compiler()
+        _notify_user(COMPILING_NOTICE)
         build(module, objects)
         reason_file.unlink(missing_ok=True)
         return module

@@ -10,4 +10,5 @@ resources:
 images:
   - name: hashslot
     newName: hashslot  # The name in your registry, such as registry.example.com/hashslot.
+    # `docker build -t hashslot` gives the tag `latest`. deploy/build_image and releases also tag the image with its version.
     newTag: latest  # Use a new tag for each build: a machine never pulls a tag that it already has.

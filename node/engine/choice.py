@@ -55,6 +55,8 @@ def _explain_import_failure(directory: Path, error: ImportError) -> str:
     """Return a message that says why the native extension in `directory` failed to import."""
     if not isinstance(error, ModuleNotFoundError):
         return f"it cannot be loaded: {error}"
+    if "t" in getattr(sys, "abiflags", ""):  # Whatever the build recorded, installing again would not help.
+        return "it does not support free-threaded Python"
     if (reason_file := directory / NOT_BUILT).exists():
         return reason_file.read_text(encoding="utf-8").strip()
     if others := sorted(path.name for path in directory.glob("core.*") if path.suffix in (".so", ".pyd")):

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from functools import cache
 
-HASHSLOT_VERSION = "0.1.0"
+HASHSLOT_VERSION = "0.2.0"
+"""The only statement of the version. The packages and the image's tag take it from this line."""
 
 REDIS_VERSION = "7.4.0"
 """The Redis version whose commands are fully implemented, with all their options (INFO redis_version by default)."""

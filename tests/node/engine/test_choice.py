@@ -37,6 +37,14 @@ def test_reason_recorded_at_install_time_is_reported(tmp_path: Path) -> None:
     assert choice.find_fallback_reason({}, tmp_path, MISSING) == "no C compiler was found when it was installed"
 
 
+def test_free_threaded_python_is_reported_instead_of_the_recorded_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / choice.NOT_BUILT).write_text("the pure Python wheel was installed\n")
+    monkeypatch.setattr(sys, "abiflags", "t")
+    assert choice.find_fallback_reason({}, tmp_path, MISSING) == "it does not support free-threaded Python"
+
+
 def test_engine_built_for_another_python_is_reported(tmp_path: Path) -> None:
     (tmp_path / "core.cpython-399-x86_64-linux-gnu.so").touch()
     reason = choice.find_fallback_reason({}, tmp_path, MISSING)

@@ -1,0 +1,56 @@
+name: Test
+
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+  workflow_call:  # From release.yml.
+
+permissions:
+  contents: read
+
+jobs:
+  everything:
+    name: All tests and checks
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          init-shell: none
+      # .ci/run needs Debian 12, npm and root. The tests create network namespaces and start a Docker engine of their own,
+      # whose files in /tmp cannot be on the container's overlay file system.
+      - run: >-
+          docker run --rm --init --privileged --volume /tmp --volume "$PWD:/checkout:ro"
+          --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
+          node:22-bookworm sh -c 'cp -R /checkout /src && /src/.ci/run'
+
+  installed:
+    name: Python ${{ matrix.python }} on ${{ matrix.os }}
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest, windows-latest]
+        python: ["3.11", "3.14"]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
+    defaults:
+      run:
+        shell: bash
+    env:
+      # Require the native engine wherever it is supported.
+      HASHSLOT_NATIVE: ${{ matrix.os == 'windows-latest' && '0' || '1' }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: python -m pip install --constraint .ci/constraints.txt '.[pytest]'
+      - run: .ci/test_installed check_any_system.py
