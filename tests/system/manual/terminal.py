@@ -172,7 +172,8 @@ class Terminal(ClosedOnExit):
     def _spawn(self, script: str) -> _Job:
         """Start the shell script `script` with the variables and directory that earlier commands have left."""
         shell = ["bash", "-eo", "pipefail", "-c", f"set -a\n. {shlex.quote(str(self._state))}\n{script}"]
-        return _Job(["ip", "netns", "exec", self._namespace, *shell], self._environment)
+        # A test run in the background of a script ignores SIGINT. Commands would inherit that, and never get their Ctrl-C.
+        return _Job(["ip", "netns", "exec", self._namespace, "env", "--default-signal=INT", *shell], self._environment)
 
     def _start(self, command: PrintedCommand, started: str) -> None:
         """Start `command`, and wait until its output has the pattern `started`."""
