@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 import redis
-from redis.backoff import NoBackoff
+from redis.backoff import ConstantBackoff
 from redis.cluster import RedisCluster
 from redis.retry import Retry
 
@@ -207,7 +207,7 @@ def test_killed_primary_causes_no_client_errors_with_enough_retries(cluster: UpP
     """By default redis-py retries ten times without a delay, which does not outlast an election."""
     ports = cluster.ports
     with (
-        BackgroundLoad(ports[1], retry=Retry(NoBackoff(), 10_000)) as load,
+        BackgroundLoad(ports[1], retry=Retry(ConstantBackoff(0.1), 300)) as load,
         closing(subscribe_to_notifications(ports[1])) as wire,
     ):
         victim = owner(load.client, 0)
