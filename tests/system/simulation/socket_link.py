@@ -56,7 +56,11 @@ class SocketReplicationLink:
             replica_side=self,
             loop=SimpleNamespace(call_soon=lambda action: clock.call_later(0, action)),
             on_disconnected=self._lost,
-            node=SimpleNamespace(set_time=lambda now_ms: None, config=SimpleNamespace(tcp_keepalive=0)),
+            node=SimpleNamespace(
+                set_time=lambda now_ms: None,
+                config=SimpleNamespace(tcp_keepalive=0),
+                fault_injection=SimpleNamespace(is_lagging=False, stream_delay_ms=0),
+            ),
         )
         self._protocol = _SimulatedConnection(link)
         self._protocol.connection_made(self)  # type: ignore[arg-type]
