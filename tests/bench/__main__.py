@@ -186,7 +186,7 @@ def main(
 
 @main.command()
 @click.option("--parts", default=",".join(applications.PARTS), show_default=True, help="The parts to measure.")
-@click.option("--only", default="", help=f"Workloads to measure.  [{', '.join(applications.WORKLOADS)}]")
+@click.option("--only", default="", help=f"Commands or workloads to measure.  [{', '.join(applications.WORKLOADS)}]")
 @click.option("--modes", default=",".join(MODES), show_default=True, help="Server modes for libraries and mixes.")
 @click.option("--rounds", type=click.IntRange(1), default=3, show_default=True, help="Rounds; the median is reported.")
 @_add_share_option
@@ -194,8 +194,8 @@ def main(
 @_add_format_options
 @click.option("--page", is_flag=True, help="Also store the results, and rewrite the report.")
 def apps(parts: str, only: str, modes: str, rounds: int, share: float, servers: str, form: str, page: bool) -> None:
-    """Measure real libraries, application mixes, value sizes, latency and idle clusters."""
-    selected = _parse_names(only, [name.upper() for name in applications.WORKLOADS])
+    """Measure real libraries, application mixes, every command, value sizes, latency and idle clusters."""
+    selected = _parse_names(only, [*map(str.upper, applications.WORKLOADS), *sorted(applications.COMMANDS)])
     mode_names = [name.lower() for name in _parse_names(modes, [mode.upper() for mode in MODES])]
     if page and (selected or len(mode_names) < len(MODES) or len(_parse_names(servers)) <= len(NAMES)):
         raise click.UsageError("--page replaces whole tables, so it needs all workloads, modes and servers")

@@ -7,16 +7,25 @@ import re
 from dataclasses import asdict
 
 from hashslot.simulation.charts import draw_bar_chart
-from tests.bench import idle, latency, libraries, mixes, value_sizes
+from tests.bench import command_rows, command_table, idle, latency, libraries, mixes, value_sizes
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
 from tests.bench.servers import describe_machine, read_version
 from tests.bench.tables import REPORT, ResultTable, write_page
 
 RESULTS = REPORT.with_name("benchmarks") / "results.json"
 CHART = RESULTS.with_name("libraries.svg")
-PARTS = {"libraries": libraries, "mixes": mixes, "values": value_sizes, "latency": latency, "idle": idle}
+PARTS = {
+    "libraries": libraries,
+    "mixes": mixes,
+    "commands": command_table,
+    "values": value_sizes,
+    "latency": latency,
+    "idle": idle,
+}
 WORKLOADS = (*libraries.LIBRARIES, *mixes.MIXES, *[f"{size}-nodes" for size in idle.SIZES], "connections")
-"""The names that --only accepts."""
+"""The names that --only accepts, besides `COMMANDS`."""
+COMMANDS = {name for text in command_rows.ROWS for name in re.findall(r"^\S+", text) + re.findall(r"^\w+\.", text)}
+"""The first word of each row of the command table, and prefixes such as `JSON.`."""
 _NOTICEABLE = 1.05
 """A ratio above this is listed as slower."""
 _RARE = 0.005
@@ -49,6 +58,8 @@ def build_slower_table(results: Results) -> ResultTable:
     title = f"Results that are more than {_NOTICEABLE - 1:.0%} worse than the best other server's"
     table = ResultTable(title, ["table", "rows"], text_columns=2)
     for part, comparison in results.items():
+        if part == "commands":  # It has its own table of the slowest rows.
+            continue
         rows = []
         for workload, metrics in comparison.samples.items():
             ratios = {metric: ratio for metric in metrics if (ratio := comparison.compute_ratio(workload, metric))}

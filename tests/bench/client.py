@@ -45,12 +45,12 @@ class BenchClient:
         """Send encoded requests without waiting for replies."""
         self._socket.sendall(b"".join(requests))
 
-    def execute_batch(self, requests: Sequence[bytes]) -> list[Any]:
+    def execute_batch(self, requests: Sequence[bytes], *, allow_errors: bool = False) -> list[Any]:
         """Send encoded requests as one pipeline, and return their replies."""
         self.send_without_waiting(requests)
-        return self.read_replies(len(requests))
+        return self.read_replies(len(requests), allow_errors=allow_errors)
 
-    def read_replies(self, count: int) -> list[Any]:
+    def read_replies(self, count: int, *, allow_errors: bool = False) -> list[Any]:
         """Wait for the next `count` replies or messages, and return them."""
         replies: list[Any] = []
         while len(replies) < count:
@@ -60,11 +60,14 @@ class BenchClient:
                 if not chunk:
                     raise BenchError(f"{self._who}: closed the connection")
                 self._reader.feed(chunk)
-            elif isinstance(reply, hiredis.ReplyError) and not (self._loading and str(reply).startswith("LOADING")):
+            elif isinstance(reply, hiredis.ReplyError) and not (allow_errors or self._tolerates(reply)):
                 raise BenchError(f"{self._who}: answered {reply}")
             else:
                 replies.append(reply)
         return replies
+
+    def _tolerates(self, error: Exception) -> bool:
+        return self._loading and str(error).startswith("LOADING")
 
     def execute_all(self, requests: Iterable[bytes], batch_size: int = BATCH_SIZE) -> None:
         """Send any number of encoded requests in pipelines of `batch_size`, discarding the replies."""
