@@ -508,7 +508,7 @@ NOT_MEASURED = {
     "It is for administration or debugging, and clients do not send it by themselves": """
         acl client|caching client|getredir client|import-source client|maint_notifications client|trackinginfo
         cluster|myshardid cluster|links cluster|slot-stats command|getkeysandflags command|list function lolwut memory script
-        swapdb trimslots json.debug bf.debug cf.debug bf.scandump bf.loadchunk cf.scandump cf.loadchunk pfdebug pfselftest
+        swapdb trimslots json.debug bf.debug cf.debug bf.scandump bf.loadchunk cf.scandump cf.loadchunk
     """,
     "It is sent by, or waits for, another server": "migrate restore-asking xidmprecord",
     "It ends the connection, which the benchmark of connections measures": "quit",
