@@ -156,7 +156,7 @@ class TrackingOptions:
     redirect_broken: bool = False
 
 
-@shared_slots("CLIENT", "last_seen_ms last_request write_offset slow_path_flags database resp sent")
+@shared_slots("CLIENT", "last_seen_ms last_request write_offset slow_path_flags database resp sent encode")
 class Client:
     """One connected client. Times are Unix time in ms, and sizes are in bytes.
 

@@ -33,7 +33,7 @@ STILL_BLOCKED: Final = object()
 """Returned by `ctx.block` when a blocked command is retried and still finds no data."""
 
 
-@shared_slots("CONTEXT", "now_ms")
+@shared_slots("CONTEXT", "now_ms client database expires slot keys dirty effects may_block")
 class Context:
     """The state of the running request.
 

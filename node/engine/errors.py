@@ -49,7 +49,6 @@ class CommandError(Exception):
 
     def __init__(self, text: str) -> None:
         """Create an error reply. `text` is the reply without the leading "-", such as "ERR syntax error"."""
-        super().__init__(text)
         self.text = text
 
     @property

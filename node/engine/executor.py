@@ -8,7 +8,6 @@ the checks of `admission.py`, in the order of Redis's `processCommand`.
 from __future__ import annotations
 
 import logging
-import sys
 from binascii import crc_hqx
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, cast
@@ -136,11 +135,8 @@ class Executor:
                         if context.effects is not None or (context.dirty and (replication.is_feeding or ready)):
                             self.finish_write(args)
                         append(encode(reply))
-                    except CommandError as error:
-                        self.record_failure(command)
-                        append(self._encode_error(client, error))
-                    except Exception:
-                        append(self._encode_internal_error(client, args))
+                    except Exception as error:
+                        append(self.encode_failure(client, command, args, error))
                     last = command
                     batch.append(args)
                     continue
@@ -160,8 +156,8 @@ class Executor:
                 append(data if transaction is None else self._label_in_multi(client, transaction, data))
             except Postponed:
                 raise
-            except Exception:
-                append(self._encode_internal_error(client, args))
+            except Exception as error:
+                append(self._encode_internal_error(client, args, error))
             if client.closing:
                 return None
         if batch:
@@ -180,6 +176,13 @@ class Executor:
         self._time_valid_until_ns = now_ns + (1000 - self._node.io.system_us() % 1000) * 1000
         self._node.io.clock_ms()
 
+    def encode_failure(self, client: Client, command: Command, args: Args, error: BaseException) -> bytes:
+        """End a request whose handler has raised `error`, and return its encoded error reply."""
+        if not isinstance(error, CommandError):
+            return self._encode_internal_error(client, args, error)
+        self.record_failure(command)
+        return self._encode_error(client, error)
+
     def _encode_error(self, client: Client, error: CommandError) -> bytes:
         """Add `error` to the error statistics, and return it as a RESP error reply, or b"" under CLIENT REPLY OFF."""
         self._node.stats.record_error(error.code)
@@ -193,13 +196,13 @@ class Executor:
         has_run = client.transaction is not transaction and not reply.startswith(b"-")
         return add_label(reply, get_transaction_label(transaction.queued or ()) if has_run else Reveals.NOTHING)
 
-    def _encode_internal_error(self, client: Client, args: Args) -> bytes:
+    def _encode_internal_error(self, client: Client, args: Args, error: BaseException) -> bytes:
         """Log an unexpected exception from a handler and return a generic error reply. The node keeps running."""
         self._context.discard_effects()
-        if isinstance(sys.exc_info()[1], MemoryError):
+        if isinstance(error, MemoryError):
             log.warning("Out of memory in %r", args[0][:64])
             return client.encode(CommandError(_ALLOCATION_REFUSED))
-        log.exception("Internal error in %r", args[0][:64])
+        log.error("Internal error in %r", args[0][:64], exc_info=error)
         return client.encode(CommandError("ERR internal error, see the log of this node"))
 
     def execute(self, client: Client, args: Args) -> Reply:
@@ -353,8 +356,8 @@ class Executor:
         except CommandError as error:
             self._node.stats.record_error(error.code)
             return client.encode_reply(error)
-        except Exception:
-            return self._encode_internal_error(client, args)
+        except Exception as error:
+            return self._encode_internal_error(client, args, error)
 
     def call(self, command: Command, args: Args) -> Reply:
         """Call the command's handler, record its statistics, show it to MONITOR, propagate it, and return its reply.
@@ -509,6 +512,12 @@ class Executor:
         if node.blocking.ready_keys and context.may_block and not context.is_retry:
             node.blocking.serve_ready_keys()
 
+    def propagate_direct_call(self, args: Args) -> int:
+        """Finish a write whose handler the native engine has called. Return how many bytes it has added to the stream."""
+        offset = self._replication.offset
+        self.finish_write(args)
+        return self._replication.offset - offset
+
     def _propagate(self, args: Args, effects: list[Args] | None) -> None:
         """Send the commands in `effects` to replicas and the AOF, or the request `args` itself if `effects` is None.
 
@@ -532,6 +541,8 @@ class Executor:
         """
         command.failed += 1
         context = self._context
+        if not context.dirty and context.effects is None:
+            return
         effects, context.effects = context.effects, None
         dirty, context.dirty = context.dirty, 0
         self._count_changes(dirty)

@@ -18,6 +18,7 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.dict_keyspace import DictKeyspace
 from hashslot.node.engine.field_expiry_queue import Check, FieldExpiryQueue
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.scan import DictScanner
 from hashslot.node.types import EncodingSettings
 from hashslot.node.types.field_tables import AnyFieldTable
@@ -58,6 +59,7 @@ class Walker(Protocol):
         """
 
 
+@shared_slots("DATABASE", "slots expires")
 class Database:
     """One numbered database.
 

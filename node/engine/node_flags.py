@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.native.boundary import shared_slots
 
 
+@shared_slots("NODE_FLAGS", "mask")
 class NodeFlags:
     """The `SlowPathFlags` that apply to every client. While any is set, all requests get the full admission checks."""
 

@@ -162,7 +162,7 @@ KEY_DELETE = (KeySpec("RW delete"),)
 KEY_OVERWRITE = (KeySpec("OW update"),)
 
 
-@shared_slots("COMMAND", "calls nsec native_calls declined_for_request declined_for_key declined_for_memory")
+@shared_slots("COMMAND", "handler calls nsec native_calls declined_for_request declined_for_key declined_for_memory")
 @dataclass(slots=True, eq=False)
 class Command:
     """One command or subcommand: its handler, metadata and call statistics. Created by `CommandGroup.command`.

@@ -1,6 +1,6 @@
 """Encode Python values as RESP2 or RESP3 (https://redis.io/docs/reference/protocol-spec/).
 
-Handlers return plain Python values, and only this module knows their wire format:
+Handlers return plain Python values, and only this module defines their wire format:
 
     value                  RESP3                   RESP2
     bytes, bytearray       bulk string             bulk string
@@ -34,6 +34,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.text.numbers import LongDouble, format_double, format_double_human, format_long_double
 
 Reply = Any
@@ -51,30 +52,35 @@ class _NullArray:
 NULL_ARRAY: Final = _NullArray()
 
 
+@shared_slots("PAIRS", "")
 class Pairs(list[Any]):
     """A flat list of pairs (a, b, a, b ...). RESP3 nests each pair; RESP2 leaves the list flat."""
 
     __slots__ = ()
 
 
+@shared_slots("BULK_STRINGS", "")
 class BulkStrings(list[bytes]):
     """A list that holds only `bytes`, so the encoder can skip type checks."""
 
     __slots__ = ()
 
 
+@shared_slots("SCORED_MEMBERS", "")
 class ScoredMembers(Pairs):
     """Alternating members (`bytes`) and scores (`float`)."""
 
     __slots__ = ()
 
 
+@shared_slots("FLAT_MAP", "")
 class FlatMap(list[bytes]):
     """A map as a flat list of alternating fields and values, all `bytes`."""
 
     __slots__ = ()
 
 
+@shared_slots("ORDERED_SET", "")
 class OrderedSet(list[Any]):
     """A set reply whose distinct values keep their order and need not be hashable."""
 
@@ -93,6 +99,7 @@ class MultiReply(list[Any]):
     __slots__ = ()
 
 
+@shared_slots("ENCODED_REPLY", "")
 class EncodedReply(bytes):
     """Bytes that are already encoded in the recipient's RESP version."""
 
@@ -103,6 +110,7 @@ ANY_INTEGER: Final = EncodedReply(b":?\r\n")
 """The placeholder for each varying integer in the template of a `TemplateArray`."""
 
 
+@shared_slots("ENCODED_ARRAY", "")
 class EncodedArray(bytes):
     """An array that is already encoded and is the same in RESP2 and RESP3; see `join_encoded_array`."""
 

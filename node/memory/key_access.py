@@ -39,7 +39,7 @@ _NO_TOUCH_COMMANDS = frozenset(("ttl", "pttl", "expiretime", "pexpiretime", "dum
 _PRUNE_THRESHOLD = 1024
 
 
-def _counts_as_access(command: Command) -> bool:
+def counts_as_access(command: Command) -> bool:
     """Return whether `command` updates its keys' LRU and LFU data. Commands such as TTL, TYPE and OBJECT do not."""
     if command.name in _NO_TOUCH_COMMANDS or command.name.startswith("object|"):
         return False
@@ -153,7 +153,7 @@ class KeyAccessTracker:
         """
         if not self.started_ms or is_lrm_policy(self._config.maxmemory_policy):
             return
-        if command.name != "touch" and (client.no_touch or not _counts_as_access(command)):
+        if command.name != "touch" and (client.no_touch or not counts_as_access(command)):
             return
         database, now_ms = client.database, self._context.now_ms
         for key in command.get_keys(args):

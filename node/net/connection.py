@@ -240,6 +240,11 @@ class Connection(asyncio.Protocol):
         self._serve(requests, ticks_ns())
         return self.can_use_fast_path
 
+    def finish_direct_call(self) -> bool:
+        """Note that the native engine has called a stateful Python handler itself, and return what `serve` would."""
+        self._server.on_slow_path_request()
+        return self.can_use_fast_path
+
     def wait_for(self, deferred: Deferred) -> None:
         """Queue `deferred` as the next reply, and send it as soon as it is ready."""
         self._ordered_replies.append(deferred)

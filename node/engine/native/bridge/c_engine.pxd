@@ -110,7 +110,7 @@ cdef extern from "commands/handler.h":
         KeySpec *specs
         PyObject *python
         PyObject *last_request
-        int64_t calls
+        int64_t calls, direct_calls
         int64_t ticks
         bint is_quick
         uint64_t *histogram

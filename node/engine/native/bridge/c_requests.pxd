@@ -19,6 +19,7 @@ cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX
     int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_METERED_IN_PYTHON
     int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, MAY_REPLICATE
+    int IS_PLAIN_IN_PYTHON, IS_STATEFUL_IN_PYTHON, WRITES_IN_PYTHON, COUNTS_AS_ACCESS
     ctypedef struct KeyRange:
         int first, end, step
     KeyRange find_key_range(const Request *request, int spec)
@@ -83,14 +84,24 @@ cdef extern from "net/engine.h":
         void (*record_tracked_read)(Engine *, const Request *) noexcept
         int (*queue_request)(Engine *, const Request *) noexcept
         int (*end_transaction)(Engine *) noexcept
+        void (*before_direct_call)(Engine *, int) noexcept
+        void (*after_direct_call)(Engine *, int) noexcept
+    ctypedef struct PythonObjects:
+        PyObject *context
+        PyObject *flags
+        PyObject *finish_write
+        PyObject *encode_failure
+        PyObject *encoders[2]
+        PyObject *deferred_class
     ctypedef struct Engine:
         Call call
         EngineHooks hooks
         void *dispatcher
+        PythonObjects python
         const unsigned char *served
         const unsigned char *readable
         const unsigned char *migrating
-        bint reads_allowed, writes_allowed, may_expire
+        bint reads_allowed, writes_allowed, may_expire, records_access
         uint64_t time_valid_until_ticks
         int64_t fixed_time_ms, time_offset_ms
         void *link

@@ -39,7 +39,8 @@ cdef void free_call_buffers(Call *call) noexcept:
     free(call.retry_args.data)
 
 
-cdef int WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS
+cdef int WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS, DENYOOM_FLAG
+cdef dict DIRECT_CALL_TRAITS = {"never": 0, "plain": IS_PLAIN_IN_PYTHON, "stateful": IS_STATEFUL_IN_PYTHON}
 cdef tuple STATEFUL_GROUPS = ("cluster", "connection", "pubsub", "transactions")
 # The traits that follow from a command's name. NOT_WHILE_SUBSCRIBED is inverted here, because nearly all commands have it.
 cdef dict NAMED_TRAITS = {
@@ -50,6 +51,7 @@ cdef dict NAMED_TRAITS = {
     **dict.fromkeys(("echo", "ping", "publish", "time", "unwatch"), IS_QUEUEABLE),
     **dict.fromkeys(("subscribe", "unsubscribe"), NOT_WHILE_SUBSCRIBED),
 }
+cdef object choose_direct_call, counts_as_access  # Python functions; their modules import the engine
 cdef object borrowed_commands = None  # the CommandTable whose commands the native table borrows
 cdef object loaded_commands = None  # the same, once all of them have been loaded
 
@@ -60,10 +62,13 @@ cdef int load_command_metadata(commands) except -1:
     A command that has been renamed or disabled, or that the emulated version lacks, is left to Python.
     """
     global borrowed_commands, loaded_commands
-    global WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS
+    global WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS, DENYOOM_FLAG
+    global choose_direct_call, counts_as_access
+    from hashslot.node.engine.direct_calls import choose_direct_call
     from hashslot.node.engine.registry import Flag
+    from hashslot.node.memory.key_access import counts_as_access
     cdef int i
-    WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG = Flag.WRITE, Flag.READONLY, Flag.MAY_REPLICATE
+    WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, DENYOOM_FLAG = Flag.WRITE, Flag.READONLY, Flag.MAY_REPLICATE, Flag.DENYOOM
     NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS = Flag.NOSCRIPT, Flag.BLOCKING, Flag.NO_MULTI | Flag.ASKING | Flag.ADMIN
     clear_command_cache()
     for i in range(command_count):
@@ -97,6 +102,8 @@ cdef int load_command(commands, declared) except -1:
     command.args_min, command.args_max = described.min_args, min(described.max_args, 1 << 30)
     command.key_index, command.is_quick = declared.key_index, declared.is_constant_time
     command.traits, command.reveals = find_traits(declared), declared.reveals
+    if commands.version is None:  # only the executor knows what an emulated version lacks
+        command.traits |= <int>DIRECT_CALL_TRAITS[choose_direct_call(declared).value]
     if command.handler == NULL:
         command.flags = CMD_WRITE if <int>declared.flags & (WRITE_FLAG | MAY_REPLICATE_FLAG) else 0
     else:
@@ -173,6 +180,10 @@ cdef int find_traits(declared) except -1:
         traits |= IS_NOSCRIPT if traits & (IS_MULTI | IS_EXEC) else IS_NOSCRIPT | NEEDS_CONNECTION
     if flags & MAY_REPLICATE_FLAG:
         traits |= MAY_REPLICATE
+    if flags & (WRITE_FLAG | MAY_REPLICATE_FLAG | DENYOOM_FLAG):
+        traits |= WRITES_IN_PYTHON
+    if declared.keys and counts_as_access(declared):
+        traits |= COUNTS_AS_ACCESS
     if flags & BLOCKING_FLAG:
         traits |= IS_BLOCKING
     if flags & READONLY_FLAG and declared.keys and not is_script:

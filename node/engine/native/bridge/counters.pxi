@@ -66,12 +66,12 @@ cdef class NativeCounters:
     cdef int flush_command(self, Engine *engine, Command *command) except -1:
         """Add a command's pending calls and time to its Python object and reset them."""
         attr_add_int(<object>command.python, &COMMAND_CLASS, COMMAND_CALLS, command.calls)
-        attr_add_int(<object>command.python, &COMMAND_CLASS, COMMAND_NATIVE_CALLS, command.calls)
+        attr_add_int(<object>command.python, &COMMAND_CLASS, COMMAND_NATIVE_CALLS, command.calls - command.direct_calls)
         attr_add_int(<object>command.python, &COMMAND_CLASS, COMMAND_NSEC, self.ticks_to_ns(command.ticks))
         if command.histogram == NULL:  # no histogram yet: record these first calls at their average duration
             histogram = (<object>command.python).get_or_create_histogram()
             command.histogram = histogram_buckets(histogram)
             if engine.tracks_latency:
                 histogram.add(self.ticks_to_ns(command.ticks) // command.calls, command.calls)
-        command.calls = command.ticks = 0
+        command.calls = command.direct_calls = command.ticks = 0
         return 0

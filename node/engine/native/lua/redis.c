@@ -51,6 +51,7 @@ static int run_command(lua_State *L) {
     if (running->call && argv && argc ? !dispatch_script_call(running->call, &running->state, argc, argv, reply)
                                       : !call_in_python(sandbox, argc, argv, reply))
         raise_out_of_memory(L);
+    if (running->state.has_called_python) sandbox->ticked_ns = running->state.has_called_python = 0;
     lua.settop(L, 0); /* the arguments may fill the whole stack */
     push_reply(L, sandbox, reply->data);
     sandbox->work += (int64_t)(reply->size / 8);

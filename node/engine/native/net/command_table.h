@@ -24,6 +24,7 @@ struct Command {
     PyObject *python;       /* its Python Command, borrowed from the command table; NULL if renamed or disabled */
     PyObject *last_request; /* the tuple (name,), recorded as a client's last request; owned */
     int64_t calls, ticks;   /* not flushed to Python yet */
+    int64_t direct_calls;   /* those of `calls` that its Python handler has completed (net/direct_call.h) */
     uint64_t *histogram;    /* latency buckets (node/engine/histogram.py); NULL until Python has created them */
     Command *next;          /* the next command with unflushed counters */
     int spec_count;
@@ -46,6 +47,11 @@ enum {
     IS_EXEC = 1024,
     ENDS_TRANSACTION = 2048, /* EXEC and DISCARD */
     MAY_REPLICATE = 4096,    /* it is no write, but may be propagated, so a read-only script may not call it */
+    /* For direct calls of its Python handler. The first two are members of `DirectCall` (node/engine/direct_calls.py). */
+    IS_PLAIN_IN_PYTHON = 1 << 13,
+    IS_STATEFUL_IN_PYTHON = 1 << 14,
+    WRITES_IN_PYTHON = 1 << 15, /* it is admitted as a write, even if its native handler only reads */
+    COUNTS_AS_ACCESS = 1 << 16, /* it updates the LRU and LFU data of its keys */
 };
 
 /* Stands for a name that only Python can resolve or reject. */

@@ -9,10 +9,11 @@
 
 /* The state of a running script. Its handler fills in all fields. */
 typedef struct {
-    int slot;        /* the only slot that native handlers may access (0 outside cluster mode), or -1 for none */
-    int read_only;   /* write commands go to Python, which rejects them */
-    int resp;        /* the protocol version of the replies that the script receives */
-    int has_written; /* set by dispatch_script_call when a native write command has run */
+    int slot;              /* the only slot that native handlers may access (0 outside cluster mode), or -1 for none */
+    int read_only;         /* write commands go to Python, which rejects them */
+    int resp;              /* the protocol version of the replies that the script receives */
+    int has_written;       /* set by dispatch_script_call when a native write command has run */
+    int has_called_python; /* set by dispatch_script_call when it has called a Python handler directly */
     /* Runs a command in Python. Takes the arguments as a list of bytes, and returns the encoded reply or error as bytes. */
     PyObject *python_call;
 } ScriptState;

@@ -20,6 +20,7 @@ cdef class Dispatcher:
     cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
     cdef object atomic  # the ExitStack that holds `Propagator.group_writes` open, or None
     cdef object budget_class  # ReplyBudget
+    cdef tuple python_objects  # owns the references in `Engine.python`
     cdef bytes reply_so_far  # the start of the reply to a suspended EXEC
     cdef list postponed  # its remaining requests, as (Command, arguments)
 
@@ -39,6 +40,21 @@ cdef class Dispatcher:
         hooks.end_atomic_in_python, hooks.log_nested_request = end_atomic_in_python, log_nested_request
         hooks.count_error, hooks.notify_observers, hooks.record_tracked_read = count_error, notify_observers, record_read
         hooks.queue_request, hooks.end_transaction = queue_request, end_transaction
+        hooks.before_direct_call, hooks.after_direct_call = before_direct_call, after_direct_call
+        self.share_python_objects(node)
+
+    cdef int share_python_objects(self, node) except -1:
+        """Give the engine the objects that it needs to call Python handlers directly."""
+        from hashslot.node.engine.deferred import Deferred
+        from hashslot.node.engine.resp import encode2, encode3
+        cdef PythonObjects *to = &self.engine.python
+        context, flags = node.context, node.flags
+        finish_write, encode_failure = node.executor.propagate_direct_call, node.executor.encode_failure
+        self.python_objects = context, flags, finish_write, encode_failure, encode2, encode3, Deferred
+        to.context, to.flags, to.deferred_class = <PyObject *>context, <PyObject *>flags, <PyObject *>Deferred
+        to.finish_write, to.encode_failure = <PyObject *>finish_write, <PyObject *>encode_failure
+        to.encoders[0], to.encoders[1] = <PyObject *>encode2, <PyObject *>encode3
+        return 0
 
     # Observers -------------------------------------------------------------------------------------------------------------
 
@@ -94,9 +110,22 @@ cdef class Dispatcher:
         engine.call.out, engine.call.resp = out, resp
         if self.node.propagator.targets != 3:  # REPL_ALL
             engine.may_expire = False  # only Python can propagate an expiry to targets that the script has turned off
+        return self.check_ready_keys()
+
+    cdef inline int check_ready_keys(self) except -1:
+        """Make `execute_batch` return if Python code has changed a key that a blocked client waits for."""
         if self.blocking.ready_keys:
-            engine.has_ready_keys = engine.must_return = True
+            self.engine.has_ready_keys = self.engine.must_return = True
         return 0
+
+    cdef int wait_for_handler(self, NativeTransport link) except -1:
+        """Queue the `Deferred` that a directly called handler has returned as the client's next reply."""
+        reply = <object>self.engine.deferred
+        Py_DECREF(reply)
+        self.engine.deferred = NULL
+        reply.reveals = self.engine.reveals
+        link.connection.wait_for(reply)
+        return link.refresh_client(link.connection.can_use_fast_path)
 
     cdef int defer_reply(self, NativeTransport link) except -1:
         """Hand the request whose script has been suspended to Python, which completes it."""
@@ -119,10 +148,12 @@ cdef class Dispatcher:
             self.service.log_request(link, &engine.batch.requests[engine.log_index], engine.last_cost)
         if engine.is_blocked:
             self.blocking.block(link, request)
-        if engine.deferred != NULL:
+        if engine.deferred != NULL and request.command.traits & (IS_PLAIN_IN_PYTHON | IS_STATEFUL_IN_PYTHON):
+            self.wait_for_handler(link)
+        elif engine.deferred != NULL:
             self.defer_reply(link)
         if engine.has_lost_reply:
-            log.warning("Closing client %s: out of memory for the reply to its transaction", link.client.address)
+            log.warning("Closing client %s: out of memory for the reply to its request", link.client.address)
             link.connection.abort()
         if engine.has_ready_keys:
             self.blocking.serve_ready_keys()
@@ -163,6 +194,27 @@ cdef void enter_python_hook(Engine *engine) noexcept:
 
 cdef void leave_python_hook(Engine *engine) noexcept:
     (<Dispatcher>engine.dispatcher).leave_python()
+
+
+cdef void before_direct_call(Engine *engine, int is_stateful) noexcept:
+    """Pass the pending writes to Python, so that those of a Python handler follow them, and the counters if it reads any."""
+    cdef NativeService service = (<Dispatcher>engine.dispatcher).service
+    service.record_writes()
+    service.flush_to_python(is_stateful)
+
+
+cdef void after_direct_call(Engine *engine, int is_stateful) noexcept:
+    """Reload what a Python handler may have changed: the stream and the ready keys, or everything if it `is_stateful`."""
+    cdef Dispatcher self = <Dispatcher>engine.dispatcher
+    cdef NativeTransport link = <NativeTransport>engine.link
+    if not is_stateful:
+        self.service.feed.refresh()
+        self.check_ready_keys()
+        return
+    self.service.needs_event_loop = engine.must_return = True
+    if not engine.atomic_depth:
+        link.refresh_client(link.connection.finish_direct_call())
+    self.leave_python()
 
 
 cdef extern from "commands/reply_bound.h":

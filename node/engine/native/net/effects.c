@@ -18,7 +18,10 @@ static void propagate_encoded(Engine *engine, const char *data, size_t size, int
         || (wraps && !buffer_append(to, "*1\r\n$4\r\nEXEC\r\n", 14)))
         Py_FatalError("out of memory while appending to the replication stream");
     if (engine->atomic_depth) engine->atomic_count += count;
-    else engine->has_propagated = 1;
+    else {
+        engine->has_propagated = 1;
+        engine->propagated_bytes += size + (wraps ? 29 : 0);
+    }
 }
 
 void propagate_request(Engine *engine, const Request *r, const char *chunk) {

@@ -52,13 +52,24 @@ typedef struct {
     void (*record_tracked_read)(Engine *engine, const Request *request);
     int (*queue_request)(Engine *engine, const Request *request);
     int (*end_transaction)(Engine *engine);
+    void (*before_direct_call)(Engine *engine, int is_stateful);
+    void (*after_direct_call)(Engine *engine, int is_stateful);
 } EngineHooks;
+
+/* What direct calls of Python handlers need (net/direct_call.h). The Dispatcher owns the references. */
+typedef struct {
+    PyObject *context, *flags;               /* the node's `Context` and `NodeFlags` */
+    PyObject *finish_write, *encode_failure; /* methods of its `Executor` */
+    PyObject *encoders[2];                   /* `encode2` and `encode3` */
+    PyObject *deferred_class;
+} PythonObjects;
 
 /* The state and counters of the fast path. One per node. */
 struct Engine {
     Call call; /* first, so that a handler's `call` leads to the engine */
     EngineHooks hooks;
     void *dispatcher; /* the Dispatcher of net/dispatcher.pxi */
+    PythonObjects python;
 
     /* The node */
     const unsigned char *served;   /* one byte per slot: 1 if this node serves it without further checks */
@@ -67,6 +78,7 @@ struct Engine {
     const unsigned char *migrating;
     int reads_allowed, writes_allowed; /* whether read and write commands may take the fast path now */
     int may_expire;                    /* whether an expired key may be deleted on access */
+    int records_access;                /* whether SlowPathFlags.RECORDING_ACCESS is set on the node */
     uint64_t time_valid_until_ticks;   /* a client's request that begins later needs a new `call.now_ms` */
     int64_t fixed_time_ms;             /* the wall-clock time that a test has set; 0 uses the system's clock */
     int64_t time_offset_ms;            /* what a test has added to the system's clock */
@@ -91,13 +103,14 @@ struct Engine {
     int must_log;       /* whether the request at `log_index`, which cost `last_cost`, must be reported */
     int is_blocked;     /* whether it returned BLOCKED */
     int has_ready_keys; /* whether blocked clients must be served */
-    int has_lost_reply; /* whether there was no memory for the reply to EXEC, so that the client must be disconnected */
+    int has_lost_reply; /* whether there was no memory for the reply of a request that has run */
     PyObject *deferred; /* if it returned SUSPENDED: the Deferred for its reply; owned */
     int log_index;
     RequestCost last_cost;
 
     /* Propagation */
     Buffer stream;           /* commands not yet passed to the replication stream, all for one database */
+    size_t propagated_bytes; /* the size of all that has been propagated, for measuring what a request adds */
     int has_propagated;      /* whether the current client has added to `stream` since this was last cleared */
     int atomic_depth;        /* the number of transactions and scripts that are running */
     Buffer atomic;           /* their commands so far, which are added to `stream` together */

@@ -94,8 +94,19 @@ static inline int call_handler(Engine *engine, Request *r) {
     return status;
 }
 
+/* Count a request that its native handler has declined, and call its Python handler if the request itself was the cause.
+ * `failures` is the earlier value of `heap_failures`. */
+static __attribute__((noinline)) int fall_back(Engine *engine, const Request *r, uint64_t failures) {
+    Call *call = &engine->call;
+    if (call->expired_key.data || call->unsaved_key.data) return decline(r->command, COMMAND_DECLINED_FOR_KEY);
+    if (heap_failures != failures) return decline(r->command, COMMAND_DECLINED_FOR_MEMORY);
+    decline(r->command, COMMAND_DECLINED_FOR_REQUEST);
+    return can_call_directly(engine, r) ? call_directly(engine, r) : DECLINED;
+}
+
 /* Execute an admitted request, propagate it and report its changes. Return the handler's result. */
 static inline __attribute__((always_inline)) int execute_request(Engine *engine, Request *r, const char *chunk) {
+    if (!r->command->handler) return call_directly(engine, r);
     Call *call = &engine->call;
     size_t reply_start = call->out->size;
     uint64_t failures = heap_failures;
@@ -108,10 +119,7 @@ static inline __attribute__((always_inline)) int execute_request(Engine *engine,
         reply_bound.out = NULL;
     } while (status == DECLINED && call->expired_key.data && delete_expired_key(engine, r));
     if (status == DECLINED || status == BLOCKED) call->out->size = reply_start;
-    if (status == DECLINED) {
-        if (call->expired_key.data || call->unsaved_key.data) return decline(r->command, COMMAND_DECLINED_FOR_KEY);
-        return decline(r->command, heap_failures == failures ? COMMAND_DECLINED_FOR_REQUEST : COMMAND_DECLINED_FOR_MEMORY);
-    }
+    if (status == DECLINED) return fall_back(engine, r, failures);
     if (call->propagates && (call->changes || call->rewritten_count)) propagate_request(engine, r, chunk);
     for (size_t pos = 0; pos < call->events.size; pos += sizeof(KeyEvent))
         deliver_event(engine, (const KeyEvent *)(call->events.data + pos));
@@ -160,8 +168,8 @@ void relocate_keys(const Engine *engine, const Table **tables, Request *requests
 
 /* Execute a client's request, evicting first if needed. Return the handler's result. */
 static inline int execute_top_level(Engine *engine, Request *r, const char *chunk) {
-    if (!r->command->handler || !check_admission(engine, r)) return DECLINED;
-    if (!make_room(engine)) return decline(r->command, COMMAND_DECLINED_FOR_MEMORY);
+    if (!(r->command->handler || can_call_directly(engine, r)) || !check_admission(engine, r)) return DECLINED;
+    if (!make_room(engine)) return r->command->handler ? decline(r->command, COMMAND_DECLINED_FOR_MEMORY) : DECLINED;
     if (r->command->flags & CMD_WRITE) {
         /* If the memory for a large request is refused, Python can still report that. */
         if (engine->call.propagates && !buffer_reserve(&engine->stream, r->end - r->start + 64))
@@ -178,7 +186,7 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
     Batch *batch = &engine->batch;
     Command *command = batch->requests[from].command;
     int index = from, last = from + (command->is_quick && !engine->costs.ns ? engine->timing_group : 1);
-    size_t largest = 0, stream_start = engine->stream.size;
+    size_t largest = 0, stream_start = engine->propagated_bytes;
     do {
         Request *r = &batch->requests[index];
         size_t reply_start = engine->call.out->size;
@@ -206,7 +214,7 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
     if (engine->last_cost.ticks >= engine->log_threshold.ticks) engine->must_log = engine->must_return = 1;
     count_calls(engine, command, index - from, engine->last_cost.ticks);
     if (engine->costs.ns && batch->requests[from].table)
-        count_slot_cost(engine, &batch->requests[from], engine->last_cost, engine->stream.size - stream_start);
+        count_slot_cost(engine, &batch->requests[from], engine->last_cost, engine->propagated_bytes - stream_start);
     *start_ticks = end_ticks;
     return index + engine->is_blocked;
 }
@@ -278,18 +286,13 @@ int suspend_script(Call *call, PyObject *deferred) {
 /* Return whether a script's command may be tried natively. */
 static int may_call_natively(const Engine *engine, const ScriptState *script, const Request *r) {
     if (r->command->traits & IS_NOSCRIPT) return 0;
-    if (script->read_only && (r->command->flags & CMD_WRITE || r->command->traits & MAY_REPLICATE)) return 0;
+    if (script->read_only && (r->command->flags & CMD_WRITE || r->command->traits & WRITES_IN_PYTHON)) return 0;
     return (!r->table || r->table - engine->call.slots->tables == script->slot) && !needs_slow_path(engine, r);
 }
 
 /* Run a script's command with its `python_call`, and append the reply to `out`. Return false on failure. */
 static bool call_in_python(Call *call, const ScriptState *script, int argc, const Slice *argv, Buffer *out) {
-    PyObject *args = PyList_New(argc), *reply = NULL;
-    for (int i = 0; args && i < argc; i++) {
-        PyObject *arg = PyBytes_FromStringAndSize(argv[i].data, (Py_ssize_t)argv[i].size);
-        if (arg) PyList_SET_ITEM(args, i, arg);
-        else Py_CLEAR(args);
-    }
+    PyObject *args = new_argument_list(argv, argc), *reply = NULL;
     if (args) {
         enter_python(call);
         reply = PyObject_CallOneArg(script->python_call, args);
@@ -313,11 +316,13 @@ bool dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv
         int client_resp = call->resp;
         call->out = out;
         call->resp = script->resp;
+        int64_t direct_calls = r.command->direct_calls;
         int status = execute_nested(engine, &r, NULL);
+        script->has_called_python |= r.command->direct_calls != direct_calls;
         call->out = client_out;
         call->resp = client_resp;
         if (status != DECLINED) {
-            script->has_written |= r.command->flags & CMD_WRITE;
+            script->has_written |= r.command->reveals == REVEALS_WRITE;
             return true;
         }
     }

@@ -5,7 +5,7 @@
  * retries it. */
 #ifndef HASHSLOT_NET_EXECUTE_H
 #define HASHSLOT_NET_EXECUTE_H
-#include "net/engine.h"
+#include "net/direct_call.h"
 #include "store/heap.h"
 
 /* Batches (net/execute.c) ----------------------------------------------------------------------------------------------- */
@@ -25,12 +25,12 @@ static inline void label_output(Engine *engine, size_t start, int reveals) {
 /* Return whether the state of the node and the client lets a request be executed or queued without Python's checks. */
 int is_admitted(const Engine *engine, const Request *request);
 
-/* Return whether a request must go to Python without trying its native handler. */
+/* Return whether a request must go to the executor in Python without being tried here. */
 static inline int needs_slow_path(const Engine *engine, const Request *request) {
-    return !request->command->handler || !is_admitted(engine, request);
+    return !(request->command->handler || can_call_directly(engine, request)) || !is_admitted(engine, request);
 }
 
-/* Execute a request that is part of another: a queued command or a script's. It must have a handler and be admitted. Return
+/* Execute a request that is part of another: a queued command or a script's. It must not need the slow path. Return
  * the handler's result. `chunk` holds the request's bytes if it is canonical. */
 int execute_nested(Engine *engine, Request *request, const char *chunk);
 

@@ -192,6 +192,7 @@ cdef class NativeService:
         self.database = None
         self.engine.call.now_ms = attr_get_int(self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
         cdef int64_t flags = self.flags.mask
+        self.engine.records_access = flags & self.ignored_flags != 0
         flags &= ~self.ignored_flags
         self.engine.costs.ns = NULL
         if flags & self.measured_flag and self.attach_slot_stats():

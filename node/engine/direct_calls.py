@@ -1,0 +1,48 @@
+"""Which Python handlers the native dispatcher may call itself (`native/net/direct_call.h`). No I/O.
+
+A direct call skips the connection and the executor, which cost many times as much as a short handler. The dispatcher has
+admitted the request by its own checks, and only synchronizes the state that the handler's kind can read or change.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from hashslot.node.engine.registry import Command, Flag
+
+
+class DirectCall(Enum):
+    """What the dispatcher must do around a handler."""
+
+    NEVER = "never"
+    """It may block, close or take over a connection, or change the node's state, so the executor runs it."""
+    PLAIN = "plain"
+    """It reads no statistics, and changes nothing that the native engine keeps a copy of."""
+    STATEFUL = "stateful"
+    """It may read statistics, change its client's state or replace a database's tables, and may return a `Deferred`."""
+
+
+_NOT_DATA_GROUPS = frozenset(("cluster", "connection", "pubsub", "scripting", "server", "transactions"))
+_EXCLUDING_FLAGS = int(Flag.ADMIN | Flag.ASKING | Flag.BLOCKING)
+_NAMES = {
+    DirectCall.NEVER: "migrate",
+    DirectCall.PLAIN: """
+        acl|whoami client|getname client|id client|no-evict client|setinfo client|setname config|get dbsize lastsave
+        latency|latest memory|usage module|list role script|exists script|load slowlog|get slowlog|len
+        command command|count command|docs command|getkeys command|getkeysandflags command|info command|list
+        cluster|countkeysinslot cluster|getkeysinslot cluster|info cluster|keyslot cluster|myid cluster|myshardid
+        cluster|nodes cluster|shards cluster|slots clusterscan
+        pubsub|channels pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub
+    """,
+    DirectCall.STATEFUL: """
+        asking auth client|capa client|info client|list client|no-touch client|reply client|tracking flushall flushdb hello
+        info readonly readwrite reset wait waitaof
+    """,
+}
+LISTED_COMMANDS = {name: kind for kind, names in _NAMES.items() for name in names.split()}
+
+
+def choose_direct_call(command: Command) -> DirectCall:
+    """Return how the handler of `command` may be called. Unless it is listed, that depends on whether it works on data."""
+    is_data = command.group not in _NOT_DATA_GROUPS and not int(command.flags) & _EXCLUDING_FLAGS and not command.subcommands
+    return LISTED_COMMANDS.get(command.name, DirectCall.PLAIN if is_data else DirectCall.NEVER)

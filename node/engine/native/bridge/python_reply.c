@@ -1,0 +1,88 @@
+/* Encoding the values that Python handlers return. bridge/python_reply.h documents the public functions. */
+#include "bridge/python_reply.h"
+#include "bridge/pyclass.h"
+#include "commands/doubles.h"
+
+enum { DEPTH_MAX = 32 };
+
+/* What encode_known_type returns besides true, and false for out of memory or an exception. */
+enum { IS_RARE = -1 };
+
+static bool encode_value(Call *call, PyObject *value, PyObject *encode, int depth);
+
+/* Append the elements of a list or tuple, each pair in an array of its own if `nests_pairs`. */
+static bool encode_elements(Call *call, PyObject *sequence, int nests_pairs, PyObject *encode, int depth) {
+    for (Py_ssize_t i = 0; i < PySequence_Fast_GET_SIZE(sequence); i++) {
+        if (nests_pairs && i % 2 == 0 && !reply_array(call, 2)) return false;
+        if (!encode_value(call, PySequence_Fast_GET_ITEM(sequence, i), encode, depth + 1)) return false;
+    }
+    return true;
+}
+
+static bool encode_dict(Call *call, PyObject *dict, PyObject *encode, int depth) {
+    PyObject *key, *value;
+    if (!reply_map(call, PyDict_GET_SIZE(dict))) return false;
+    for (Py_ssize_t pos = 0; PyDict_Next(dict, &pos, &key, &value);)
+        if (!encode_value(call, key, encode, depth + 1) || !encode_value(call, value, encode, depth + 1)) return false;
+    return true;
+}
+
+/* Append a list or tuple, or an instance of one of the subclasses of list. */
+static int encode_sequence(Call *call, PyObject *value, PyObject *encode, int depth) {
+    Py_ssize_t count = PySequence_Fast_GET_SIZE(value);
+    int has_header, nests_pairs = 0;
+    if (PyList_CheckExact(value) || PyTuple_CheckExact(value) || is_instance_of(&BULK_STRINGS_CLASS, value))
+        has_header = reply_array(call, count);
+    else if (is_instance_of(&ORDERED_SET_CLASS, value)) has_header = reply_set(call, count);
+    else if (count % 2) return IS_RARE;
+    else if (is_instance_of(&FLAT_MAP_CLASS, value)) has_header = reply_map(call, count / 2);
+    else if (is_instance_of(&PAIRS_CLASS, value) || is_instance_of(&SCORED_MEMBERS_CLASS, value)) {
+        nests_pairs = call->resp == 3;
+        has_header = reply_array(call, nests_pairs ? count / 2 : count);
+    } else return IS_RARE;
+    return has_header && encode_elements(call, value, nests_pairs, encode, depth);
+}
+
+static int encode_known_type(Call *call, PyObject *value, PyObject *encode, int depth) {
+    if (PyBytes_CheckExact(value)) return reply_bulk(call, PyBytes_AS_STRING(value), (size_t)PyBytes_GET_SIZE(value));
+    if (PyLong_CheckExact(value)) {
+        int overflow;
+        int64_t number = PyLong_AsLongLongAndOverflow(value, &overflow);
+        return overflow ? IS_RARE : reply_integer(call, number);
+    }
+    if (value == Py_None) return reply_nil(call);
+    if (PyUnicode_CheckExact(value) && PyUnicode_IS_ASCII(value))
+        return reply_raw(call, "+", 1) && reply_raw(call, PyUnicode_DATA(value), (size_t)PyUnicode_GET_LENGTH(value))
+               && reply_raw(call, "\r\n", 2);
+    if (PyBool_Check(value))
+        return call->resp == 3 ? reply_raw(call, value == Py_True ? "#t\r\n" : "#f\r\n", 4)
+                               : reply_integer(call, value == Py_True);
+    if (PyFloat_CheckExact(value)) {
+        double number = PyFloat_AS_DOUBLE(value);
+        return !isnan(number) && init_double_formatting() && reply_double(call, number) ? true : IS_RARE;
+    }
+    if (is_instance_of(&ENCODED_REPLY_CLASS, value) || is_instance_of(&ENCODED_ARRAY_CLASS, value))
+        return reply_encoded_object(call, Py_NewRef(value));
+    if (depth == DEPTH_MAX) return IS_RARE;
+    if (PyDict_CheckExact(value)) return encode_dict(call, value, encode, depth);
+    return PyList_Check(value) || PyTuple_CheckExact(value) ? encode_sequence(call, value, encode, depth) : IS_RARE;
+}
+
+static bool encode_value(Call *call, PyObject *value, PyObject *encode, int depth) {
+    int result = encode_known_type(call, value, encode, depth);
+    if (result == IS_RARE) return reply_encoded_object(call, PyObject_CallOneArg(encode, value));
+    if (!result && !PyErr_Occurred()) PyErr_NoMemory();
+    return result;
+}
+
+bool reply_python_value(Call *call, PyObject *value, PyObject *encode) { return encode_value(call, value, encode, 0); }
+
+bool reply_encoded_object(Call *call, PyObject *encoded) {
+    char *data;
+    Py_ssize_t size;
+    bool is_written =
+        encoded && !PyBytes_AsStringAndSize(encoded, &data, &size) && (!size || reply_raw(call, data, (size_t)size));
+    if (!is_written && !PyErr_Occurred()) PyErr_NoMemory();
+    Py_XDECREF(encoded);
+    return is_written;
+}
