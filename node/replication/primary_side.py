@@ -58,6 +58,11 @@ class PrimarySide:
         self._syncs: list[FullSync] = []
         self._last_offset_by_level: dict[FeatureLevel, int] = {}
         """For each feature level, the offset at the end of the last command in the stream that requires it."""
+        self.accepts_module_commands = False
+        """Whether the native engine may add commands of module types to the stream without calling `require_level`.
+
+        That is so from the first such command for as long as no Redis or Valkey replica is attached.
+        """
         self._unsupported_key = compatibility.UnsupportedKeyTracker()
         self._last_refusals: dict[tuple[str, int], str] = {}
         """The reason last logged for each refused replica, so that its retries every second do not flood the log."""
@@ -87,6 +92,9 @@ class PrimarySide:
         replica = ConnectedReplica(client, self.get_capabilities(client), psync_request, self._node.io.monotonic_ms())
         replica.link = client.disable_write_buffering()
         self.replicas[client.id] = replica
+        if self.accepts_module_commands and not self.all_support(FeatureLevel.LEGACY_VALUES):
+            self.accepts_module_commands = False
+            self._last_offset_by_level[FeatureLevel.MODULES] = self._replication.offset  # Any command may have been one.
         self.refresh()
         self._schedule_serve()
 
@@ -168,6 +176,8 @@ class PrimarySide:
                 self._disconnect(
                     replica, f"it does not support {args[0].decode('utf-8', 'backslashreplace')}, so it would lose data"
                 )
+        if level >= FeatureLevel.MODULES:
+            self.accepts_module_commands = self.all_support(FeatureLevel.LEGACY_VALUES)
 
     def reset_required_levels(self) -> None:
         """Forget the offsets of commands that some replicas cannot apply, which block those replicas' partial resyncs.
@@ -175,6 +185,7 @@ class PrimarySide:
         Call this after a full sync from this node's own primary, which makes the old offsets meaningless.
         """
         self._last_offset_by_level.clear()
+        self.accepts_module_commands = False
 
     def _has_unsupported_commands(self, replica: ConnectedReplica, offset: int) -> bool:
         """Return whether the stream from `offset` on contains a command that `replica` does not support."""

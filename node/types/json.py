@@ -83,12 +83,12 @@ class JsonError(Exception):
         self.text = text
 
 
-@shared_slots("DOCUMENT", "text")
+@shared_slots("DOCUMENT", "text _root is_in_use")
 class Json:
     """The value of a JSON key.
 
     Attributes:
-        text: The document as compact JSON while it is closed, and None while it is open. The native engine reads it.
+        text: The document as compact JSON while it is closed, and None while it is open.
         may_close: Whether the document is open and waits in `OPEN_DOCUMENTS` to be closed.
         is_in_use: Whether `root` has been used since `OPEN_DOCUMENTS` last checked.
     """
@@ -114,7 +114,7 @@ class Json:
         The caller may modify the value until the running command ends.
         """
         if self.text is not None:
-            self._root, self.text = _import_orjson().loads(self.text), None
+            self._root, self.text = parse_compact(self.text), None
             self._mark_open()
         self.is_in_use = True
         return self._root
@@ -233,6 +233,11 @@ def parse(text: bytes, depth_max: int = TEXT_DEPTH_MAX) -> Any:
     if _NEGATIVE_ZERO.search(text):  # orjson reads it as the integer 0.
         return orjson.loads(_STRING_OR_NEGATIVE_ZERO.sub(lambda match: match[1] or b"-0.0", text))
     return value
+
+
+def parse_compact(text: bytes) -> Any:
+    """Parse `text` that `serialize` or the native engine has written, and that therefore needs no checks."""
+    return _import_orjson().loads(text)
 
 
 def _describe_syntax_error(error: JSONDecodeError) -> str:

@@ -116,6 +116,19 @@ static inline const char *scan_string(JsonScan *scan, const char *ptr, int allow
 
 /* Numbers --------------------------------------------------------------------------------------------------------------- */
 
+int json_format_float(char *to, double number) {
+    if (number != 0 && !(fabs(number) >= 1e-4 && fabs(number) < 1e15)) return 0;
+    char *shortest = PyOS_double_to_string(number, 'r', 0, Py_DTSF_ADD_DOT_0, NULL);
+    if (!shortest) {
+        PyErr_Clear();
+        return 0;
+    }
+    size_t size = strlen(shortest);
+    memcpy(to, shortest, size);
+    PyMem_Free(shortest);
+    return (int)size;
+}
+
 /* Replace the decimal from `from` up to `until` with the shortest form of its nearest double, unless that may need an
  * exponent. */
 static const char *shorten_decimal(JsonScan *scan, const char *from, const char *until) {
@@ -123,12 +136,10 @@ static const char *shorten_decimal(JsonScan *scan, const char *from, const char 
     if (until - from > NUMBER_TEXT_MAX) return NULL;
     memcpy(digits, from, (size_t)(until - from));
     double number = PyOS_string_to_double(digits, NULL, NULL);
-    int is_plain = !PyErr_Occurred() && (number == 0 || (fabs(number) >= 1e-4 && fabs(number) < 1e15));
-    char *shortest = is_plain ? PyOS_double_to_string(number, 'r', 0, Py_DTSF_ADD_DOT_0, NULL) : NULL;
+    int size = PyErr_Occurred() ? 0 : json_format_float(digits, number);
     PyErr_Clear();
-    if (!shortest) return NULL;
-    replace(scan, from, until, shortest, strlen(shortest));
-    PyMem_Free(shortest);
+    if (!size) return NULL;
+    replace(scan, from, until, digits, (size_t)size);
     return until;
 }
 

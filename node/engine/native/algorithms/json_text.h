@@ -11,4 +11,9 @@
  * and otherwise to a buffer that the next call reuses. Return false if `text` is invalid or must be left to Python. */
 int json_compact(const Slice *text, Slice *compact);
 
+enum { JSON_FLOAT_TEXT_MAX = 32 };
+
+/* Write a float as it is stored, and return its length. Return 0 if it may need an exponent, or if out of memory. */
+int json_format_float(char *to, double number);
+
 #endif

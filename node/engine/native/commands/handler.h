@@ -118,10 +118,13 @@ typedef struct {
     int is_retry;         /* whether this is the retry of a blocked client's request */
     int is_observed;      /* whether anything needs the events of key_modified */
     int has_hidden_slots; /* whether `slots` holds keys that clients must not see (`Database.hidden`) */
-    Buffer *out;          /* the client's replies */
-    PyObject *client;     /* the Client whose request this is; NULL in tests */
-    void *scripting;      /* the state of the script engine */
-    PyObject *chunk;      /* the bytearray that holds the request if it has a long argument, otherwise NULL */
+    /* Whether a write of a module type, array or vector set must be declined, so that Python checks that the replicas
+     * support it (`PrimarySide.accepts_module_commands`). */
+    int defers_module_writes;
+    Buffer *out;      /* the client's replies */
+    PyObject *client; /* the Client whose request this is; NULL in tests */
+    void *scripting;  /* the state of the script engine */
+    PyObject *chunk;  /* the bytearray that holds the request if it has a long argument, otherwise NULL */
 
     int64_t hits, misses; /* keyspace hits and misses of a read */
     int64_t changes;      /* `Context.dirty`: the number of changes; the request is not propagated if it is 0 */
@@ -305,7 +308,8 @@ int is_keyword(const Slice *arg, const char *keyword);
 /* Propagation: each returns false if out of memory ---------------------------------------------------------------------- */
 
 /* A handler may propagate only commands that every replica supports (node/replication/compatibility.py). Any other must
- * decline if `call->propagates` is set. Without `call->propagates`, these calls can be skipped. */
+ * decline if `call->propagates` is set, or for a module type `call->defers_module_writes`. Without `call->propagates`, these
+ * calls can be skipped. */
 
 /* Start a command of `count` arguments that is propagated instead of the request. */
 bool propagate_begin(Call *call, int count);

@@ -3,8 +3,7 @@
 #include "net/engine.h"
 #include "store/fields.h"
 
-/* Call a Python function without side effects on `argument`. *function caches it. Return NULL if that fails. */
-static PyObject *call_function(PyObject **function, const char *module_name, const char *name, PyObject *argument) {
+PyObject *call_function(PyObject **function, const char *module_name, const char *name, PyObject *argument) {
     if (!*function) {
         PyObject *module = PyImport_ImportModule(module_name);
         *function = module ? PyObject_GetAttrString(module, name) : NULL;

@@ -4,6 +4,9 @@
 #include "bridge/pyvalue.h"
 #include "commands/key_changes.h"
 
+/* Call a Python function without side effects on `argument`. *function caches it. Return NULL if that fails. */
+PyObject *call_function(PyObject **function, const char *module_name, const char *name, PyObject *argument);
+
 /* The slow part of is_cheap_to_free. */
 int is_object_cheap_to_free(const Entry *e);
 

@@ -205,6 +205,7 @@ cdef class NativeService:
         self.is_recording = self.recent_requests is not None and self.recent_requests.is_enabled
         self.feed.refresh()
         self.engine.call.propagates = self.feed.propagates
+        self.engine.call.defers_module_writes = self.feed.must_check_modules()
         self.engine.reads_allowed = self.fast_path_allowed and not self.context.notifies_misses
         if flags & self.out_of_memory_flag and self.node.memory.is_eviction_due:
             self.engine.reads_allowed = False

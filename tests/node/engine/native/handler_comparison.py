@@ -59,7 +59,9 @@ class HandlerComparison:
         self.observer.seen.clear()
         node.context.may_block = False
         before = node.rdb_saver.unsaved_changes, node.stats.keyspace_hits, node.stats.keyspace_misses
+        self.plain.client.resp = protocol
         effects = self.propagated.capture(*args, protocol=protocol)
+        self.plain.client.resp = 2
         after = node.rdb_saver.unsaved_changes, node.stats.keyspace_hits, node.stats.keyspace_misses
         assert reply == self.propagated.reply, story
         assert (changes, hits, misses) == tuple(map(operator.sub, after, before)), story
