@@ -16,12 +16,13 @@ import sys
 from collections.abc import Iterator
 from struct import Struct, error
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
 DEFAULT_ERROR_RATE = 0.01
-DEFAULT_CAPACITY = 100
-DEFAULT_EXPANSION = 2
-EXPANSION_MAX = 32768
+DEFAULT_CAPACITY = shared_constant("BLOOM_DEFAULT_CAPACITY", 100)
+DEFAULT_EXPANSION = shared_constant("BLOOM_DEFAULT_EXPANSION", 2)
+EXPANSION_MAX = shared_constant("BLOOM_EXPANSION_MAX", 32768)
 ERROR_RATE_MAX = 0.25
 """Higher requested error rates are lowered to this."""
 
@@ -29,7 +30,7 @@ CHUNK_BYTES = 16 * 1024 * 1024
 """The maximum size of one BF.SCANDUMP chunk."""
 
 _TIGHTENING = 0.5
-_FILTER_BYTES, _LAYER_BYTES = 32, 64
+_FILTER_BYTES, _LAYER_BYTES = shared_constant("BLOOM_FILTER_BYTES", 32), shared_constant("BLOOM_LAYER_BYTES", 64)
 """The sizes of RedisBloom's structs, which BF.INFO includes in the size."""
 _HASHES_MAX = 1100
 _LAYERS_MAX = 4096
@@ -62,6 +63,7 @@ class BadDump(Exception):
     """The header or chunk is not part of a valid filter dump."""
 
 
+@shared_slots("BLOOM_LAYER", "bits capacity count hashes size")
 class BloomLayer:
     """One fixed-size Bloom filter. `count` is the number of items added, and `size` the number of bits."""
 
@@ -125,6 +127,7 @@ class BloomLayer:
         return clone
 
 
+@shared_slots("BLOOM", "expansion layers legacy")
 class Bloom:
     """A scalable Bloom filter.
 

@@ -13,6 +13,7 @@ import sys
 from array import array
 from collections.abc import Sequence
 
+from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.types.murmur import compute_legacy_hashes, murmur32
 
 COUNTER_MAX = (1 << 32) - 1
@@ -43,6 +44,7 @@ def compute_dimensions(error: float, probability: float) -> tuple[int, int]:
     return math.ceil(2 / error), math.ceil(math.log10(probability) / math.log10(0.5))
 
 
+@shared_slots("COUNT_MIN", "cells depth legacy total width")
 class CountMin:
     """A count-min sketch. `total` is the sum of all increments.
 
@@ -62,7 +64,7 @@ class CountMin:
         self.depth = depth
         self.total = 0
         self.legacy = False
-        self.cells = array("I", bytes(width * depth * 4))
+        self.cells = array("I", (0,)) * (width * depth)
         """The counters, row by row."""
 
     def _find_cells(self, item: bytes) -> list[int]:

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 from struct import Struct, error
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.bloom import CHUNK_BYTES, BadDump, FilterFull, FilterTooLarge
 from hashslot.node.types.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
-DEFAULT_CAPACITY = 1024
-DEFAULT_BUCKET_SIZE = 2
+DEFAULT_CAPACITY = shared_constant("CUCKOO_DEFAULT_CAPACITY", 1024)
+DEFAULT_BUCKET_SIZE = shared_constant("CUCKOO_DEFAULT_BUCKET_SIZE", 2)
 DEFAULT_MAX_ITERATIONS = 20
 DEFAULT_EXPANSION = 1
 BUCKET_SIZE_MAX = 255
@@ -24,9 +25,9 @@ EXPANSION_MAX = 32768
 LAYERS_MAX = 32
 """The maximum number of layers in a filter."""
 
-_FILTER_BYTES = 56
+_FILTER_BYTES = shared_constant("CUCKOO_FILTER_BYTES", 56)
 """The size of RedisBloom's structs, which CF.INFO includes in the size."""
-_MIX = 0x5BD1E995
+_MIX = shared_constant("CUCKOO_MIX", 0x5BD1E995)
 _COUNT_MAX = (1 << 63) - 1
 
 _LEGACY_MAGIC = b"HSCF1"
@@ -42,6 +43,7 @@ def _round_up_to_power_of_two(number: int) -> int:
     return 1 << max(number - 1, 0).bit_length()
 
 
+@shared_slots("CUCKOO", "bucket_size deleted expansion items layers legacy max_iterations")
 class Cuckoo:
     """A cuckoo filter. The parameters are those of CF.RESERVE; with an `expansion` of 0 it never grows.
 

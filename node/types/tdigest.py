@@ -16,11 +16,13 @@ from array import array
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+
 DEFAULT_COMPRESSION = 100
-COMPRESSION_MAX = 1 << 22
+COMPRESSION_MAX = shared_constant("DIGEST_COMPRESSION_MAX", 1 << 22)
 WEIGHT_MAX = (1 << 63) - 1
 
-_HEAD_BYTES, _NODE_BYTES = 112, 16
+_HEAD_BYTES, _NODE_BYTES = shared_constant("DIGEST_HEAD_BYTES", 112), shared_constant("DIGEST_NODE_BYTES", 16)
 """The sizes of Redis's struct and of each node of its capacity, from which TDIGEST.INFO computes memory usage."""
 
 
@@ -161,6 +163,7 @@ def _compute_quantile_limit(quantile: float, scale: float) -> float:
     return 1.0 if k >= scale * math.pi / 2 else (math.sin(k / scale) + 1) / 2
 
 
+@shared_slots("DIGEST", "_native_view _view compression compressions high low means total unmerged unmerged_weights weights")
 class TDigest:
     """A t-digest.
 
@@ -171,6 +174,7 @@ class TDigest:
     """
 
     __slots__ = (
+        "_native_view",
         "_view",
         "compression",
         "compressions",
@@ -203,6 +207,8 @@ class TDigest:
         self.compressions = 0
         self.total = 0
         self._view: DigestView | None = None
+        self._native_view: bytes | None = None
+        """The native engine's counterpart of `_view`. Every change resets both."""
 
     @property
     def capacity(self) -> int:
@@ -223,7 +229,7 @@ class TDigest:
             raise DigestOverflow
         if len(self.means) + len(self.unmerged) >= self.capacity:
             self._compress()
-        self._view = None
+        self._view = self._native_view = None
         self.total += weight
         self.unmerged.append(value)
         self.unmerged_weights.append(weight)

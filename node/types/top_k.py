@@ -17,19 +17,20 @@ import math
 from array import array
 from collections.abc import Iterable
 
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.murmur import compute_legacy_hashes, murmur32
 
 DEFAULT_WIDTH = 8
 DEFAULT_DEPTH = 7
 DEFAULT_DECAY = 0.9
-INCREMENT_MAX = 100_000
+INCREMENT_MAX = shared_constant("TOP_K_INCREMENT_MAX", 100_000)
 K_MAX = 1 << 24
 CELLS_MAX = 1 << 25
 COUNT_MAX = (1 << 32) - 1
 
 _MASK = (1 << 64) - 1
 INITIAL_RNG_STATE = 0x9E3779B97F4A7C15
-_FINGERPRINT_SEED = 1919
+_FINGERPRINT_SEED = shared_constant("TOP_K_FINGERPRINT_SEED", 1919)
 _CHANCE_MIN = 1e-15
 """A decay with a lower probability than this is never applied."""
 
@@ -38,6 +39,7 @@ class TopKTooLarge(Exception):
     """A sketch of these dimensions would have too many buckets."""
 
 
+@shared_slots("TOP_K", "counts decay depth fingerprints heap k legacy positions rng_state top width")
 class TopK:
     """A HeavyKeeper sketch and its current top `k` items.
 

@@ -19,18 +19,21 @@ _MORE_TEMPLATES = {
     "j": """JSON.MSET {j} $ {json} {j} $ {json}|JSON.MERGE {j} $ {json}|JSON.FORGET {j} $.k1|JSON.CLEAR {j} $.k0
         JSON.SET {j} $ [1,[2,3.5],true,"a"]|JSON.ARRINSERT {j} $ 0 {small}|JSON.ARRPOP {j}|JSON.ARRTRIM {j} $ 0 {small}
         JSON.NUMINCRBY {j} $..* 0.1|JSON.NUMMULTBY {j} $[0] 3|JSON.NUMPOWBY {j} $[0] 2|JSON.TOGGLE {j} $..*
-        JSON.STRAPPEND {j} $..* "b" """,
+        JSON.STRAPPEND {j} $..* "b"|JSON.SET {j} $.k0 [1,2.5,"a",{"k0":3},true]|JSON.TOGGLE {j} $.k0[-1]
+        JSON.NUMINCRBY {j} $.k0[*] 2|JSON.MERGE {j} $.k1 {json}|JSON.GET {j} $.k0[1:] $.k1|JSON.RESP {j} $.k1
+        JSON.ARRLEN {j} $..*|JSON.ARRINDEX {j} $.k0 1|JSON.STRLEN {j} $..*|JSON.OBJKEYS {j} $|JSON.OBJLEN {j} $.*""",
     "a": """ARSET {a} {offset} {text} {text}|ARMSET {a} {small} {text} {offset} {int}|ARDEL {a} {small}|ARINSERT {a} {text}
         ARDELRANGE {a} {small} {offset}|ARRING {a} 5 {text} {int}|ARSEEK {a} {small}|ARGET {a} {small}|ARNEXT {a}""",
     "b": """BF.RESERVE {b} 0.01 4|BF.ADD {b} {member}|BF.MADD {b} {members}|BF.INSERT {b} CAPACITY 8 ITEMS {member}
-        BF.EXISTS {b} {member}|BF.INFO {b}""",
+        BF.EXISTS {b} {member}|BF.INFO {b}|BF.MEXISTS {b} {members}|BF.CARD {b}""",
     "c": """CF.RESERVE {c} 8|CF.ADD {c} {member}|CF.ADDNX {c} {member}|CF.INSERT {c} ITEMS {members}|CF.DEL {c} {member}
-        CF.INSERTNX {c} ITEMS {member}|CF.COUNT {c} {member}""",
+        CF.INSERTNX {c} ITEMS {member}|CF.COUNT {c} {member}|CF.EXISTS {c} {member}|CF.MEXISTS {c} {members}|CF.INFO {c}""",
     "m": """CMS.INITBYDIM {m} 20 3|CMS.INITBYPROB {m} 0.1 0.2|CMS.INCRBY {m} {member} {small}|CMS.MERGE {m} 2 {m} {m}
-        CMS.QUERY {m} {member}""",
-    "o": "TOPK.RESERVE {o} 3 8 3 1|TOPK.ADD {o} {member} {member}|TOPK.INCRBY {o} {member} 3|TOPK.LIST {o} WITHCOUNT",
+        CMS.QUERY {m} {member}|CMS.INFO {m}""",
+    "o": """TOPK.RESERVE {o} 3 8 3 1|TOPK.ADD {o} {member} {member}|TOPK.INCRBY {o} {member} 3|TOPK.LIST {o} WITHCOUNT
+        TOPK.QUERY {o} {members}|TOPK.COUNT {o} {members}|TOPK.INFO {o}""",
     "d": """TDIGEST.CREATE {d}|TDIGEST.RESET {d}|TDIGEST.ADD {d} {numbers}|TDIGEST.MERGE {d} 1 {d}|TDIGEST.MAX {d}
-        TDIGEST.ADD {d} {small}|TDIGEST.MIN {d}""",
+        TDIGEST.ADD {d} {small}|TDIGEST.MIN {d}|TDIGEST.QUANTILE {d} 0 1|TDIGEST.BYRANK {d} 0|TDIGEST.CDF {d} inf""",
     "v": """VADD {v} VALUES 2 {small} {rank} {member}|VADD {v} VALUES 2 {small} 1 {member} SETATTR [1]|VREM {v} {member}
         VSETATTR {v} {member} [2]|VCARD {v}|VEMB {v} {member}""",
     "e": """ZADD {e} 0 {member} 0 {member}|ZREMRANGEBYLEX {e} {lex} {lex}|ZRANGEBYLEX {e} {lex} {lex} {window}

@@ -3,7 +3,7 @@
 #define HASHSLOT_BRIDGE_PYARRAY_H
 #include "commands/handler.h"
 
-/* Return the address of an array's items, which is valid until its size changes. This allocates nothing. */
+/* Return the address of the items of an array of any type, which is valid until its size changes. This allocates nothing. */
 void *array_items(PyObject *array);
 
 /* Append an item. Return false if out of memory or if the array has buffer views (nothing is changed). */

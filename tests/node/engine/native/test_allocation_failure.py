@@ -23,12 +23,24 @@ _SETUPS = {
     "list": [["RPUSH", "k", *("element " * 40).split()]] * 90,
     "stream": [["XADD", "k", f"{at + 1}-1", "a", "b"] for at in range(199)],
     "string": [["SET", "k", "text"], ["APPEND", "k", "more"]],
+    "json": [["JSON.SET", "k", "$", '{"a":[1,{"b":0.5}]}']],
+    "bloom": [["BF.RESERVE", "k", 0.01, 5000], ["BF.MADD", "k", *range(300)]],
+    "cuckoo": [["CF.RESERVE", "k", 5000], ["CF.INSERT", "k", "ITEMS", *range(300)]],
+    "count-min": [["CMS.INITBYDIM", "k", 10, 3]],
+    "top-k": [["TOPK.RESERVE", "k", 3], ["TOPK.ADD", "k", *"abcabd"]],
+    "t-digest": [["TDIGEST.CREATE", "k", "COMPRESSION", 5], ["TDIGEST.ADD", "k", *range(300)]],
 }
 """The types whose large values are Python objects. Other types allocate none."""
 _REQUESTS = {
     "list": "RPUSH k a|RPUSH k a b c|LPOP k|RPOP k|LINDEX k 3000|LRANGE k 100 110",
     "stream": "XADD k * a b|XADD k * a b c d|XLEN k",
     "string": "APPEND k more|SETEX k 9 text|APPEND k more|GET k",
+    "json": "JSON.GET k $.a[1].b|JSON.NUMINCRBY k $.a[1].b 0.25|JSON.MSET k $.a[0] 7 k $.a[1].c 8",
+    "bloom": "BF.MADD k NEW NEW",
+    "cuckoo": "CF.INSERT k ITEMS NEW NEW|CF.DEL k 7",
+    "count-min": "CMS.INCRBY k a 300 b 1|CMS.MERGE k 1 k",
+    "top-k": "TOPK.INCRBY k NEW 300 NEW 400 a 500|TOPK.QUERY k NEW",
+    "t-digest": "TDIGEST.ADD k 1 -2 3|TDIGEST.CDF k 5|TDIGEST.MERGE k 1 k OVERRIDE|TDIGEST.RESET k",
 }
 
 
@@ -54,9 +66,12 @@ def test_request_is_all_or_nothing_when_an_allocation_fails(kind: str) -> None:
     for setup in _SETUPS[kind]:
         engines.plain.run(*setup)
     for line in _REQUESTS[kind].split("|"):
-        request, row = line.encode().split(), 0
+        row = 0
         for number in range(_OBJECTS_MAX):
+            request = [b"%d-%d" % (number, at) if arg == b"NEW" else arg for at, arg in enumerate(line.encode().split())]
             engines.copy_to_native()
+            if kind == "json":  # An open document needs orjson, which does not survive a failed allocation.
+                engines.keyspace.pack_all()
             served = _serve_with_failed_allocation(engines, request, number)
             row = row + 1 if served else 0
             if served is None:

@@ -36,7 +36,7 @@ _EXCEPTIONS = {
     "it serves administration, monitoring or debugging, so it is rare": """
         dump object|encoding object|freq object|idletime object|refcount pfdebug pfselftest lastsave lolwut role
         xgroup|create xgroup|destroy xgroup|createconsumer xgroup|delconsumer xcfgset
-        xinfo|stream xinfo|groups xinfo|consumers
+        xinfo|stream xinfo|groups xinfo|consumers bf.debug bf.scandump cf.debug cf.scandump
     """,
     "only a primary sends it, and idempotent producers are kept in Python": "xidmprecord",
     "it changes the state of a connection, which Python owns": "auth quit reset asking readonly readwrite",
@@ -45,11 +45,7 @@ _EXCEPTIONS = {
         arset armset arget armget ardel arlen arcount arinsert arnext arseek
     """,
     "no native handler yet: it belongs to a module type, not to a core type": """
-        bf.exists bf.mexists bf.card bf.info bf.debug bf.scandump cf.exists cf.mexists cf.count cf.del cf.debug cf.info
-        cf.scandump cms.query cms.info topk.query topk.count topk.list topk.info
         vsetattr vcard vdim vemb vgetattr vinfo vlinks
-        tdigest.min tdigest.max tdigest.quantile tdigest.cdf tdigest.rank tdigest.revrank tdigest.byrank tdigest.byrevrank
-        tdigest.trimmed_mean tdigest.info
     """,
 }
 """The commands that the rule covers but that have no native handler, by reason."""

@@ -574,3 +574,24 @@ def test_blocked_client_is_unblocked_and_closed_when_the_node_follows_a_primary(
     served.run_pending()
     (reply,) = wire.take().splitlines()
     assert reply.startswith(b"-UNBLOCKED force unblock") and wire.ended
+
+
+@pytest.mark.parametrize("write", ["JSON.SET k $ 1", "BF.ADD k a"])
+def test_native_module_writes_reach_no_replica_that_lacks_modules(write: str) -> None:
+    served, wire = native()
+    replication, command = served.node.replication, served.node.commands.by_name[write.split()[0].lower().encode()]
+    replication.open_backlog()
+    served.node.commands.reset_stats()
+    wire.execute(write.replace(" k ", " first "))
+    offset = replication.offset + 1
+    wire.execute(write)
+    wire.execute("FLUSHALL")
+    assert (command.calls, command.native_calls) == (2, 1), "Python checks the replicas once"
+    redis_replica = served.connect()
+    redis_replica.execute("REPLCONF listening-port 7009")
+    client, side = redis_replica.connection.client, replication.primary_side
+    side.request_sync(client, (replication.id.encode(), offset))
+    assert side._has_unsupported_commands(side.replicas[client.id], offset), "it cannot continue from before the write"
+    side.replicas[client.id].phase = ReplicaPhase.ONLINE
+    wire.execute(write)
+    assert not side.replicas and command.native_calls == 1
