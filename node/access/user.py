@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from hashlib import sha256
+from hmac import compare_digest
 
 from hashslot.node.access.catalog import CommandCatalog
 from hashslot.node.access.selectors import AclRuleError, Selector
@@ -20,8 +22,6 @@ _UNMATCHED = "Unmatched parenthesis in acl selector starting at '{}'."
 
 def hash_password(password: bytes) -> bytes:
     """Return the SHA-256 hex digest of `password`, which is the only form that is stored."""
-    from hashlib import sha256
-
     return sha256(password).hexdigest().encode()
 
 
@@ -68,8 +68,6 @@ class User:
             return False
         if self.needs_no_password:
             return True
-        from hmac import compare_digest
-
         digest, matches = hash_password(password), False
         for stored in self.passwords:
             matches |= compare_digest(digest, stored)

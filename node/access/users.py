@@ -25,6 +25,7 @@ from hashslot.node.text.numbers import parse_int
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
 
+_UNAUTHENTICATED, _RESTRICTED = int(SlowPathFlags.UNAUTHENTICATED), int(SlowPathFlags.RESTRICTED)
 _OBJECT_NAMES = {DenialReason.KEY: "key", DenialReason.CHANNEL: "channel", DenialReason.DATABASE: "database"}
 _RULES_CHANGED = (
     "ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer "
@@ -73,6 +74,11 @@ def validate_user_directive(commands: CommandTable, config: Config, name: str, r
     return None
 
 
+def _list_unrestricted(users: Mapping[str, User]) -> set[str]:
+    """Return the names of the `users` whose requests need no ACL checks."""
+    return {name for name, user in users.items() if user.allows_everything}
+
+
 class Users:
     """The node's ACL users. Clients refer to their user by name."""
 
@@ -92,6 +98,7 @@ class Users:
             },
         }
         """Copy-on-write: a change replaces the dict and the affected `User` objects."""
+        self._unrestricted = _list_unrestricted(self.by_name)
         self._permissions: dict[str, list[SelectorPermissions]] = {}
         """Compiled selectors by user name, built on first use and dropped when the user changes."""
         self._grants: dict[str, object] = {}
@@ -192,6 +199,8 @@ class Users:
         Clients are disconnected if their user was deleted or they hold a subscription that is no longer allowed.
         """
         before, self.by_name = self.by_name, users
+        self._unrestricted -= changed
+        self._unrestricted |= _list_unrestricted({name: users[name] for name in changed if name in users})
         for name in changed:
             self._permissions.pop(name, None)
             self._grants.pop(name, None)
@@ -226,12 +235,14 @@ class Users:
 
         Also sets `client.grant`, the part of the user's permissions that the native engine checks by itself.
         """
-        user = self.by_name[client.user]
-        client.set_slow_path_flag(SlowPathFlags.UNAUTHENTICATED, not client.authenticated)
-        is_restricted = not (user.allows_everything or client.is_controller)
-        client.set_slow_path_flag(SlowPathFlags.RESTRICTED, is_restricted)
-        client.grant = self._get_native_grant(user) if is_restricted else None
-        client.native_safe_flags = NATIVE_SAFE_FLAGS | (0 if client.grant is None else int(SlowPathFlags.RESTRICTED))
+        flags = client.slow_path_flags & ~(_UNAUTHENTICATED | _RESTRICTED)
+        if not client.authenticated:
+            flags |= _UNAUTHENTICATED
+        if client.user in self._unrestricted or client.is_controller:
+            client.slow_path_flags, client.grant, client.native_safe_flags = flags, None, NATIVE_SAFE_FLAGS
+            return
+        client.slow_path_flags, client.grant = flags | _RESTRICTED, self._get_native_grant(self.by_name[client.user])
+        client.native_safe_flags = NATIVE_SAFE_FLAGS | (0 if client.grant is None else _RESTRICTED)
 
     def enable_native_grants(self, create_grant: Callable[..., object]) -> None:
         """Let the native engine check simple ACL permissions (commands and key prefixes) without calling Python.
@@ -258,7 +269,8 @@ class Users:
 
         Raises: CommandError (WRONGPASS) if the user is unknown or disabled, or the password is wrong.
         """
-        if is_launcher_login(self._config.launcher_secret_file, name, password):
+        secret_file = self._config.launcher_secret_file
+        if secret_file and is_launcher_login(secret_file, name, password):
             self._set_client_user(client, self.default, is_controller=True)
             return
         user = self.by_name.get(to_text(name))

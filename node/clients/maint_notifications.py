@@ -86,8 +86,8 @@ class MaintenanceNotifier:
         `endpoint_type` is its MOVING-ENDPOINT-TYPE option, which decides whether MOVING messages include an address.
         Maintenance that is already in progress is announced after the reply.
         """
-        cluster, maintenance = self._node.cluster, self._node.planned_maintenance
         if not self.clients:  # No state was tracked while there were no subscribers.
+            cluster, maintenance = self._node.cluster, self._node.planned_maintenance
             self._is_failing_over, self._is_loading = maintenance.is_failing_over, maintenance.is_loading
             if cluster is not None:
                 self._slot_moves, self._shard_primary = (

@@ -60,6 +60,8 @@ class SlowPathFlags(IntFlag):
 NATIVE_SAFE_FLAGS = int(SlowPathFlags.READONLY | SlowPathFlags.QUEUEING | SlowPathFlags.SUBSCRIBED | SlowPathFlags.TRACKED)
 """The states of a client that the native engine handles by itself."""
 
+_REPLY_OFF = int(SlowPathFlags.REPLY_OFF)
+
 NOT_QUEUED_IN_MULTI = frozenset(("exec", "discard", "multi", "watch", "quit", "reset"))
 """The commands that run immediately inside MULTI. (MULTI and WATCH then reply with an error.)"""
 
@@ -317,11 +319,11 @@ class Client:
 
     def set_reply_mode(self, mode: str) -> None:
         """Apply CLIENT REPLY: "on", "off", or "skip", which omits the next reply and the reply to SKIP itself."""
-        self.set_slow_path_flag(
-            SlowPathFlags.REPLY_OFF,
-            mode == "off" or (mode == "skip" and bool(self.slow_path_flags & SlowPathFlags.REPLY_OFF)),
-        )
-        self.reply_skip = 2 if mode == "skip" and not self.slow_path_flags & SlowPathFlags.REPLY_OFF else 0
+        if mode == "off":
+            self.slow_path_flags |= _REPLY_OFF
+        elif mode == "on":
+            self.slow_path_flags &= ~_REPLY_OFF
+        self.reply_skip = 2 if mode == "skip" and not self.slow_path_flags & _REPLY_OFF else 0
         self._choose_encoder()
 
     def _choose_encoder(self) -> None:
@@ -338,7 +340,7 @@ class Client:
 
         Under CLIENT REPLY OFF, the reply is dropped, and only pub/sub messages that accompany it are encoded.
         """
-        return self.encode(resp.keep_only_messages(value) if self.slow_path_flags & SlowPathFlags.REPLY_OFF else value)
+        return self.encode(resp.keep_only_messages(value) if self.slow_path_flags & _REPLY_OFF else value)
 
     def _encode_skipped(self, value: resp.Reply) -> bytes:
         """Drop the reply `value` for CLIENT REPLY SKIP, and return only the encoded pub/sub messages that accompany it.
@@ -368,7 +370,8 @@ class Client:
 
         A flag marks a special state, such as MULTI, in which the client's requests need the full admission checks.
         """
-        self.slow_path_flags = self.slow_path_flags | int(flag) if enabled else self.slow_path_flags & ~int(flag)
+        bits = flag._value_
+        self.slow_path_flags = self.slow_path_flags | bits if enabled else self.slow_path_flags & ~bits
 
     def push(self, message: resp.Push) -> None:
         """Send an out-of-band push message in the client's RESP version."""

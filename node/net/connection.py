@@ -102,47 +102,54 @@ class Connection(asyncio.Protocol):
         self._congested = False
         self.transport: asyncio.Transport
         """Public, for code that takes over the connection."""
-        node.set_time(time_ns() // 1_000_000)
-        self.client = node.new_client()
-        self.client.unix = unix
-        self.client.send = self._send
-        self.client.disable_write_buffering = self._disable_write_buffering
-        self.client.close = self.abort
-        self._parser = RequestParser(node.config.proto_max_bulk_len, not self.client.authenticated)
+        self.client = client = node.new_client()
+        client.unix = unix
+        client.send = self._send
+        client.disable_write_buffering = self._disable_write_buffering
+        client.close = self.abort
+        self._parser = RequestParser(node.config.proto_max_bulk_len, not client.authenticated)
 
     # Event-loop callbacks ---------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Record the new client's addresses and register its connection with the server.
+        """Set up the new client's socket, record its addresses, and register its connection."""
+        transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
+        transport.set_write_buffer_limits(high=_CONGESTED_BYTES)
+        self._node.set_time(time_ns() // 1_000_000)
+        self.client.created_ms = self.client.last_seen_ms = self._node.now_ms
+        init_client_socket(self.client, transport, self._node.config)
+        if self.register(transport):
+            self._parser.limited = not _authenticate_tls_client(self._node, self.client, transport)
+
+    def register(self, transport: asyncio.Transport) -> bool:
+        """Register the connection, whose socket is set up, with the server. Return whether it was accepted.
 
         If `maxclients` or protected mode rejects the client, send it an error and close the connection instead.
         """
-        self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
-        transport.set_write_buffer_limits(high=_CONGESTED_BYTES)
+        self.transport = transport
         self._delay_natively = getattr(transport, "follow_stream", None)
-        self.client.recheck_fast_path = getattr(transport, "reconsider", self.client.recheck_fast_path)
-        init_client_socket(self.client, transport, self._node.config)
         self._node.stats.connections_received += 1
         if rejection := self._server.find_rejection(self):
             self._node.stats.rejected_connections += 1
             self._node.remove_client(self.client)
             transport.write(b"-%b\r\n" % rejection.encode())
             transport.close()
-            return
+            return False
         self._server.connections[self.client.id] = self
-        self._parser.limited = not _authenticate_tls_client(self._node, self.client, transport)
+        return True
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Remove the client from the node, and drop its queued requests and replies."""
-        self._server.connections.pop(self.client.id, None)
-        if self.client.blocked_on is not None:
-            self._node.reply_gate.cancel(self.client.blocked_on)
+        client, node = self.client, self._node
+        self._server.connections.pop(client.id, None)
+        if client.blocked_on is not None:
+            node.reply_gate.cancel(client.blocked_on)
         if self._guard is not None:
             self._guard.remove_waiter(self)
         self._held_replies.remove(self)
-        self._node.replication.on_client_closed(self.client)
-        self._node.remove_client(self.client)
-        self.client.detach()
+        node.replication.on_client_closed(client)
+        node.remove_client(client)
+        client.detach()
         self._pending_requests.clear()
         self._ordered_replies.clear()
         self._delayed_output = self._delayed_output and []
@@ -195,6 +202,8 @@ class Connection(asyncio.Protocol):
         if stats.net_input_bytes > node.memory.next_check_at_bytes:
             node.memory.check_limits()
         parser = self._parser
+        if parser.limited:  # The native engine may have run its AUTH.
+            parser.limited = not self.client.authenticated
         size = len(data) + parser.pending_bytes
         requests = parser.feed(data)
         if size > CLIENT_LIMIT_MIN and node.config.maxmemory_clients:
@@ -223,7 +232,7 @@ class Connection(asyncio.Protocol):
         has_backlog = (
             self._ordered_replies or self._pending_requests or self.client.blocked_on or self._delayed_output is not None
         )
-        parser_is_busy = parser.limited or parser.pending_bytes or parser.error is not None or self._delayed_input
+        parser_is_busy = parser.pending_bytes or parser.error is not None or self._delayed_input
         return not (
             client.slow_path_flags & ~client.native_safe_flags
             or client.closing

@@ -39,7 +39,8 @@ class HandshakeTracker:
         `count_free_connections` returns how many more connections `maxclients` allows.
         """
         self._count_free_connections = count_free_connections
-        self._timers: dict[_PendingHandshake, asyncio.TimerHandle] = {}
+        self.pending: dict[_PendingHandshake, asyncio.TimerHandle] = {}
+        """The unfinished handshakes, oldest first, each with its timer."""
         self._last_logged_s: dict[tuple[str, str], float] = {}
 
     def add(self, link: _PendingHandshake) -> None:
@@ -49,11 +50,11 @@ class HandshakeTracker:
         """
         self.abort_excess()
         reason = f"the TLS handshake timed out after {HANDSHAKE_TIMEOUT_S:.0f} s"
-        self._timers[link] = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, link.abort_handshake, reason)
+        self.pending[link] = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, link.abort_handshake, reason)
 
     def remove(self, link: _PendingHandshake) -> None:
         """Unregister a handshake that has succeeded or failed."""
-        if (timer := self._timers.pop(link, None)) is not None:
+        if (timer := self.pending.pop(link, None)) is not None:
             timer.cancel()
 
     def abort_excess(self) -> None:
@@ -61,8 +62,8 @@ class HandshakeTracker:
 
         Fewer than `_MIN_HANDSHAKES` are always tolerated, so that other nodes can still connect.
         """
-        while len(self._timers) >= max(self._count_free_connections(), _MIN_HANDSHAKES):
-            next(iter(self._timers)).abort_handshake("the TLS handshake was aborted because maxclients was reached")
+        while len(self.pending) >= max(self._count_free_connections(), _MIN_HANDSHAKES):
+            next(iter(self.pending)).abort_handshake("the TLS handshake was aborted because maxclients was reached")
 
     def log_failure(self, description: str, host: str, reason: str) -> None:
         """Log "`description`: `reason`" as a warning, at most once a minute for the same host and reason."""

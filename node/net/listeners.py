@@ -12,7 +12,7 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
-from hashslot.node.net.sockets import Listener, ListenError, bind_socket, bind_sockets
+from hashslot.node.net.sockets import Listener, ListenError, bind_socket, bind_sockets, set_client_options
 from hashslot.node.settings.config import Config
 
 log = logging.getLogger("hashslot")
@@ -83,6 +83,7 @@ class _TcpPort:
         config, number, name = self._config, self._port_number, "TLS" if self._encrypted else "TCP"
         sockets = bind_sockets(config.bind, number, name) if number and config.bind else []
         for sock in sockets:
+            set_client_options(sock, config)
             sock.listen(config.tcp_backlog)
         self._bound_address = (config.bind, number)
         return sockets

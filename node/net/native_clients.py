@@ -8,15 +8,18 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import os
 import socket
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine.native import core
 from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection
+from hashslot.node.net.sockets import set_client_options
 
 if TYPE_CHECKING:
     from hashslot.node.net.encryption import TlsSession
@@ -25,8 +28,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("hashslot")
 
-_ACCEPTS_PER_ITERATION = 32
-"""The maximum number of connections accepted per event-loop iteration."""
 _RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _ACCEPT_RETRY_S = 1.0
 _COUNTERS_LAG_MS = 20
@@ -50,15 +51,37 @@ class NativeClients:
         self._service = core.NativeService(node, server.loop, server.guard, server.send_stream, served, readable, clock)
         node.replication.attach_native(core.ReplicationApplier(self._service))
         self.owns_sockets = sys.platform == "linux"
+        self._acceptors: list[SocketAcceptor] = []
         if self.owns_sockets:
-            self._poller = core.SocketPoller(self._service, True)
+            self._poller = core.SocketPoller(self._service)
             server.loop.add_reader(self._poller.fileno(), self._poller.poll)
+            self._embed_loop(server.loop)
+            node.config.on_change("tcp-keepalive", self._apply_keepalive)
+
+    def _embed_loop(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Let the engine wait for events in place of `loop` while clients are active, if that is a uvloop."""
+        module = sys.modules.get("uvloop.loop")
+        if module is not None and isinstance(loop, module.Loop) and hasattr(module, "libuv_get_loop_t_ptr"):
+            self._poller.embed_loop(os.fsencode(module.__file__ or ""), module.libuv_get_loop_t_ptr(loop))
+
+    def close(self) -> None:
+        """Give the waiting back to the event loop, which is about to stop."""
+        if self.owns_sockets:
+            self._poller.release_loop()
+
+    def _apply_keepalive(self, _interval_s: int) -> None:
+        """Apply a new `tcp-keepalive` to the listening sockets, from which new clients inherit it."""
+        for acceptor in self._acceptors:
+            if acceptor.is_open:
+                set_client_options(acceptor.socket, self._server.config)
 
     def listen(self, sock: socket.socket, backlog: int) -> SocketAcceptor:
         """Start accepting clients for the native engine on the bound socket `sock`."""
         sock.listen(backlog)
         self._service.counters_lag_ms = _COUNTERS_LAG_MS
-        return SocketAcceptor(self._server.loop, sock, lambda client: self._poller.add(client, Connection(self._server)))
+        acceptor = SocketAcceptor(self._server.loop, self._poller, sock, partial(Connection, self._server))
+        self._acceptors = [*(other for other in self._acceptors if other.is_open), acceptor]
+        return acceptor
 
     def call_after_next_write(self, callback: Callable[[], None]) -> None:
         """Call `callback` once, after the next write on the fast path."""
@@ -81,45 +104,36 @@ class NativeClients:
 
 
 class SocketAcceptor:
-    """Accepts connections on a listening socket, and passes each to a callback."""
+    """Has the native engine accept the connections of a listening socket."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, sock: socket.socket, on_connected: Callable[[socket.SocketType], None]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        poller: core.SocketPoller,
+        sock: socket.socket,
+        create_connection: Callable[[], Connection],
     ) -> None:
-        """Start accepting connections on the listening socket `sock`, passing each new socket to `on_connected`."""
-        self._loop = loop
-        self._socket, self._family = sock, sock.family
-        self._on_connected = on_connected
-        self._open = True
+        """Start accepting connections on the listening socket `sock`, with a `create_connection()` for each."""
+        self._loop, self._poller, self._create_connection = loop, poller, create_connection
+        self.socket = sock
+        self.is_open = True
         self._start_accepting()
 
     def _start_accepting(self) -> None:
-        """Register the listening socket with the event loop, unless it has been closed."""
-        if self._open:
-            self._loop.add_reader(self._socket.fileno(), self._accept)
+        """Register the listening socket with the engine, unless it has been closed."""
+        if self.is_open:
+            self._poller.add_listener(self.socket.fileno(), self._create_connection, self._on_error)
 
-    def _accept(self) -> None:
-        """Accept pending connections. If file descriptors or memory run out, pause accepting for a second."""
-        for _ in range(_ACCEPTS_PER_ITERATION):
-            try:
-                descriptor, _address = self._socket._accept()  # type: ignore[attr-defined]
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
-                return
-            except OSError as error:
-                if error.errno not in _RESOURCE_ERRORS:
-                    raise
-                log.warning("Accepting client connection: %s", error.strerror)
-                self._loop.remove_reader(self._socket.fileno())
-                self._loop.call_later(_ACCEPT_RETRY_S, self._start_accepting)
-                return
-            # `socket.socket` and its `accept` would spend more time in Python than the system call takes.
-            client = socket.SocketType(self._family, socket.SOCK_STREAM, 0, descriptor)
-            client.setblocking(False)
-            self._on_connected(client)
+    def _on_error(self, number: int) -> None:
+        """Pause accepting for a second if file descriptors or memory have run out. Other errors concern one connection."""
+        if number in _RESOURCE_ERRORS:
+            log.warning("Accepting client connection: %s", os.strerror(number))
+            self._poller.remove_listener(self.socket.fileno())
+            self._loop.call_later(_ACCEPT_RETRY_S, self._start_accepting)
 
     def close(self) -> None:
         """Stop accepting and close the listening socket."""
-        if self._open:
-            self._open = False
-            self._loop.remove_reader(self._socket.fileno())
-            self._socket.close()
+        if self.is_open:
+            self.is_open = False
+            self._poller.remove_listener(self.socket.fileno())
+            self.socket.close()

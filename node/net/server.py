@@ -281,6 +281,8 @@ class NodeServer:
         log.warning("Shutting down after an error..." if self.exit_status else "User requested shutdown...")
         notify_stopping(self.config.supervised)
         self._listeners.close()
+        if self._native is not None:
+            self._native.close()
         self.transports.close()
         if self._link is not None:
             self._link.close()
@@ -441,13 +443,15 @@ class NodeServer:
 
     def find_rejection(self, connection: Connection) -> str:
         """Return the error reply that rejects a new connection (`maxclients` or protected mode), or "" to accept it."""
-        self.transports.handshakes.abort_excess()
+        if self.transports.handshakes.pending:
+            self.transports.handshakes.abort_excess()
         if self._count_free_connections() <= 0:
             cluster = self.node.cluster
             return "ERR max number of clients " + ("reached" if cluster is None else "+ cluster connections reached")
         client = connection.client
-        is_local = client.unix or not client.ip or is_loopback(client.ip)
-        if self.config.protected_mode and self.node.users.default.needs_no_password and not is_local:
+        if client.unix or not client.ip or is_loopback(client.ip):
+            return ""
+        if self.config.protected_mode and self.node.users.default.needs_no_password:
             return PROTECTED_MODE_ERROR
         return ""
 

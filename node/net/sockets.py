@@ -18,6 +18,8 @@ if sys.platform == "linux":
     from fcntl import ioctl
 _SIOCOUTQNSD = 0x894B
 """The Linux ioctl that returns how many bytes in a socket's send queue have not been sent yet."""
+_KEEPALIVE_MAX_S = 32767
+"""Linux rejects a longer time."""
 RESERVED_FDS = 32
 """File descriptors withheld from clients, for listeners, nodes.conf, RDB files and links to other nodes."""
 
@@ -110,6 +112,7 @@ def enable_keepalive(sock: socket.socket, interval_s: int) -> None:
     """Make the kernel probe the peer after `interval_s` seconds of silence (`tcp-keepalive`). 0 leaves keepalive off."""
     if not interval_s:
         return
+    interval_s = min(interval_s, _KEEPALIVE_MAX_S)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # The second is its name on macOS.
     for option, value in ((idle, interval_s), ("TCP_KEEPINTVL", max(1, interval_s // 3)), ("TCP_KEEPCNT", 3)):
@@ -160,13 +163,21 @@ def shut_down_socket(descriptor: int) -> None:
     sock.detach()
 
 
+def set_client_options(sock: socket.socket, config: Config) -> None:
+    """Enable TCP_NODELAY and apply `tcp-keepalive`. On Linux, a listening socket passes both on to its connections."""
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    if config.tcp_keepalive:
+        enable_keepalive(sock, config.tcp_keepalive)
+    else:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
+
+
 def init_client_socket(client: Client, transport: asyncio.Transport, config: Config) -> None:
     """Copy a new connection's addresses, file descriptor and TLS status from `transport` into `client`.
 
     For a TCP connection, also enable TCP_NODELAY and apply `tcp-keepalive`.
     """
     sock = transport.get_extra_info("socket")
-    client.get_native_totals = getattr(transport, "totals", client.get_native_totals)
     client.tls = transport.get_extra_info("encryption") is not None
     if sock is not None:
         client.fd = sock.fileno()
@@ -178,8 +189,7 @@ def init_client_socket(client: Client, transport: asyncio.Transport, config: Con
     client.address = format_address(peer)
     client.local_address = format_address(own)
     if sock is not None:
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        enable_keepalive(sock, config.tcp_keepalive)
+        set_client_options(sock, config)
 
 
 def get_native_input_bytes(transport: asyncio.Transport) -> int:

@@ -207,7 +207,7 @@ class Node:
 
     def new_client(self) -> Client:
         """Create and register the `Client` for a new connection, with the next client ID."""
-        client = Client(self._next_client_id, self.databases[0], self.now_ms)
+        client = Client(self._next_client_id, self.databases[0], self.context.now_ms)
         self._next_client_id += 1
         self.users.assign_default_user(client)
         self.clients[client.id] = client
@@ -218,12 +218,19 @@ class Node:
         self.clients.pop(client.id, None)
         self.watches.end(client)
         self.blocking.remove_client(client)
-        self.pubsub.remove_client(client)
-        self.tracking.disable(client)
-        self.maint_notifications.disable(client)
-        self.monitors.set_monitoring(client, False)
+        self.stop_pushes(client)
         self.reply_gate.remove_replica(client.id)
         self.migrations.on_client_closed(client)
+
+    def stop_pushes(self, client: Client) -> None:
+        """End the subscriptions, tracking, maintenance notifications and MONITOR mode of `client`."""
+        if client.subscriptions is not None or client.tracking is not None:
+            self.pubsub.remove_client(client)
+            self.tracking.disable(client)
+        if self.maint_notifications.clients:
+            self.maint_notifications.disable(client)
+        if client.is_monitor:
+            self.monitors.set_monitoring(client, False)
 
     def describe_client(self, client: Client) -> str:
         """Return the CLIENT LIST line for `client`."""

@@ -7,7 +7,7 @@ import re
 from dataclasses import asdict
 
 from hashslot.simulation.charts import draw_bar_chart
-from tests.bench import command_rows, command_table, idle, latency, libraries, mixes, value_sizes
+from tests.bench import command_rows, command_table, connections, idle, latency, libraries, mixes, value_sizes
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
 from tests.bench.servers import describe_machine, read_version
 from tests.bench.tables import REPORT, ResultTable, write_page
@@ -18,11 +18,12 @@ PARTS = {
     "libraries": libraries,
     "mixes": mixes,
     "commands": command_table,
+    "connections": connections,
     "values": value_sizes,
     "latency": latency,
     "idle": idle,
 }
-WORKLOADS = (*libraries.LIBRARIES, *mixes.MIXES, *[f"{size}-nodes" for size in idle.SIZES], "connections")
+WORKLOADS = (*libraries.LIBRARIES, *mixes.MIXES, *[f"{size}-nodes" for size in idle.SIZES], "connections", connections.NAME)
 """The names that --only accepts, besides `COMMANDS`."""
 COMMANDS = {name for text in command_rows.ROWS for name in re.findall(r"^\S+", text) + re.findall(r"^\w+\.", text)}
 """The first word of each row of the command table, and prefixes such as `JSON.`."""

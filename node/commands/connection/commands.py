@@ -31,6 +31,8 @@ HELLO_FIRST = (
 )
 BAD_NAME = "ERR Client names cannot contain spaces, newlines or special characters."
 _DEFAULT_USER = b"default"
+_NAME_BYTES = bytes(range(33, 127))
+_RESET_FLAGS = int(SlowPathFlags.RECORDING_ACCESS | SlowPathFlags.ASKING | SlowPathFlags.READONLY)
 
 
 def validate_client_name(name: bytes, error: str = BAD_NAME) -> bytes:
@@ -38,7 +40,7 @@ def validate_client_name(name: bytes, error: str = BAD_NAME) -> bytes:
 
     Raises: CommandError with the message `error` otherwise.
     """
-    if not all(33 <= byte <= 126 for byte in name):
+    if name.strip(_NAME_BYTES):
         raise CommandError(error)
     return name
 
@@ -188,19 +190,14 @@ def reset(ctx: Context, args: Args) -> Reply:
     It leaves MULTI, MONITOR, pub/sub and tracking, and goes back to RESP2, database 0 and the default user.
     """
     node, client = ctx.node, ctx.client
-    node.monitors.set_monitoring(client, False)
     node.watches.end(client)
-    node.pubsub.remove_client(client)
-    node.tracking.disable(client)
-    node.maint_notifications.disable(client)
+    node.stop_pushes(client)
     client.database = node.databases[0]
-    client.set_protocol(2)
     client.name = b""
     client.no_touch = client.no_evict = False
-    client.set_slow_path_flag(SlowPathFlags.RECORDING_ACCESS, False)
+    client.slow_path_flags &= ~_RESET_FLAGS
+    client.protocol = client.resp = 2
     client.set_reply_mode("on")
-    client.set_slow_path_flag(SlowPathFlags.ASKING, False)
-    client.set_slow_path_flag(SlowPathFlags.READONLY, False)
     node.users.assign_default_user(client)
     return "RESET"
 

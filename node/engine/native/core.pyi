@@ -254,8 +254,16 @@ class ReplicationApplier:
 class SocketPoller:
     """Polls all client sockets. `fileno()` becomes readable when any of them is ready."""
 
-    def __init__(self, service: NativeService, may_linger: bool = ...) -> None: ...
+    def __init__(self, service: NativeService) -> None: ...
     def fileno(self) -> int: ...
+    def embed_loop(self, path: bytes, loop_capsule: object) -> None:
+        """Allow the poller to wait in place of the event loop, which is of the uvloop module at `path`, if it can."""
+    def release_loop(self) -> None:
+        """Let the event loop wait for itself from now on. This must be called before it is closed."""
+    def add_listener(self, fd: int, create_connection: Callable[[], object], on_error: Callable[[int], None]) -> None:
+        """Accept clients on the listening TCP socket `fd`. `on_error` is called with the errno if that fails."""
+    def remove_listener(self, fd: int) -> None:
+        """Stop accepting clients on `fd`, if it was added."""
     def poll(self) -> None:
         """Serve the ready clients, and keep polling for up to POLL_MAX_NS unless the event loop has work to do."""
     def add(self, sock: socket.SocketType, connection: asyncio.Protocol) -> None:

@@ -9,6 +9,7 @@ from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_FromStringAndS
 from cpython.buffer cimport PyBUF_READ
 from cpython.dict cimport PyDict_GetItem
 from cpython.memoryview cimport PyMemoryView_FromMemory
+from cpython.pycapsule cimport PyCapsule_GetPointer
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport SIZE_MAX
@@ -53,5 +54,6 @@ include "net/applier.pxi"
 include "net/link.pxi"
 include "net/read_batcher.pxi"
 include "net/socket.pxi"
+include "net/acceptor.pxi"
 include "net/tls.pxi"
 include "net/transport_adapter.pxi"

@@ -155,6 +155,7 @@ cdef extern from "commands/handler.h":
     bint reply_ok(Call *call)
     bint reply_integer(Call *call, int64_t number)
     bint reply_raw(Call *call, const char *line, size_t size)
+    bint parse_int_arg(const Request *r, int index, int64_t *number)
     bint is_keyword(const Slice *arg, const char *keyword)
     int format_int64(char *to, int64_t number)
     bint parse_int64(const char *text, size_t size, int64_t *number)

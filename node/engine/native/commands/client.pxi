@@ -30,7 +30,6 @@ cdef int client_maint_notifications_command(Call *call, Request *r) noexcept:
     endpoint_type = r.argv[4].data[: r.argv[4].size].decode("latin-1")
     if endpoint_type not in dispatcher.endpoint_types or not reply_ok(call):
         return DECLINED
-    dispatcher.service.needs_event_loop = True  # it may schedule a message
     dispatcher.node.maint_notifications.enable(<object>call.client, endpoint_type)
     return DONE
 
@@ -52,6 +51,28 @@ cdef int hello_command(Call *call, Request *r) noexcept:
     return reply_raw(call, reply, len(reply))
 
 
+cdef int select_command(Call *call, Request *r) noexcept:
+    """Fast path for SELECT. In a transaction, a script or a primary's stream, it declines unless nothing changes."""
+    cdef Engine *engine = <Engine *>call
+    cdef int64_t index
+    if not parse_int_arg(r, 1, &index):
+        return DECLINED
+    if index == engine.database_index:
+        return reply_ok(call)
+    if engine.link == NULL or engine.atomic_depth:
+        return DECLINED
+    cdef Dispatcher dispatcher = get_dispatcher(call)
+    databases = dispatcher.node.databases
+    if not 0 <= index < len(databases) or not reply_ok(call):
+        return DECLINED
+    cdef NativeTransport link = get_link(call)
+    dispatcher.service.record_writes()  # they belong to the previous database
+    link.client.database = link.database = databases[index]
+    engine.must_return = True  # the service selects the client again
+    return DONE
+
+
+register_handler(b"SELECT", select_command)
 register_handler(b"HELLO", hello_command)
 register_handler(b"CLIENT|MAINT_NOTIFICATIONS", client_maint_notifications_command)
 register_handler(b"CLIENT|SETINFO", client_setinfo_command)

@@ -30,17 +30,10 @@ static int time_command(Call *call, Request *r) {
            && reply_bulk_integer(call, time_us % 1000000);
 }
 
-/* Fast path for SELECT. Declines unless the database is selected already. */
-static int select_command(Call *call, Request *r) {
-    int64_t index;
-    return parse_int_arg(r, 1, &index) && index == ((Engine *)call)->database_index ? reply_ok(call) : DECLINED;
-}
-
 static const HandlerSpec HANDLERS[] = {
     {"PING", ping_command, CMD_READ},
     {"ECHO", echo_command, CMD_READ},
     {"TIME", time_command, CMD_READ},
-    {"SELECT", select_command, CMD_READ},
     {0},
 };
 REGISTER_HANDLERS(HANDLERS)

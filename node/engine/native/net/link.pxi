@@ -2,6 +2,8 @@
 
 cdef enum:
     HIGH_WATER = 1 << 16
+    LOGIN_BYTES_MAX = 1 << 12  # these two are within the limits for a client that has not authenticated
+    LOGIN_ARGS_MAX = 10
 
 
 cdef class NativeTransport:
@@ -42,6 +44,7 @@ cdef class NativeTransport:
         self.connection = self.protocol = connection
         self.client = connection.client
         self.client.native_transport = self
+        self.client.get_native_totals, self.client.recheck_fast_path = self.totals, self.reconsider
         self.reading = True
         self.high_water = HIGH_WATER
 
@@ -76,7 +79,8 @@ cdef class NativeTransport:
     cdef int on_connection_lost(self, error) except -1:
         """Notify the protocol that the connection has ended, and drop the references that would form a cycle with it."""
         self.protocol.connection_lost(error)
-        self.client.detach()
+        if self.protocol is not self.connection:
+            self.client.detach()
         self.connection = self.protocol = self.blocked_on = None
         return 0
 
@@ -91,13 +95,38 @@ cdef class NativeTransport:
 
     cdef int serve(self, const char *data, size_t size) except -1:
         """Execute the requests in `data` and buffer what is left. The input buffer must be empty."""
-        cdef size_t consumed = self.service.serve(self, data, size)
+        cdef size_t consumed = 0
+        if not self.fast_path_allowed and <size_t>self.total_received == size and size <= LOGIN_BYTES_MAX:
+            consumed = self.serve_login(data, size)
+        consumed += self.service.serve(self, data + consumed, size - consumed)
         if consumed < size and not self.closing:
             if not buffer_append(&self.input, data + consumed, size - consumed):
                 raise MemoryError
             if self.service.out_of_time:
                 self.serve_later()
         return 0
+
+    cdef size_t serve_login(self, const char *data, size_t size) except? 0:
+        """Execute the first request of a new, unauthenticated client if it is AUTH, or HELLO with options.
+
+        Return the number of bytes consumed. Python parses all other input of such a client, because it has lower limits.
+        """
+        cdef NativeService service = self.service
+        cdef Request *first = &service.engine.batch.requests[0]
+        if self.connection is None or self.closing or self.client.authenticated:
+            return 0
+        service.select_client(self)
+        parse_batch(service.engine, data, size, 0)
+        service.release_empty_output(self)
+        if not service.engine.batch.count or first.argc > LOGIN_ARGS_MAX:
+            return 0
+        if not (is_keyword(&first.argv[0], b"AUTH") or (is_keyword(&first.argv[0], b"HELLO") and first.argc > 2)):
+            return 0
+        self.fast_path_allowed = True
+        try:
+            return service.serve(self, data, first.end)
+        finally:
+            self.fast_path_allowed = False  # the next request reloads the client's state
 
     cdef int serve_buffered(self, size_t arrived) except -1:
         """Execute the requests in the input buffer, to which `arrived` bytes have just been written."""

@@ -47,25 +47,34 @@ cdef class ReadBatcher:
 
 
 cdef enum:
-    PACE_STEADY = 8  # the credit from which requests count as steady
-    PACE_CREDIT_MAX = 32
-    PACE_LONG_GAP = 4  # the credit that a long gap costs; a short one earns 1
+    PACE_GAP_MS = 100  # a request follows another closely if it comes within this time
+    PACE_STEADY = 16  # this many requests in a row must follow closely
+    PACE_CREDIT_MAX = 64
 
 
 @cython.final
 cdef class RequestPace:
-    """Detects whether requests follow each other within a millisecond.
+    """Decides whether the poller or the event loop waits for events.
 
-    The poller then waits for the next one itself, for up to 2 ms. This saves a trip through the event loop and a system
-    call per request, but costs a needless wake-up whenever none comes.
+    The one that waits saves a system call for each of its own events, and the other pays one more. The poller also saves
+    the trip through the event loop. Changing over costs as much as several events, so it must be rare.
     """
 
+    cdef readonly bint poller_waits
     cdef int credit
+    cdef int64_t served_ms
 
-    cpdef void record_gap(self, bint is_short) noexcept:
-        """Record the time without requests that has just ended."""
-        self.credit = min(self.credit + 1, PACE_CREDIT_MAX) if is_short else max(self.credit - PACE_LONG_GAP, 0)
+    cpdef void record_requests(self, int64_t now_ms) noexcept:
+        """Record that clients have been served."""
+        if self.poller_waits:
+            self.credit = min(self.credit + 2, PACE_CREDIT_MAX)
+            return
+        self.credit = self.credit + 1 if 0 <= now_ms - self.served_ms < PACE_GAP_MS else 0
+        self.served_ms = now_ms
+        if self.credit >= PACE_STEADY:
+            self.poller_waits, self.credit = True, PACE_CREDIT_MAX
 
-    cpdef bint is_steady(self) noexcept:
-        """Return whether the next gap is likely to be short."""
-        return self.credit >= PACE_STEADY
+    cpdef void record_loop_event(self) noexcept:
+        """Record that the poller has returned to the event loop for one of its events."""
+        self.credit -= 1
+        self.poller_waits = self.credit > 0

@@ -1,4 +1,5 @@
 # Client sockets on Linux. They are in the engine's own epoll instance, which the event loop watches as one descriptor.
+# While clients are active it is the other way round (net/event_loop.h).
 
 cdef enum:
     READ_SIZE = 1 << 18  # bytes received from a client per call
@@ -6,8 +7,8 @@ cdef enum:
     EVENTS_MAX = 128
     READ_AHEAD_CLIENTS = 16  # up to this many clients are read before the first of them is served
     READ_AHEAD_BYTES = 1 << 12  # reading ahead stops after a client that sent this much
-    POLL_MAX_NS = 1000000  # return to the event loop after this long, even if clients are still ready
-    LINGER_MAX_MS = 20  # bounds a wait for the next request, should its timer have expired unnoticed
+    POLL_MAX_NS = 1000000  # the event loop's work may wait this long while clients are ready
+    LISTENERS_MAX = 16  # the most listening sockets that accept in one round
     RESERVE_MAX = 1 << 20  # reserve more than this for an argument only after the client has sent as much
 
 cdef list NO_LINKS = []
@@ -17,22 +18,30 @@ cdef class SocketTransport(NativeTransport):
     """A client connection on a socket that the native engine polls."""
 
     cdef SocketPoller poller
-    cdef object sock  # the Python socket, which owns the descriptor
-    cdef int fd
+    cdef object sock  # the Python socket, which owns the descriptor; None if nothing has needed one
+    cdef int fd  # -1 once the connection has ended
+    cdef int open_fd  # the same, until the descriptor is closed
     cdef uint32_t epoll_events  # the events registered with epoll; 0 if the socket is not registered
     cdef bint polling_suspended  # it became ready while it was held, and is not polled until it is released
     cdef bint is_deferred  # it used up its time slice and continues in the next iteration
     cdef int64_t last_read  # the sequence number of its last read among the reads of all clients
     cdef size_t unsent  # TLS only: encrypted bytes that have not been sent
 
-    def __cinit__(self, NativeService service, connection, SocketPoller poller, sock):
-        self.poller, self.sock, self.fd = poller, sock, sock.fileno()
+    def __cinit__(self, NativeService service, connection, SocketPoller poller, sock=None):
+        self.poller, self.sock = poller, sock
+        self.fd = self.open_fd = -1 if sock is None else sock.fileno()
 
-    cdef int start(self) except -1:
-        """Announce the connection to its protocol and start polling the socket."""
+    cdef int start(self, bint is_set_up=False) except -1:
+        """Announce the connection to its protocol and start polling the socket.
+
+        `is_set_up` means that the socket has its options, and the client its addresses.
+        """
         self.poller.sockets.add(self)
         try:
-            self.connection.connection_made(self)
+            if is_set_up:
+                self.connection.register(self)
+            else:
+                self.connection.connection_made(self)
             self.refresh_client(self.connection.can_use_fast_path)
             self.update_epoll()
         except Exception:
@@ -49,6 +58,7 @@ cdef class SocketTransport(NativeTransport):
             wanted = 0
         if wanted == self.epoll_events or self.ended:
             return 0
+        event.data.u64 = 0  # a pointer may be shorter
         event.events, event.data.ptr = wanted, <void *>self
         operation = EPOLL_CTL_DEL if not wanted else EPOLL_CTL_MOD if self.epoll_events else EPOLL_CTL_ADD
         if epoll_ctl(self.poller.epoll, operation, self.fd, &event):
@@ -190,12 +200,20 @@ cdef class SocketTransport(NativeTransport):
         if self.epoll_events:
             epoll_ctl(self.poller.epoll, EPOLL_CTL_DEL, self.fd, NULL)
         self.fd = -1
-        self.service.loop.call_soon(self._finish_disconnect, error)
+        if self.poller.ended is None:
+            self.service.loop.call_soon(self._finish_disconnect, error)
+        else:
+            self.service.needs_event_loop = True
+            self.poller.ended.append((self, error))
         return 0
 
     def _finish_disconnect(self, error):
         """Close the socket, notify the protocol and free the buffers."""
-        self.sock.close()
+        if self.sock is None:
+            close(self.open_fd)
+        else:
+            self.sock.close()
+        self.open_fd = -1
         self.poller.sockets.discard(self)
         self.on_connection_lost(error)
         free(self.out.data)  # the queue of held replies may still refer to this object
@@ -230,52 +248,83 @@ cdef class SocketTransport(NativeTransport):
             self.serve_later()
 
     def get_extra_info(self, name, default=None):
+        if name not in ("socket", "peername", "sockname") or self.open_fd < 0:
+            return default
+        if self.sock is None:
+            from socket import socket
+            self.sock = socket(fileno=self.open_fd)
+            self.sock.setblocking(False)
         if name == "socket":
             return self.sock
-        if name == "peername" or name == "sockname":
-            try:
-                return self.sock.getpeername() if name == "peername" else self.sock.getsockname()
-            except OSError:  # the peer has disconnected already
-                return default
-        return default
+        try:
+            return self.sock.getpeername() if name == "peername" else self.sock.getsockname()
+        except OSError:  # the peer has disconnected already
+            return default
+
+
+cdef void wait_for_event_loop(void *poller) noexcept with gil:
+    """Call `SocketPoller.wait_and_serve` for net/event_loop.h."""
+    try:
+        (<SocketPoller>poller).wait_and_serve()
+    except Exception:
+        log.exception("Internal error while serving clients")
 
 
 cdef class SocketPoller:
-    """Polls all client sockets. `fileno()` becomes readable when any of them is ready."""
+    """Polls all client sockets. `fileno()` becomes readable when any of them is ready.
+
+    The data of an epoll event is a `SocketTransport`, twice a listening descriptor plus one, or 0 for the event loop.
+    """
 
     cdef NativeService service
     cdef int epoll
     cdef set sockets
     cdef list deferred  # links that used up their time slice and have buffered requests
     cdef list woken  # links that have been unblocked and have buffered requests; None unless `serve_ready` is running
+    cdef list ended  # (link, error) for each link that has ended in this round; None unless `serve_ready` is running
+    cdef dict acceptors  # by descriptor
     cdef ReadBatcher batcher
     cdef RequestPace pace
-    cdef int timer  # ends a wait in `linger`; -1 if the poller never lingers
-    cdef uint64_t served_ticks  # when clients were last served
+    cdef int loop_fd  # the event loop's epoll; -1 if the poller cannot wait in its place
+    cdef bint is_waiting_for_loop  # whether it does so
+    cdef bint is_loop_ready  # whether the last wait has found `loop_fd` readable
+    cdef int64_t rounds  # the number of calls of `serve_ready` that have found work
+    cdef int listener_count
+    cdef int[LISTENERS_MAX] listeners  # the listening descriptors that the last wait has found readable
     cdef char *chunk  # space for one read after a partial request, and then for all reads ahead
     cdef epoll_event[EVENTS_MAX] events
     cdef ReceivedChunk[READ_AHEAD_CLIENTS] received
     cdef int[READ_AHEAD_CLIENTS] errors
 
-    def __cinit__(self, NativeService service, bint may_linger=False):
-        self.service, self.timer, self.pace = service, -1, RequestPace()
+    def __cinit__(self, NativeService service):
+        self.service, self.loop_fd, self.pace, self.acceptors = service, -1, RequestPace(), {}
         self.sockets, self.deferred, self.batcher = set(), [], ReadBatcher()
         self.chunk = <char *>malloc(CARRY_MAX + READ_AHEAD_CLIENTS * READ_AHEAD_BYTES + 2 * READ_SIZE)
         self.epoll = epoll_create1(EPOLL_CLOEXEC)
         if self.chunk == NULL or self.epoll < 0:
             raise OSError(errno, "epoll_create1")
-        if may_linger:
-            self.timer = create_timer(self.epoll)
 
     def __dealloc__(self):
         free(self.chunk)
         if self.epoll >= 0:
             close(self.epoll)
-        if self.timer >= 0:
-            close(self.timer)
 
     def fileno(self):
         return self.epoll
+
+    def add_listener(self, int fd, create_connection, on_error):
+        """Accept clients on the listening TCP socket `fd`. `on_error` is called with the errno if that fails."""
+        cdef epoll_event event
+        event.events, event.data.u64 = EPOLLIN, 2 * fd + 1
+        acceptor = Acceptor(self, fd, create_connection, on_error)
+        if epoll_ctl(self.epoll, EPOLL_CTL_ADD, fd, &event):
+            raise OSError(errno, "epoll_ctl")
+        self.acceptors[fd] = acceptor
+
+    def remove_listener(self, int fd):
+        """Stop accepting clients on `fd`, if it was added."""
+        if self.acceptors.pop(fd, None) is not None:
+            epoll_ctl(self.epoll, EPOLL_CTL_DEL, fd, NULL)
 
     def add(self, sock, connection):
         """Start serving a new client on the non-blocking socket `sock`."""
@@ -301,61 +350,137 @@ cdef class SocketPoller:
             link.handle_internal_error()
         self.service.end_iteration()
 
+    # Waiting ---------------------------------------------------------------------------------------------------------------
+
+    def embed_loop(self, bytes path, loop_capsule):
+        """Allow the poller to wait in place of the event loop, which is of the uvloop module at `path`, if it can."""
+        self.loop_fd = event_loop_open(path, PyCapsule_GetPointer(loop_capsule, NULL))
+
+    def release_loop(self):
+        """Let the event loop wait for itself from now on. This must be called before it is closed."""
+        if self.is_waiting_for_loop:
+            self.stop_waiting_for_loop()
+        self.loop_fd = -1
+
+    cdef int start_waiting_for_loop(self) except -1:
+        """Watch the event loop's descriptor, instead of being watched by it: epoll allows no cycle."""
+        cdef epoll_event event
+        event.events, event.data.u64 = EPOLLIN, 0
+        self.service.loop.remove_reader(self.epoll)
+        self.is_waiting_for_loop = True
+        if epoll_ctl(self.epoll, EPOLL_CTL_ADD, self.loop_fd, &event) or not event_loop_embed(
+            wait_for_event_loop, <void *>self
+        ):
+            self.release_loop()
+        return 0
+
+    cdef int stop_waiting_for_loop(self) except -1:
+        """Undo `start_waiting_for_loop`."""
+        self.is_waiting_for_loop = False
+        event_loop_release()
+        epoll_ctl(self.epoll, EPOLL_CTL_DEL, self.loop_fd, NULL)
+        self.service.loop.add_reader(self.epoll, self.poll)
+        return 0
+
     def poll(self):
-        """Serve the ready clients, and keep polling for up to POLL_MAX_NS unless the event loop has work to do."""
-        cdef uint64_t now = ticks_now(), ticks = <uint64_t>(POLL_MAX_NS / self.service.counters.ns_per_tick)
-        cdef bint lingers = False
-        self.pace.record_gap(now - self.served_ticks < ticks)
-        while self.serve_ready(now + ticks, lingers):
-            # One timer for all waits, because a short timeout would reprogram the hardware timer for each of them.
-            lingers = lingers or (self.should_linger() and set_timer(self.timer, 2 * POLL_MAX_NS) == 0)
+        """Serve the ready clients. The event loop calls this when `fileno()` is readable."""
+        self.serve_briefly()
+        self.finish_iteration()
+        if self.pace.poller_waits and self.loop_fd >= 0 and not self.is_waiting_for_loop:
+            self.start_waiting_for_loop()
 
-    cdef bint should_linger(self) noexcept:
-        """Return whether to wait for the next request here rather than in the event loop (net/read_batcher.pxi)."""
-        cdef NativeService service = self.service
-        # Requests from the primary and from clients of the event loop would have to wait.
-        if not (self.timer >= 0 and service.settings.gather_ns and service.writes_allowed) or service.adapter_count:
-            return False
-        return self.pace.is_steady()
+    cdef int wait_and_serve(self) except -1:
+        """Wait for clients and serve them until the event loop has work to do."""
+        cdef int timeout_ms = event_loop_timeout_ms()
+        if not timeout_ms:
+            self.serve_briefly()
+        while timeout_ms and self.serve_ready(timeout_ms) and not self.is_loop_ready and self.is_waiting_for_loop:
+            timeout_ms = event_loop_timeout_ms()
+        self.finish_iteration()
+        if self.is_waiting_for_loop:
+            self.pace.record_loop_event()
+            if not self.pace.poller_waits:
+                self.stop_waiting_for_loop()
+        return 0
 
-    cdef bint serve_ready(self, uint64_t until, bint lingers) except -1:
-        """Serve all ready and deferred clients, waiting for the first if `lingers`.
+    cdef int serve_briefly(self) except -1:
+        """Serve the ready clients. While there are several, go on for up to POLL_MAX_NS, or until Python code has run."""
+        cdef uint64_t until = ticks_now() + <uint64_t>(POLL_MAX_NS / self.service.counters.ns_per_tick)
+        while self.serve_ready(0) > 1 and not (self.service.needs_event_loop or self.deferred) and ticks_now() < until:
+            pass
+        return 0
 
-        Return whether to poll again, which is never the case after the tick count `until`.
+    cdef inline int finish_iteration(self) except -1:
+        """End the iteration that `serve_ready` may have left open, before other code runs."""
+        return self.service.in_iteration and self.service.end_iteration()
+
+    cdef int serve_ready(self, int timeout_ms) except -1:
+        """Serve all ready and deferred clients, waiting up to `timeout_ms` for the first, and accept new ones.
+
+        Return the number of sockets that were ready.
         """
-        cdef int i = 0, count = self.find_ready(lingers)
+        cdef int i = 0, count = self.find_ready(timeout_ms)
+        cdef NativeService service = self.service
         cdef SocketTransport link
-        cdef list deferred = self.deferred
-        if count == 0 and not deferred:
-            return self.service.in_iteration and self.service.end_iteration()
+        cdef list deferred = self.deferred, ended
+        if count == 0 and not self.listener_count and not deferred:
+            return 0
         if deferred:
             self.deferred = []
         else:
             deferred = NO_LINKS
-        self.service.begin_iteration(count + len(deferred))
-        self.woken = []
-        while i < count and self.service.check_after_bytes >= 0:  # else the rest waits for the memory check
-            i += self.serve_group(i, min(count - i, READ_AHEAD_CLIENTS))
-        for link in deferred:
-            link.is_deferred = False
-            self.handle_events(link, 0)
-        woken, self.woken = self.woken, None
-        for link in <list>woken:
-            if link.input.size:
+        self.rounds += 1
+        service.begin_iteration(count + len(deferred))
+        self.pace.record_requests(service.engine.call.now_ms)
+        self.woken, self.ended = [], []
+        try:
+            while i < count and service.check_after_bytes >= 0:  # else the rest waits for the memory check
+                i += self.serve_group(i, min(count - i, READ_AHEAD_CLIENTS))
+            for link in deferred:
+                link.is_deferred = False
                 self.handle_events(link, 0)
-        self.served_ticks = ticks_now()
-        cdef bint expects_more = count > 1 or self.pace.is_steady()
-        return self.service.end_iteration(expects_more and not self.deferred and self.served_ticks < until)
+            woken, self.woken = self.woken, None
+            for link in <list>woken:
+                if link.input.size:
+                    self.handle_events(link, 0)
+            # The periodic work sleeps on a quiet node, and a write wakes it when its changes are flushed.
+            service.end_iteration(service.counters.on_change is None or not service.engine.changes)
+        finally:
+            ended, self.ended, self.woken = self.ended, None, None
+            if ended:
+                self.finish_disconnects(ended)
+        for i in range(self.listener_count):  # after the disconnects, which make room under `maxclients`
+            self.accept_clients(self.listeners[i])
+        return count + self.listener_count
 
-    cdef int find_ready(self, bint lingers) noexcept:
-        """Fill `events` and return their number, waiting for the first if `lingers`.
+    cdef int finish_disconnects(self, list ended) except -1:
+        """Close the sockets of the links that have `ended` in this round, and notify their protocols."""
+        self.finish_iteration()
+        for link, error in ended:
+            try:
+                link._finish_disconnect(error)
+            except Exception:
+                log.exception("Internal error while closing a client's connection")
+        return 0
+
+    cdef int accept_clients(self, int fd) except -1:
+        """Accept clients on the listening descriptor `fd`, unless a request has just closed it."""
+        cdef Acceptor acceptor = self.acceptors.get(fd)
+        if acceptor is not None:
+            acceptor.accept_ready(self.rounds)
+            if self.service.pending_links:  # the errors of rejected clients
+                self.finish_iteration()
+        return 0
+
+    cdef int find_ready(self, int timeout_ms) noexcept:
+        """Fill `events` and return their number, waiting up to `timeout_ms` for the first.
 
         If few clients are ready in mid-iteration, this may sleep briefly to batch more.
         """
-        cdef int new_count, count = self.wait_for_events(lingers)
+        cdef int new_count, count = self.wait_for_events(timeout_ms)
         cdef long wait_ns = self.service.settings.gather_ns
         cdef uint64_t start_ticks
-        if lingers and not count:
+        if timeout_ms and not count:
             return 0
         if not (self.batcher.should_wait(count, self.service.engine.call.now_ms) and wait_ns and self.service.in_iteration):
             return count
@@ -363,29 +488,35 @@ cdef class SocketPoller:
         with nogil:
             sleep_ns(wait_ns)
         self.service.start_ticks += ticks_now() - start_ticks  # the sleep does not count as busy time in INFO
-        new_count = self.wait_for_events(False)
+        new_count = self.wait_for_events(0)
         self.batcher.record_wait(new_count - count)
         return new_count
 
-    cdef int wait_for_events(self, bint lingers) noexcept:
-        """Fill `events` with those of ready clients and return their number. If `lingers`, wait for one or for the timer."""
-        cdef uint64_t start_ticks
-        cdef int i, count
-        if lingers:
+    cdef int wait_for_events(self, int timeout_ms) noexcept:
+        """Fill `events` with those of ready clients and return their number. Also set `listeners` and `is_loop_ready`."""
+        cdef uint64_t start_ticks, data
+        cdef int i, count, client_count = 0
+        if timeout_ms:
             start_ticks = ticks_now()
             with nogil:
-                count = epoll_wait(self.epoll, self.events, EVENTS_MAX, LINGER_MAX_MS)
+                count = epoll_wait(self.epoll, self.events, EVENTS_MAX, timeout_ms)
             self.service.start_ticks += ticks_now() - start_ticks  # the wait does not count as busy time in INFO
         else:
             count = epoll_wait(self.epoll, self.events, EVENTS_MAX, 0)
+        self.is_loop_ready, self.listener_count = False, 0
         for i in range(count):
-            if self.events[i].data.ptr == NULL:
-                count -= 1
-                self.events[i] = self.events[count]
-                break
-        if lingers and count > 0:
-            self.pace.record_gap(True)
-        return max(count, 0)
+            data = self.events[i].data.u64
+            if not data:
+                self.is_loop_ready = True
+            elif not data & 1:
+                self.events[client_count] = self.events[i]
+                client_count += 1
+            elif self.listener_count < LISTENERS_MAX:
+                self.listeners[self.listener_count] = data >> 1
+                self.listener_count += 1
+        return client_count
+
+    # Serving ---------------------------------------------------------------------------------------------------------------
 
     cdef int serve_group(self, int first, int max_count) except -1:
         """Serve up to `max_count` ready clients, starting at event `first`. Return how many were served.

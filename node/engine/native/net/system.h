@@ -3,8 +3,11 @@
 #ifndef HASHSLOT_NET_SYSTEM_H
 #define HASHSLOT_NET_SYSTEM_H
 
+#include <arpa/inet.h>
 #include <errno.h>
+#include <netinet/in.h>
 #include <stdint.h>
+#include <string.h>
 #include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
@@ -12,20 +15,10 @@
 #ifdef __linux__
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
-#include <sys/timerfd.h>
 
-/* Return a timer that reports each expiry to `epoll` as one event whose `data.ptr` is NULL, or -1. */
-static inline int create_timer(int epoll) {
-    int timer = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
-    if (timer < 0 || !epoll_ctl(epoll, EPOLL_CTL_ADD, timer, &(struct epoll_event){EPOLLIN | EPOLLET, {NULL}})) return timer;
-    close(timer);
-    return -1;
-}
-
-/* Make a timer expire in `ns` nanoseconds, which must be less than a second, instead of when it was set to. Return 0 or -1.
- */
-static inline int set_timer(int timer, long ns) {
-    return timerfd_settime(timer, 0, &(struct itimerspec){{0, 0}, {0, ns}}, NULL);
+/* Like accept, but the new socket is non-blocking and is closed on exec. */
+static inline int accept_nonblocking(int listener, struct sockaddr *address, socklen_t *size) {
+    return accept4(listener, address, size, SOCK_NONBLOCK | SOCK_CLOEXEC);
 }
 
 /* Return whether the kernel has transmitted everything written to a socket, so that it arrives even if this process is
@@ -37,6 +30,7 @@ static inline int is_send_queue_empty(int fd) {
 #else
 typedef union {
     void *ptr;
+    uint64_t u64;
 } epoll_data_t;
 
 struct epoll_event {
@@ -51,14 +45,11 @@ static inline int is_send_queue_empty(int fd) {
     return 1;
 }
 
-static inline int create_timer(int epoll) {
-    (void)epoll;
-    return -1;
-}
-
-static inline int set_timer(int timer, long ns) {
-    (void)timer;
-    (void)ns;
+static inline int accept_nonblocking(int listener, struct sockaddr *address, socklen_t *size) {
+    (void)listener;
+    (void)address;
+    (void)size;
+    errno = ENOSYS;
     return -1;
 }
 
@@ -88,6 +79,43 @@ static inline int epoll_wait(int epoll, struct epoll_event *events, int count, i
 #ifndef MSG_NOSIGNAL
 #define MSG_NOSIGNAL 0
 #endif
+
+/* The address of one end of a TCP connection. An IPv4 address is padded with zeros. */
+typedef struct {
+    unsigned char ip[16];
+    int family, port;
+} SocketAddress;
+
+/* Convert an IPv4 or IPv6 address from the system's form. */
+static inline void convert_address(const struct sockaddr_storage *from, SocketAddress *to) {
+    const struct sockaddr_in *v4 = (const struct sockaddr_in *)from;
+    const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)from;
+    int is_v6 = from->ss_family == AF_INET6;
+    *to = (SocketAddress){.family = from->ss_family, .port = ntohs(is_v6 ? v6->sin6_port : v4->sin_port)};
+    if (is_v6) memcpy(to->ip, &v6->sin6_addr, sizeof v6->sin6_addr);
+    else memcpy(to->ip, &v4->sin_addr, sizeof v4->sin_addr);
+}
+
+/* Accept a TCP connection and store the peer's address. Return a non-blocking socket, or -1 with errno set. */
+static inline int accept_socket(int listener, SocketAddress *peer) {
+    struct sockaddr_storage address;
+    int fd = accept_nonblocking(listener, (struct sockaddr *)&address, &(socklen_t){sizeof address});
+    if (fd >= 0) convert_address(&address, peer);
+    return fd;
+}
+
+/* Store the local address of a TCP socket. Return whether it has one. */
+static inline int read_local_address(int fd, SocketAddress *own) {
+    struct sockaddr_storage address;
+    if (getsockname(fd, (struct sockaddr *)&address, &(socklen_t){sizeof address})) return 0;
+    convert_address(&address, own);
+    return 1;
+}
+
+/* Return the IP of `address` as text, in a buffer of `size` bytes. */
+static inline const char *format_ip(const SocketAddress *address, char *text, size_t size) {
+    return inet_ntop(address->family, address->ip, text, (socklen_t)size) ? text : "";
+}
 
 /* Sleep for `ns` nanoseconds, which must be less than a second. */
 static inline void sleep_ns(long ns) { nanosleep(&(struct timespec){0, ns}, NULL); }

@@ -10,15 +10,15 @@ cdef class TlsTransport(SocketTransport):
     """A client socket after its TLS handshake."""
 
     cdef object tls  # see node/net/encryption.py; the attributes below cache its bound methods
-    cdef object write_incoming, read_plaintext, write_plaintext, read_outgoing, want_read_error
+    cdef object incoming, write_incoming, read_plaintext, write_plaintext, read_outgoing, want_read_error
     cdef bytes ciphertext  # its last `unsent` bytes have not been sent yet
 
     cdef int attach_tls(self, tls) except -1:
         """Use the TLS session `tls` for this socket."""
         self.tls = tls
-        self.write_incoming = tls.incoming.write
-        self.read_plaintext = tls.session.read
-        self.write_plaintext = tls.session.write
+        self.incoming, self.write_incoming = tls.incoming, tls.incoming.write
+        session = getattr(tls.session, "_sslobj", tls.session)  # `ssl.SSLObject` only forwards these two, in Python
+        self.read_plaintext, self.write_plaintext = session.read, session.write
         self.read_outgoing = tls.outgoing.read
         self.want_read_error = tls.WANT_READ
         return 0
@@ -60,7 +60,7 @@ cdef class TlsTransport(SocketTransport):
         if not plaintext:
             self.close()
             return 0
-        if len(plaintext) == read_size or self.tls.incoming.pending:
+        if len(plaintext) == read_size or self.incoming.pending:
             plaintext += self.tls.decrypt(b"")
             at_eof = self.tls.ended or self.tls.error is not None
         self.serve_plaintext(plaintext)
@@ -128,7 +128,8 @@ cdef class TlsTransport(SocketTransport):
     def _finish_disconnect(self, error):
         SocketTransport._finish_disconnect(self, error)
         # Frees a lot of memory before the cycle collector would.
-        self.tls = self.write_incoming = self.read_plaintext = self.write_plaintext = self.read_outgoing = None
+        self.tls = self.incoming = self.write_incoming = None
+        self.read_plaintext = self.write_plaintext = self.read_outgoing = None
 
     def get_write_buffer_size(self):
         return self.out.size - self.sent + self.unsent

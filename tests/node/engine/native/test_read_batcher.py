@@ -52,11 +52,26 @@ def test_stops_waiting_when_the_clients_have_left() -> None:
     assert not batcher.should_wait(1, NOW)
 
 
-@pytest.mark.parametrize(("burst", "is_steady"), [(1, False), (3, False), (20, True)])
-def test_poller_waits_for_the_next_request_only_if_most_gaps_are_short(burst: int, is_steady: bool) -> None:
+@pytest.mark.parametrize(("burst", "poller_waits"), [(1, False), (10, False), (20, True)])
+def test_poller_takes_over_the_waiting_only_after_many_close_requests(burst: int, poller_waits: bool) -> None:
     from hashslot.node.engine.native.core import RequestPace
 
     pace = RequestPace()
-    for gap in range(30 * burst):
-        pace.record_gap(gap % burst != 0)
-    assert pace.is_steady() == is_steady
+    for request in range(30 * burst):
+        pace.record_requests(NOW + 1000 * (request // burst))
+    assert pace.poller_waits == poller_waits
+
+
+@pytest.mark.parametrize(("events_per_request", "poller_waits"), [(1, True), (5, False)])
+def test_poller_gives_the_waiting_back_if_most_events_are_the_loops(events_per_request: int, poller_waits: bool) -> None:
+    from hashslot.node.engine.native.core import RequestPace
+
+    pace = RequestPace()
+    while not pace.poller_waits:
+        pace.record_requests(NOW)
+    for second in range(1, 100):
+        pace.record_requests(NOW + 1000 * second)
+        for _ in range(events_per_request):
+            if pace.poller_waits:
+                pace.record_loop_event()
+    assert pace.poller_waits == poller_waits
