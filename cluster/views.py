@@ -48,6 +48,7 @@ _MESSAGE_NAMES: tuple[tuple[MessageType, str], ...] = (
     (MessageType.MODULE, "module"),
     (MessageType.PUBLISHSHARD, "publishshard"),
 )
+_PUBLISH, _PUBLISHSHARD, _MODULE = MessageType.PUBLISH, MessageType.PUBLISHSHARD, MessageType.MODULE
 
 
 class EndpointType(Enum):
@@ -56,6 +57,8 @@ class EndpointType(Enum):
     IP = "ip"
     HOSTNAME = "hostname"
     UNKNOWN = "unknown-endpoint"
+
+    __hash__ = object.__hash__  # That of Enum is written in Python, and a `ClientProfile` is a cache key.
 
 
 class ClientProfile(Struct, frozen=True):
@@ -321,6 +324,11 @@ def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
 
     It has the fields of Redis 7.2 and the byte counters of Valkey 9. Message types with a count of 0 are omitted.
     """
+    return format_state_fields(cluster) + format_counter_fields(counters)
+
+
+def format_state_fields(cluster: ClusterView) -> bytes:
+    """Return the first part of CLUSTER INFO, which describes the cluster's state."""
     assigned = {node.id: sum(end - start + 1 for start, end in node.slots) for node in cluster.nodes}
     failed = sum(assigned[node.id] for node in cluster.nodes if node.flags & NodeFlag.FAIL)
     suspected = sum(
@@ -338,35 +346,32 @@ def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
         f"cluster_size:{sum(1 for slots in assigned.values() if slots)}",
         f"cluster_current_epoch:{cluster.current_epoch}",
         f"cluster_my_epoch:{own_epochs[0] if own_epochs else 0}",
-        *_format_message_counters("sent", counters.sent),
-        *_format_message_counters("received", counters.received),
-        *_format_byte_counters(counters),
-        f"total_cluster_links_buffer_limit_exceeded:{counters.links_limit_exceeded}",
     ]
     return "".join([line + "\r\n" for line in lines]).encode()
 
 
-def _format_message_counters(direction: str, counts: Mapping[MessageType, int]) -> list[str]:
+def format_counter_fields(counters: BusCounters) -> bytes:
+    """Return the second part of CLUSTER INFO, which counts bus messages and bytes."""
+    sent, received = counters.bytes_sent, counters.bytes_received
+    return (
+        f"{_format_message_counters('sent', counters.sent)}"
+        f"{_format_message_counters('received', counters.received)}"
+        f"cluster_stats_bytes_sent:{sum(sent.values())}\r\n"
+        f"cluster_stats_bytes_received:{sum(received.values())}\r\n"
+        f"cluster_stats_pubsub_bytes_sent:{sent.get(_PUBLISH, 0) + sent.get(_PUBLISHSHARD, 0)}\r\n"
+        f"cluster_stats_pubsub_bytes_received:{received.get(_PUBLISH, 0) + received.get(_PUBLISHSHARD, 0)}\r\n"
+        f"cluster_stats_module_bytes_sent:{sent.get(_MODULE, 0)}\r\n"
+        f"cluster_stats_module_bytes_received:{received.get(_MODULE, 0)}\r\n"
+        f"total_cluster_links_buffer_limit_exceeded:{counters.links_limit_exceeded}\r\n"
+    ).encode()
+
+
+def _format_message_counters(direction: str, counts: Mapping[MessageType, int]) -> str:
     """Return the `cluster_stats_messages_*` lines of CLUSTER INFO for `direction` ("sent" or "received")."""
     lines = [
-        f"cluster_stats_messages_{name}_{direction}:{counts[kind]}" for kind, name in _MESSAGE_NAMES if counts.get(kind)
+        f"cluster_stats_messages_{name}_{direction}:{counts[kind]}\r\n" for kind, name in _MESSAGE_NAMES if counts.get(kind)
     ]
-    return [*lines, f"cluster_stats_messages_{direction}:{sum(counts.values())}"]
-
-
-def _format_byte_counters(counters: BusCounters) -> list[str]:
-    """Return the `cluster_stats_*bytes_*` lines of CLUSTER INFO."""
-    kinds: tuple[tuple[str, tuple[MessageType, ...]], ...] = (
-        ("", tuple(MessageType)),
-        ("pubsub_", (MessageType.PUBLISH, MessageType.PUBLISHSHARD)),
-        ("module_", (MessageType.MODULE,)),
-    )
-    directions = (("sent", counters.bytes_sent), ("received", counters.bytes_received))
-    return [
-        f"cluster_stats_{name}bytes_{direction}:{sum(counts.get(kind, 0) for kind in counted)}"
-        for name, counted in kinds
-        for direction, counts in directions
-    ]
+    return f"{''.join(lines)}cluster_stats_messages_{direction}:{sum(counts.values())}\r\n"
 
 
 def build_links_reply(links: Iterable[LinkView]) -> list[dict[bytes, bytes | int]]:

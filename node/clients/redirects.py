@@ -9,6 +9,8 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
 
+_REPLICA = int(SlowPathFlags.REPLICA)
+
 
 def update_redirect_flag(node: Node, client: Client) -> None:
     """Set or clear the REDIRECTED flag of `client`, which makes this node redirect its commands to the primary.
@@ -17,7 +19,7 @@ def update_redirect_flag(node: Node, client: Client) -> None:
     """
     client.set_slow_path_flag(
         SlowPathFlags.REDIRECTED,
-        client.supports_redirect and not node.clustered and bool(node.flags.mask & SlowPathFlags.REPLICA),
+        client.supports_redirect and not node.clustered and bool(node.flags.mask & _REPLICA),
     )
     client.recheck_fast_path()
 

@@ -6,12 +6,13 @@ this object.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum, IntFlag
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine import resp
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.registry import Args, Command
 
@@ -158,7 +159,12 @@ class TrackingOptions:
     redirect_broken: bool = False
 
 
-@shared_slots("CLIENT", "last_seen_ms last_request write_offset slow_path_flags database resp sent encode")
+@shared_slots(
+    "CLIENT",
+    "last_seen_ms last_request write_offset slow_path_flags database resp sent encode "
+    # The native `list_busy_clients` tests the slots from `query_bytes` to `is_replica`.
+    "query_bytes arg_bytes output_bytes blocked_key_count blocked_on postponed subscriptions transaction is_replica",
+)
 class Client:
     """One connected client. Times are Unix time in ms, and sizes are in bytes.
 
@@ -376,6 +382,19 @@ class Client:
     def push(self, message: resp.Push) -> None:
         """Send an out-of-band push message in the client's RESP version."""
         self.send(resp.encode3(message) if self.protocol == 3 else resp.encode2(message))
+
+
+def _list_busy_clients(clients: Iterable[Client]) -> list[Client]:
+    """Return those of `clients` that are replicas, wait, or hold buffers, subscriptions or a transaction. Most do not."""
+    return [
+        client
+        for client in clients
+        if (client.query_bytes or client.arg_bytes or client.output_bytes or client.blocked_key_count)
+        or (client.blocked_on or client.postponed or client.subscriptions or client.transaction or client.is_replica)
+    ]
+
+
+list_busy_clients = prefer_native("list_busy_clients", _list_busy_clients)
 
 
 def _discard_output(data: bytes) -> None:

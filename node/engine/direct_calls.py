@@ -17,9 +17,13 @@ class DirectCall(Enum):
     NEVER = "never"
     """It may block, close or take over a connection, or change the node's state, so the executor runs it."""
     PLAIN = "plain"
-    """It reads no statistics, and changes nothing that the native engine keeps a copy of."""
+    """It reads no statistics, and changes nothing that the native engine keeps a copy of. It may return a `Deferred`."""
+    REPORTING = "reporting"
+    """The same, but it reads statistics."""
+    CONNECTION = "connection"
+    """It changes only its own client's state, and does not start anything that observes keys."""
     STATEFUL = "stateful"
-    """It may read statistics, change its client's state or replace a database's tables, and may return a `Deferred`."""
+    """It may read statistics, change its client's state or replace a database's tables."""
 
 
 _NOT_DATA_GROUPS = frozenset(("cluster", "connection", "pubsub", "scripting", "server", "transactions"))
@@ -28,16 +32,15 @@ _NAMES = {
     DirectCall.NEVER: "migrate",
     DirectCall.PLAIN: """
         acl|whoami client|getname client|id client|no-evict client|setinfo client|setname config|get dbsize lastsave
-        latency|latest memory|usage module|list role script|exists script|load slowlog|get slowlog|len
+        latency|latest memory|usage module|list role script|exists script|load slowlog|get slowlog|len wait waitaof
         command command|count command|docs command|getkeys command|getkeysandflags command|info command|list
         cluster|countkeysinslot cluster|getkeysinslot cluster|info cluster|keyslot cluster|myid cluster|myshardid
         cluster|nodes cluster|shards cluster|slots clusterscan
         pubsub|channels pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub
     """,
-    DirectCall.STATEFUL: """
-        asking auth client|capa client|info client|list client|no-touch client|reply client|tracking flushall flushdb hello
-        info readonly readwrite reset wait waitaof
-    """,
+    DirectCall.REPORTING: "info",
+    DirectCall.CONNECTION: "auth client|capa client|info client|list client|no-touch client|reply hello reset",
+    DirectCall.STATEFUL: "asking client|tracking flushall flushdb readonly readwrite",
 }
 LISTED_COMMANDS = {name: kind for kind, names in _NAMES.items() for name in names.split()}
 

@@ -76,6 +76,8 @@ def _add_reply_conversion(handler: Handler, changes: list[NewReply]) -> Handler:
 
     @wraps(handler)
     def handle_and_convert(ctx: Context, args: Args) -> Reply:
+        if ctx.node.commands.version is None and b"go-redis" not in ctx.client.lib_name:
+            return handler(ctx, args)
         reply, version = handler(ctx, args), _choose_reply_version(ctx)
         for change in changes:
             if is_later(change.since, version):

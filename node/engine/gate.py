@@ -58,7 +58,8 @@ class ReplyGate:
 
     def count_replicas_at(self, offset: int, *, on_disk: bool = False) -> int:
         """Return how many replicas have acknowledged `offset`, or with `on_disk`, have fsynced it."""
-        return sum(reached >= offset for reached in (self.on_disk if on_disk else self.acknowledged).values())
+        offsets = self.on_disk if on_disk else self.acknowledged
+        return sum(map(offset.__le__, offsets.values())) if offsets else 0
 
     def wait(
         self,

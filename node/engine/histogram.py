@@ -11,6 +11,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import accumulate
 
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.native.boundary import shared_constant
 
 _STEP_BITS = shared_constant("HISTOGRAM_STEP_BITS", 5)
@@ -33,6 +34,15 @@ def _get_bucket_max_ns(index: int) -> int:
     """Return the longest duration that falls into bucket `index`."""
     shift = (index >> _STEP_BITS) - 1
     return index if shift <= 0 else ((index - (shift << _STEP_BITS) + 1) << shift) - 1
+
+
+def _find_percentile_buckets(histogram: LatencyHistogram, percentiles: Sequence[float]) -> list[int]:
+    """Return the index of the bucket of each of `percentiles`, or an empty list if `histogram` is empty."""
+    sums = list(accumulate(histogram.counts))
+    return [bisect_left(sums, max(1, int(percent / 100 * sums[-1] + 0.5))) for percent in percentiles] if sums[-1] else []
+
+
+find_percentile_buckets = prefer_native("find_percentile_buckets", _find_percentile_buckets)
 
 
 class LatencyHistogram:
@@ -66,9 +76,7 @@ class LatencyHistogram:
 
     def compute_percentiles(self, wanted: Sequence[float]) -> list[int]:
         """Return the duration in ns at each percentile in `wanted`, or an empty list if no calls were recorded."""
-        sums = list(accumulate(self.counts))
-        ranks = [max(1, int(percent / 100 * sums[-1] + 0.5)) for percent in wanted]
-        return [_get_bucket_max_ns(bisect_left(sums, rank)) for rank in ranks] if sums[-1] else []
+        return list(map(_get_bucket_max_ns, find_percentile_buckets(self, wanted)))
 
     def compute_cumulative_counts(self) -> dict[int, int]:
         """Return `{microseconds: calls that finished within that time}` for limits that double from 1 microsecond.

@@ -10,6 +10,7 @@ Value types are defined in `node/types/`. A string is `bytes`, `int` (if that is
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any, Protocol
 
 from hashslot.cluster.slots import key_slot
@@ -31,6 +32,10 @@ Value = Any
 """`bytes | int | bytearray`, or an instance of a class in `node/types/`."""
 
 Keys = dict[bytes, Value]
+
+
+_TTL_SAMPLES = 32
+_TTL_REUSE_KEYS_MIN, _TTL_REUSE_MS = 64, 1000
 
 
 class Walker(Protocol):
@@ -74,6 +79,7 @@ class Database:
         "_field_expiry_queue",
         "_limits",
         "_listings",
+        "_ttl_estimate",
         "clustered",
         "data",
         "expires",
@@ -111,13 +117,15 @@ class Database:
         self.data = Keyspace(SLOT_COUNT if self.clustered else 1, self._limits, before)
         self.slots: Sequence[Keys] = self.data.by_slot
         self.expires = self.data.expiry_times
+        self._ttl_estimate = (0, 0)
+        """When the average TTL was last estimated, as Unix time in ms, and the result."""
 
     def __len__(self) -> int:
         """Return the number of keys, including expired keys that have not been deleted yet.
 
         Keys in slots that a migration hides (still being imported, or already exported) are not counted.
         """
-        return len(self.data) - sum([len(self.slots[slot]) for slot in self.hidden])
+        return len(self.data) - sum([len(self.slots[slot]) for slot in self.hidden]) if self.hidden else len(self.data)
 
     def get_visible_keys(self, slot: int) -> Keys:
         """Return the key-to-value mapping of `slot` as clients may see it.
@@ -183,6 +191,8 @@ class Database:
 
     def estimate_expiring_hashes(self) -> int:
         """Return the number of hashes that have field TTLs (`subexpiry` in INFO). Above 500, it is an estimate."""
+        if self._field_expiry_queue.next_ms is None:
+            return 0
 
         def has_ttls(check: Check) -> bool:
             """Return whether `check` is the current one of a hash that still has a field with a TTL."""
@@ -190,6 +200,20 @@ class Database:
             return self._is_current(check) and bool(self.data.get_object(self.get_slot(key), key).expiries.by_field)
 
         return self._field_expiry_queue.estimate_current(has_ttls)
+
+    def estimate_average_ttl_ms(self, now_ms: int) -> int:
+        """Return the average TTL of a sample of the keys that have one (`avg_ttl` in INFO).
+
+        Finding a sample can take a pass over all keys, so that of a large database is used for up to a second.
+        """
+        if not self.expires:
+            return 0
+        estimated_ms, average_ms = self._ttl_estimate
+        if len(self.data) < _TTL_REUSE_KEYS_MIN or not 0 <= now_ms - estimated_ms < _TTL_REUSE_MS:
+            ttls_ms = [max(0, expiry_ms - now_ms) for expiry_ms in islice(self.expires.values(), _TTL_SAMPLES)]
+            average_ms = sum(ttls_ms) // len(ttls_ms)
+            self._ttl_estimate = (now_ms, average_ms)
+        return average_ms
 
     def is_expired(self, key: bytes, now_ms: int) -> bool:
         """Return whether `key` is still stored although its expiry time is at or before `now_ms`."""
@@ -235,6 +259,7 @@ class Database:
         self.expires, other.expires = other.expires, self.expires
         self._field_expiry_queue, other._field_expiry_queue = other._field_expiry_queue, self._field_expiry_queue
         self.hidden, other.hidden = other.hidden, self.hidden
+        self._ttl_estimate, other._ttl_estimate = other._ttl_estimate, self._ttl_estimate
         self._listings.clear()
         other._listings.clear()
 

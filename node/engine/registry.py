@@ -22,6 +22,7 @@ from typing import Any
 from msgspec import Struct
 
 from hashslot.node.engine.changes import Change
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.histogram import LatencyHistogram
 from hashslot.node.engine.native.boundary import shared_slots
@@ -409,6 +410,14 @@ class CommandGroup:
         declare(unreachable)
 
 
+def _sum_call_stats(commands: tuple[Command, ...]) -> tuple[int, int]:
+    """Return the calls and the nanoseconds of `commands` in total."""
+    return sum(map(_CALLS, commands)), sum(map(_NSEC, commands))
+
+
+sum_call_stats = prefer_native("sum_call_stats", _sum_call_stats)
+
+
 class CommandTable:
     """All commands by name. Lookup uses the name as sent; mixed-case spellings are cached on first use, up to a limit."""
 
@@ -502,11 +511,15 @@ class CommandTable:
 
     def count_calls(self) -> int:
         """Return the total number of command calls since startup or CONFIG RESETSTAT."""
-        return sum(map(_CALLS, self._all))
+        return sum_call_stats(self._all)[0]
 
-    def sum_duration_ns(self) -> int:
-        """Return the total time spent in commands since startup or CONFIG RESETSTAT."""
-        return sum(map(_NSEC, self._all))
+    def sum_stats(self) -> tuple[int, int]:
+        """Return `count_calls()`, and the nanoseconds that those calls took."""
+        return sum_call_stats(self._all)
+
+    def list_used(self) -> list[Command]:
+        """Return the commands and subcommands that have been called or rejected since startup or CONFIG RESETSTAT."""
+        return [command for command in self._all if command.calls or command.rejected or command.failed]
 
     def reset_stats(self) -> None:
         """Reset the call statistics of all commands."""

@@ -22,6 +22,7 @@ Handlers return plain Python values, and only this module defines their wire for
     NamedPairs             map                     array of pairs
     EncodedArray           array                   array
     TemplateArray          array                   array
+    ReusedArray            array                   array
     Push                   push                    array
     CommandError           error                   error
     MultiReply             its values in sequence  its values in sequence
@@ -142,6 +143,18 @@ class NamedPairs(list[Any]):
     __slots__ = ()
 
 
+class ReusedArray(list[Any]):
+    """An array that is sent many times and never changes. It is encoded only once per RESP version."""
+
+    __slots__ = ("resp2", "resp3")
+
+    def __init__(self, values: Iterable[Reply]) -> None:
+        """Create the array of `values`."""
+        super().__init__(values)
+        self.resp2 = self.resp3 = b""
+
+
+@shared_slots("VERBATIM", "format text")
 class Verbatim:
     """Human-readable text. `format` has three letters: txt or mkd."""
 
@@ -434,6 +447,18 @@ def _encode_array3(value: Collection[Any]) -> bytes:
     return b"*%d\r\n%b" % (len(parts), b"".join(parts))
 
 
+def _encode_reused2(value: ReusedArray) -> bytes:
+    """Encode an array in RESP2, or return the earlier result."""
+    value.resp2 = value.resp2 or _encode_array2(value)
+    return value.resp2
+
+
+def _encode_reused3(value: ReusedArray) -> bytes:
+    """Encode an array in RESP3, or return the earlier result."""
+    value.resp3 = value.resp3 or _encode_array3(value)
+    return value.resp3
+
+
 def _encode_pairs3(value: Pairs) -> bytes:
     """Encode a flat list as a RESP3 array of two-element arrays."""
     pairs = [b"*2\r\n%b%b" % (encode3(value[index]), encode3(value[index + 1])) for index in range(0, len(value), 2)]
@@ -480,6 +505,7 @@ _ENCODERS2: Final[dict[type, Encoder]] = {
     _NullArray: lambda value: b"*-1\r\n",
     list: _encode_array2,
     tuple: _encode_array2,
+    ReusedArray: _encode_reused2,
     BulkStrings: _encode_bulk_strings,
     Pairs: _encode_array2,
     ScoredMembers: _encode_scored2,
@@ -510,6 +536,7 @@ _ENCODERS3: Final[dict[type, Encoder]] = {
     _NullArray: lambda value: b"_\r\n",
     list: _encode_array3,
     tuple: _encode_array3,
+    ReusedArray: _encode_reused3,
     Pairs: _encode_pairs3,
     ScoredMembers: _encode_scored3,
     TemplateArray: lambda value: _encode_template_array(value, encode3),

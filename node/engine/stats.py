@@ -17,6 +17,8 @@ class RateSampler:
     def __init__(self) -> None:
         """Create a sampler that estimates how fast a counter grows per second, for INFO's instantaneous metrics."""
         self._samples: deque[float] = deque([0.0] * _SAMPLES, maxlen=_SAMPLES)
+        self.per_second = 0.0
+        """The counter's growth per second, averaged over the last 16 samples."""
         self._last_value = 0
         self._last_ms = 0
 
@@ -29,13 +31,9 @@ class RateSampler:
         if self._last_ms and elapsed_ms > 0:
             rate = max(0, value - self._last_value) * 1000 / elapsed_ms
             self._samples.extend([rate] * min(max(round(elapsed_ms / _SAMPLE_MS), 1), _SAMPLES))
+            self.per_second = sum(self._samples) / _SAMPLES
         self._last_value = value
         self._last_ms = now_ms
-
-    @property
-    def per_second(self) -> float:
-        """The counter's growth per second, averaged over the last 16 samples."""
-        return sum(self._samples) / _SAMPLES
 
 
 @shared_slots(

@@ -8,9 +8,10 @@ sets that flag after every write, because it knows a value's new size only once 
 from __future__ import annotations
 
 import logging
+from operator import attrgetter
 from typing import TYPE_CHECKING, Protocol
 
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.client import SlowPathFlags, list_busy_clients
 from hashslot.node.engine.keyspace import Database, Walker
 from hashslot.node.engine.lazy_free import LazyFreeQueue, is_slow_to_free
 from hashslot.node.memory.accounting import Accounting
@@ -31,6 +32,7 @@ _NO_HEAP_LIMIT = 1 << 61
 _OUT_OF_MEMORY = int(SlowPathFlags.OUT_OF_MEMORY)
 _REPLICA = int(SlowPathFlags.REPLICA)
 _EVICTION_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING)
+_DATA = attrgetter("data")
 _USED_MIN = 4096
 """Even an empty node exceeds `maxmemory 1`, which tests use to provoke OOM errors."""
 _CHECK_INTERVAL_BYTES = 1 << 20
@@ -139,7 +141,7 @@ class MemoryLimiter:
         self._buffer_bytes = self.uncounted_bytes = 0
         if with_buffers:
             self._buffer_bytes = self.accounting.count_buffers()
-            waiting = sum([client.output_bytes for client in node.clients.values() if client.is_replica])
+            waiting = sum([client.output_bytes for client in list_busy_clients(node.clients.values()) if client.is_replica])
             self.uncounted_bytes = max(0, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
         if self._pending_free_bytes and not node.io.is_freeing() and not self._is_flushed_data_in_use():
             self._pending_free_bytes = 0
@@ -155,11 +157,7 @@ class MemoryLimiter:
     def _measure_overhead(self) -> None:
         """Record the memory that the node uses without any data, if it has none now."""
         is_freeing = self.lazy_free or self._pending_free_bytes
-        if (
-            self.accounting.counts_garbage
-            and not is_freeing
-            and not any(len(database.data) for database in self._node.databases)
-        ):
+        if self.accounting.counts_garbage and not is_freeing and not any(map(_DATA, self._node.databases)):
             self._overhead_bytes = self._count_all_but_backlog()
 
     def on_data_changed(self) -> None:

@@ -6,7 +6,7 @@ import _tracemalloc
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
-from hashslot.node.engine.client import Client
+from hashslot.node.engine.client import Client, list_busy_clients
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.native import core
@@ -42,7 +42,8 @@ class AllocatorAccounting:
 
     def count_buffers(self) -> int:
         """Return the bytes of the buffers that `count_data` leaves out: those of the native engine's sockets."""
-        return sum([client.output_bytes + min(client.query_bytes, _INPUT_MAX) for client in self._clients.values()])
+        busy = list_busy_clients(self._clients.values())
+        return sum([client.output_bytes + min(client.query_bytes, _INPUT_MAX) for client in busy]) if busy else 0
 
     def count_idle(self) -> int:
         """Return the bytes that are free between the entries of the native heap."""

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import ctypes
+import mmap
 import os
 import sys
 from contextlib import suppress
+from functools import cache
 
 try:
     import resource
@@ -23,10 +25,15 @@ def read_resident_bytes() -> int:
     if sys.platform == "win32":
         return _read_working_set_on_windows()[0]
     try:
-        with open("/proc/self/statm", "rb", buffering=0) as file:
-            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        return int(os.pread(_open_statm(os.getpid()), 128, 0).split()[1]) * mmap.PAGESIZE
     except (OSError, ValueError, IndexError, AttributeError):
         return read_peak_resident_bytes()
+
+
+@cache
+def _open_statm(pid: int) -> int:
+    """Return a descriptor of the memory statistics of this process, whose ID is `pid`. Opening costs more than reading."""
+    return os.open("/proc/self/statm", os.O_RDONLY)
 
 
 def _read_resident_bytes_on_macos() -> int:

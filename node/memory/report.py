@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from hashslot.node.memory.clients import estimate_client_memory
+from hashslot.node.engine.client import list_busy_clients
+from hashslot.node.memory.clients import CLIENT_BYTES, estimate_client_memory
 from hashslot.node.memory.process import read_peak_resident_bytes, read_resident_bytes
 
 if TYPE_CHECKING:
@@ -20,6 +21,7 @@ class MemoryReport(Struct, frozen=True):
     Attributes:
         startup: The part of `used` that the program itself takes. Always 0, because the program is not counted.
         idle: Memory that is free between the entries of the native heap, available for reuse.
+        scripts, libraries: The source text of the cached scripts, and of the function libraries.
         tables: The size of the hash tables of each non-empty database.
         uncounted: Memory exempt from `maxmemory`.
     """
@@ -27,21 +29,26 @@ class MemoryReport(Struct, frozen=True):
     used: int
     peak: int
     resident: int
-    resident_peak: int
     startup: int
     idle: int
     backlog: int
     replicas: int
     clients: int
     scripts: int
+    libraries: int
     tables: dict[int, int]
     uncounted: int
+
+    @property
+    def resident_peak(self) -> int:
+        """The highest resident size so far."""
+        return max(self.resident, read_peak_resident_bytes())
 
     @property
     def overhead(self) -> int:
         """The bytes used for everything but keys and values: buffers, scripts and hash tables."""
         buffers = self.backlog + self.replicas + self.clients
-        return min(self.used, buffers + self.scripts + sum(self.tables.values()))
+        return min(self.used, buffers + self.scripts + self.libraries + sum(self.tables.values()))
 
     @property
     def dataset(self) -> int:
@@ -61,21 +68,25 @@ class MemoryReport(Struct, frozen=True):
 
 def build_memory_report(node: Node) -> MemoryReport:
     """Measure the node's memory now, and return its totals and their breakdown (clients, backlog, scripts ...)."""
-    memory, clients = node.memory, list(node.clients.values())
+    memory, busy = node.memory, list_busy_clients(node.clients.values())
     memory.measure()
-    used, resident = memory.used, read_resident_bytes()
+    replicas, clients = 0, CLIENT_BYTES * (len(node.clients) - len(busy))
+    for client in busy:
+        if client.is_replica:
+            replicas += estimate_client_memory(client)
+        else:
+            clients += estimate_client_memory(client)
     return MemoryReport(
-        used=used,
+        used=memory.used,
         peak=memory.peak,
-        resident=resident,
-        resident_peak=max(resident, read_peak_resident_bytes()),
+        resident=read_resident_bytes(),
         startup=0,
         idle=memory.accounting.count_idle(),
         backlog=0 if node.replication.backlog is None else node.replication.backlog.length,
-        replicas=sum(estimate_client_memory(client) for client in clients if client.is_replica),
-        clients=sum(estimate_client_memory(client) for client in clients if not client.is_replica),
-        scripts=sum(len(script.text) for script in node.scripts.by_name.values())
-        + sum(map(len, node.libraries.list_sources())),
-        tables={database.index: sys.getsizeof(database.data) for database in node.databases if len(database)},
+        replicas=replicas,
+        clients=clients,
+        scripts=sum(map(len, node.scripts.by_text)),
+        libraries=sum(map(len, node.libraries.list_sources())) if node.libraries.by_name else 0,
+        tables={each.index: sys.getsizeof(each.data) for each in node.databases if each.data and len(each)},
         uncounted=memory.uncounted_bytes,
     )

@@ -14,6 +14,7 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine.native import core
@@ -60,8 +61,8 @@ class NativeClients:
 
     def _embed_loop(self, loop: asyncio.AbstractEventLoop) -> None:
         """Let the engine wait for events in place of `loop` while clients are active, if that is a uvloop."""
-        module = sys.modules.get("uvloop.loop")
-        if module is not None and isinstance(loop, module.Loop) and hasattr(module, "libuv_get_loop_t_ptr"):
+        if type(loop).__module__ == "uvloop":
+            module = import_module("uvloop.loop")
             self._poller.embed_loop(os.fsencode(module.__file__ or ""), module.libuv_get_loop_t_ptr(loop))
 
     def close(self) -> None:

@@ -316,10 +316,13 @@ class Node:
     def flush_databases(self, databases: Sequence[Database]) -> int:
         """Remove all keys from `databases` and return how many there were. Their memory is freed incrementally."""
         count = 0
+        if self.migrations.jobs:
+            self.migrations.on_flush()
         for database in databases:
+            if not (database.walkers or database.data) and self.memory.accounting.counts_garbage:
+                continue  # An empty native table holds no memory, unlike a dict.
             count += len(database)
             self.observers.notify_replaced(database, None)
-            self.migrations.on_flush()
             self.memory.drop_database(database)
         self.tracking.invalidate_all()
         context = self.context

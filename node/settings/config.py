@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, TypeVar, overload
 
 from hashslot.node.settings.cluster import ClusterModeSettings, ReplicationSettings
@@ -185,20 +186,13 @@ class Config(
         Matching ignores case. A pattern without `*`, `?` or `[` is an exact name: it is the only way to get a hidden
         setting, and the reply repeats its spelling.
         """
-        result: dict[bytes, bytes] = {}
-        seen: set[bytes] = set()
+        named: dict[bytes, tuple[bytes, AnySetting]] = {}
         for pattern in patterns:
-            if not any(special in pattern for special in b"*?["):
-                setting = BY_NAME.get(to_text(pattern).lower())
-                named = [(pattern, setting)] if setting is not None else []
-            else:
-                matches = compile_glob(pattern, True)
-                named = [(name, setting) for name, setting in _VISIBLE if matches(name)]
-            for name, setting in named:
-                if name.lower() not in seen:
-                    seen.add(name.lower())
-                    result[name] = to_bytes(setting.format(self.__dict__[setting.attribute]))
-        return result
+            matches = _find_settings_cached(pattern) if len(pattern) <= _CACHED_PATTERN_MAX else _find_settings(pattern)
+            for lower_name, match in matches.items():
+                named.setdefault(lower_name, match)
+        values = self.__dict__
+        return {name: to_bytes(setting.format(values[setting.attribute])) for name, setting in named.values()}
 
     def load(self, name: str, args: Sequence[str], accumulate: bool = False) -> None:
         """Set one setting from a configuration file line, even if it is immutable. Listeners are not called.
@@ -209,6 +203,19 @@ class Config(
         """
         setting = BY_NAME[name.lower()]
         self.__dict__[setting.attribute] = setting.parse(args, self.__dict__[setting.attribute], accumulate)
+
+
+def _find_settings(pattern: bytes) -> dict[bytes, tuple[bytes, AnySetting]]:
+    """Return the settings that a pattern of CONFIG GET selects, each with its name in the reply, by lower-case name."""
+    if not any(special in pattern for special in b"*?["):
+        setting = BY_NAME.get(to_text(pattern).lower())
+        return {} if setting is None else {pattern.lower(): (pattern, setting)}
+    matches = compile_glob(pattern, True)
+    return {name: (name, setting) for name, setting in _VISIBLE if matches(name)}
+
+
+_find_settings_cached = lru_cache(maxsize=16)(_find_settings)
+_CACHED_PATTERN_MAX = 64
 
 
 def _config_set_error(name: str, reason: str) -> ConfigError:

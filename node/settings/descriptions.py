@@ -40,8 +40,7 @@ SUPPORTED = {
     "bind-source-addr": "Source address for connections to other nodes.",
     "busy-reply-threshold": "Milliseconds that a script may run before other clients get BUSY and can kill it.",
     "client-gather-us": (
-        "Microseconds that the native engine on Linux waits to batch requests when many clients are active. 0: no waiting, "
-        "neither for a batch nor for a steady client's next request."
+        "Microseconds that the native engine on Linux waits to batch requests when many clients are active. 0: no waiting."
     ),
     "client-output-buffer-limit": (
         "Disconnect a client whose pending output exceeds the hard limit, or exceeds the soft limit for the given "

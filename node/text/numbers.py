@@ -59,7 +59,7 @@ def parse_int(text: bytes) -> int | None:
     spaces, `-0` and values beyond 64 bits are rejected.
     """
     size = len(text)
-    if size < 19 and text.isdigit() and text[0] != 48:
+    if size < 19 and text.isdigit() and (text[0] != 48 or size == 1):
         return int(text)
     if size == 0 or size > 20:
         return None

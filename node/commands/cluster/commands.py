@@ -16,6 +16,7 @@ from hashslot.cluster.events import ClusterError, Effect
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
+from hashslot.node.commands.cluster.topology_cache import build_cached
 from hashslot.node.commands.help import container_help
 from hashslot.node.engine import redirection
 from hashslot.node.engine.changes import NewReply
@@ -125,7 +126,9 @@ def subcommand_arity_error(args: Args) -> CommandError:
 def info(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER INFO: reply with the cluster's state and bus statistics as text."""
     cluster = require_cluster(ctx)
-    return Verbatim(views.format_info_reply(cluster.view(), cluster.counters))
+    other_state = (cluster.ok, cluster.current_epoch, cluster.shard_primary(cluster.myself).config_epoch)
+    state = build_cached(cluster, other_state, views.format_state_fields)
+    return Verbatim(state + views.format_counter_fields(cluster.counters))
 
 
 @subcommand(
@@ -158,8 +161,9 @@ def nodes(ctx: Context, args: Args) -> Reply:
 )
 def slots(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SLOTS: reply with each range of slots and the nodes that serve it."""
-    view = require_cluster(ctx).view()
-    return views.build_slots_reply(view, redirection.get_viewer(ctx.node, ctx.client))
+    cluster, viewer = require_cluster(ctx), redirection.get_viewer(ctx.node, ctx.client)
+    are_empty = [not member.offset for member in cluster.members.values()], not cluster.advertised_offset
+    return build_cached(cluster, are_empty, views.build_slots_reply, viewer)
 
 
 @subcommand(
@@ -173,8 +177,11 @@ def slots(ctx: Context, args: Args) -> Reply:
 )
 def shards(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SHARDS: reply with the slots and the nodes of each shard."""
-    view = require_cluster(ctx).view()
-    return views.build_shards_reply(view, redirection.get_viewer(ctx.node, ctx.client))
+    cluster, viewer = require_cluster(ctx), redirection.get_viewer(ctx.node, ctx.client)
+    if cluster.sync.is_in_use:  # The reply then has the in-sync sets.
+        return views.build_shards_reply(cluster.view(), viewer)
+    offsets = [member.offset for member in cluster.members.values()], cluster.advertised_offset
+    return build_cached(cluster, offsets, views.build_shards_reply, viewer)
 
 
 @subcommand(

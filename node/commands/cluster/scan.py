@@ -7,7 +7,7 @@ slot from its beginning.
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot
@@ -35,7 +35,10 @@ _MAX_SLOTS_PER_CALL = 2048
 
 def _encode_tag(bits: int) -> bytes:
     """Return a six-letter hash tag that encodes the low 18 bits of the integer `bits`, three bits per letter."""
-    return bytes(_FIRST_TAG_LETTER | bits >> 3 * index & 7 for index in range(_TAG_LENGTH))
+    return bytes([_FIRST_TAG_LETTER | bits >> 3 * index & 7 for index in range(_TAG_LENGTH)])
+
+
+_BASE_SLOT = key_slot(_encode_tag(0))
 
 
 @cache
@@ -46,9 +49,9 @@ def _compute_crc_basis() -> dict[int, tuple[int, int]]:
     number, because CRC16 is linear. The key is the bit length of the slot mask. The table is a basis found by Gaussian
     elimination.
     """
-    base_slot, basis = key_slot(_encode_tag(0)), dict[int, tuple[int, int]]()
+    basis: dict[int, tuple[int, int]] = {}
     for bit in range(3 * _TAG_LENGTH):
-        slot, tag_bits = key_slot(_encode_tag(1 << bit)) ^ base_slot, 1 << bit
+        slot, tag_bits = key_slot(_encode_tag(1 << bit)) ^ _BASE_SLOT, 1 << bit
         while slot and slot.bit_length() in basis:
             other = basis[slot.bit_length()]
             slot, tag_bits = slot ^ other[0], tag_bits ^ other[1]
@@ -57,9 +60,10 @@ def _compute_crc_basis() -> dict[int, tuple[int, int]]:
     return basis
 
 
+@lru_cache(maxsize=256)
 def find_tag_for_slot(slot: int) -> bytes:
     """Return a six-letter hash tag that hashes to `slot`."""
-    missing, tag_bits = slot ^ key_slot(_encode_tag(0)), 0
+    missing, tag_bits = slot ^ _BASE_SLOT, 0
     while missing:
         flips = _compute_crc_basis()[missing.bit_length()]
         missing, tag_bits = missing ^ flips[0], tag_bits ^ flips[1]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -20,7 +20,7 @@ from hashslot.node.commands.connection.commands import validate_client_name
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
 from hashslot.node.engine.changes import NewOptions, NewReply, NewUsage
-from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
+from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, CommandTable, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
@@ -34,52 +34,30 @@ if TYPE_CHECKING:
 group = CommandGroup("connection")
 
 _OUTPUT_BLOCK = 16 * 1024
-_NO_SUBSCRIPTIONS = Subscriptions()
+"""`oll` is the number of reply blocks of this size that Redis would have allocated."""
 _UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 
 def format_client_line(client: Client, now_ms: int, table: CommandTable) -> str:
     """Format the CLIENT LIST line for `client`, with the fields and field order of Redis 7.2."""
-    names = (client.subscriptions or _NO_SUBSCRIPTIONS).names
-    transaction, (received, sent, served) = client.transaction, client.get_native_totals()
-    fields = {
-        "id": client.id,
-        "addr": client.address,
-        "laddr": client.local_address,
-        "fd": client.fd,
-        "name": client.name.decode("latin-1"),
-        "age": (now_ms - client.created_ms) // 1000,
-        "idle": (now_ms - client.last_seen_ms) // 1000,
-        "flags": format_client_flags(client),
-        "capa": "r" if client.supports_redirect else "",
-        "db": client.database.index,
-        "sub": len(names[SubscriptionKind.CHANNEL]),
-        "psub": len(names[SubscriptionKind.PATTERN]),
-        "ssub": len(names[SubscriptionKind.SHARD]),
-        "multi": -1 if transaction is None or transaction.queued is None else len(transaction.queued),
-        "watch": 0 if transaction is None else len(transaction.watched),
-        "qbuf": client.query_bytes,
-        "qbuf-free": 0,
-        "argv-mem": client.arg_bytes,
-        "multi-mem": get_queued_bytes(client),
-        "rbs": 0,
-        "rbp": 0,
-        "obl": 0,
-        "oll": -(-client.output_bytes // _OUTPUT_BLOCK),  # The number of reply blocks that Redis would have allocated.
-        "omem": client.output_bytes,
-        "tot-mem": estimate_client_memory(client),
-        "events": "r" if not client.output_bytes else "rw",
-        "cmd": _last_command_name(client, table),
-        "user": client.user,
-        "redir": -1 if client.tracking is None else client.tracking.redirect,
-        "resp": client.resp,
-        "lib-name": client.lib_name.decode("latin-1"),
-        "lib-ver": client.lib_version.decode("latin-1"),
-        "tot-net-in": received or client.received,
-        "tot-net-out": sent or client.sent,
-        "tot-cmds": client.commands + served,
-    }
-    return " ".join(f"{name}={value}" for name, value in fields.items())
+    transaction, (received, sent, served), output_bytes = client.transaction, client.get_native_totals(), client.output_bytes
+    subscriptions, queued, watched = "sub=0 psub=0 ssub=0", -1, 0
+    if client.subscriptions is not None:
+        subscriptions = "sub={} psub={} ssub={}".format(*map(len, client.subscriptions.names.values()))
+    if transaction is not None:
+        queued, watched = -1 if transaction.queued is None else len(transaction.queued), len(transaction.watched)
+    return (
+        f"id={client.id} addr={client.address} laddr={client.local_address} fd={client.fd} name={client.name.decode()} "
+        f"age={(now_ms - client.created_ms) // 1000} idle={(now_ms - client.last_seen_ms) // 1000} "
+        f"flags={format_client_flags(client)} capa={'r' if client.supports_redirect else ''} db={client.database.index} "
+        f"{subscriptions} multi={queued} watch={watched} qbuf={client.query_bytes} qbuf-free=0 argv-mem={client.arg_bytes} "
+        f"multi-mem={get_queued_bytes(client)} rbs=0 rbp=0 obl=0 oll={-(-output_bytes // _OUTPUT_BLOCK)} "
+        f"omem={output_bytes} tot-mem={estimate_client_memory(client)} events={'rw' if output_bytes else 'r'} "
+        f"cmd={_last_command_name(client, table)} user={client.user} "
+        f"redir={-1 if client.tracking is None else client.tracking.redirect} resp={client.resp} "
+        f"lib-name={client.lib_name.decode()} lib-ver={client.lib_version.decode()} "
+        f"tot-net-in={received or client.received} tot-net-out={sent or client.sent} tot-cmds={client.commands + served}"
+    )
 
 
 _LATER_FIELDS = {
@@ -109,10 +87,11 @@ _LINE_CHANGES = declare_client_line_changes(lambda edit, reply: Verbatim(edit(re
 
 def _last_command_name(client: Client, table: CommandTable) -> str:
     """Return the name of the client's most recent command, or "NULL" if there was none or it was unknown."""
-    try:
-        return table.resolve(list(client.last_request)).name if client.last_request else "NULL"
-    except CommandError:
-        return "NULL"
+    request = client.last_request
+    command = table.declared.get(request[0].lower()) if request else None
+    if command is not None and command.subcommands and len(request) > 1:
+        command = command.subcommands.get(request[1].lower())
+    return "NULL" if command is None else command.name
 
 
 def _parse_on_off(text: bytes, first: bytes = b"on", second: bytes = b"off") -> bool:
@@ -120,9 +99,9 @@ def _parse_on_off(text: bytes, first: bytes = b"on", second: bytes = b"off") -> 
 
     Raises: CommandError (syntax error) for any other value.
     """
-    if text.lower() not in (first, second):
+    if (text := text.lower()) != first and text != second:
         raise CommandError(errors.SYNTAX)
-    return text.lower() == first
+    return text == first
 
 
 group.container("CLIENT", since="2.4.0", summary="Inspects and manages client connections.", acl=())
@@ -215,7 +194,7 @@ def client_capa(ctx: Context, args: Args) -> Reply:
 
     With REDIRECT, a replica outside cluster mode redirects the client's commands to the primary.
     """
-    if any(capability.lower() == b"redirect" for capability in args[2:]):
+    if not ctx.client.supports_redirect and b"redirect" in map(bytes.lower, args[2:]):
         ctx.client.supports_redirect = True
         update_redirect_flag(ctx.node, ctx.client)
     return OK
@@ -237,10 +216,10 @@ def client_info(ctx: Context, args: Args) -> Reply:
     return Verbatim(_format_client_list([ctx.client], ctx))
 
 
-def _format_client_list(clients: list[Client], ctx: Context) -> bytes:
+def _format_client_list(clients: Iterable[Client], ctx: Context) -> bytes:
     """Format the CLIENT LIST lines for `clients`."""
-    table = ctx.node.commands
-    return "".join(format_client_line(client, ctx.now_ms, table) + "\n" for client in clients).encode(
+    table, now_ms = ctx.node.commands, ctx.now_ms
+    return "".join([format_client_line(client, now_ms, table) + "\n" for client in clients]).encode(
         "utf-8", "surrogateescape"
     )
 
@@ -344,6 +323,8 @@ def client_reply(ctx: Context, args: Args) -> Reply:
 def client_list(ctx: Context, args: Args) -> Reply:
     """Handle CLIENT LIST: reply with one line of text for each connection that matches the optional filters."""
     ctx.client.last_request = args[:2]
+    if len(args) == 2:
+        return Verbatim(_format_client_list(ctx.node.clients.values(), ctx))
     clients, client_ids = ctx.node.clients, [parse_int(text) for text in args[3:]]
     if client_ids and args[2].lower() == b"id" and client_ids[0] is None:
         raise CommandError("ERR Invalid client ID")

@@ -38,29 +38,28 @@ VALKEY_FILTERS = (
 
 _CLIENT_TYPES = ("normal", "master", "replica", "pubsub")
 _FLAG_LETTERS = "OSMPxbtRBcrUeTudAIiEN"
+_SUBSCRIBED, _READONLY = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.READONLY)
 _AGE_FILTERS = frozenset((b"maxage", b"idle"))
 
 
 def format_client_flags(client: Client) -> str:
     """Return the `flags` field of CLIENT LIST for `client`: one letter per flag, or "N" if none is set."""
-    flags = (
-        ("O", client.is_monitor),
-        ("S", client.is_replica and not client.is_monitor),
-        ("M", client.is_primary),
-        ("P", bool(client.slow_path_flags & SlowPathFlags.SUBSCRIBED)),
-        ("x", client.transaction is not None and client.transaction.queued is not None),
-        ("b", client.blocked_on is not None or client.postponed),
-        ("t", client.tracking is not None),
-        ("R", client.tracking is not None and client.tracking.redirect_broken),
-        ("B", client.tracking is not None and client.tracking.prefixes is not None),
-        ("c", client.closing),
-        ("r", bool(client.slow_path_flags & SlowPathFlags.READONLY)),
-        ("U", client.unix),
-        ("e", client.no_evict),
-        ("T", client.no_touch),
-        ("I", client.is_import_source),
+    tracking, transaction = client.tracking, client.transaction
+    letters = (
+        f"{'O' if client.is_monitor else 'S' if client.is_replica else ''}"
+        f"{'M' if client.is_primary else ''}"
+        f"{'P' if client.slow_path_flags & _SUBSCRIBED else ''}"
+        f"{'x' if transaction is not None and transaction.queued is not None else ''}"
+        f"{'b' if client.blocked_on is not None or client.postponed else ''}"
+        f"{'' if tracking is None else 't' + 'R' * tracking.redirect_broken + 'B' * (tracking.prefixes is not None)}"
+        f"{'c' if client.closing else ''}"
+        f"{'r' if client.slow_path_flags & _READONLY else ''}"
+        f"{'U' if client.unix else ''}"
+        f"{'e' if client.no_evict else ''}"
+        f"{'T' if client.no_touch else ''}"
+        f"{'I' if client.is_import_source else ''}"
     )
-    return "".join(letter for letter, is_set in flags if is_set) or "N"
+    return letters or "N"
 
 
 def get_client_type(client: Client) -> str:

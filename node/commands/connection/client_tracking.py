@@ -123,7 +123,8 @@ def client_tracking(ctx: Context, args: Args) -> Reply:
     if switch != b"on":
         raise CommandError(errors.SYNTAX)
     current = client.tracking
-    _check_tracking_options(current, prefixes, flags)
+    if current is not None or len(args) > 3:
+        _check_tracking_options(current, prefixes, flags)
     node.tracking.enable(
         client,
         TrackingOptions(

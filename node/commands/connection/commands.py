@@ -32,6 +32,7 @@ HELLO_FIRST = (
 BAD_NAME = "ERR Client names cannot contain spaces, newlines or special characters."
 _DEFAULT_USER = b"default"
 _NAME_BYTES = bytes(range(33, 127))
+_REPLICA = int(SlowPathFlags.REPLICA)
 _RESET_FLAGS = int(SlowPathFlags.RECORDING_ACCESS | SlowPathFlags.ASKING | SlowPathFlags.READONLY)
 
 
@@ -96,7 +97,7 @@ def describe_server(node: Node, client: Client) -> Reply:
         b"proto": client.resp,
         b"id": client.id,
         b"mode": b"cluster" if node.clustered else b"standalone",
-        b"role": b"replica" if node.flags.mask & SlowPathFlags.REPLICA else b"master",
+        b"role": b"replica" if node.flags.mask & _REPLICA else b"master",
         b"modules": list_modules(node),
         **({b"availability_zone": to_bytes(zone)} if (zone := node.config.availability_zone) else {}),
     }

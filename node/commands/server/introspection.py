@@ -6,7 +6,7 @@ Every new cluster client sends COMMAND, so each command's entry is encoded only 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import cache
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING
 
 from hashslot.node.commands.help import add_help
@@ -15,7 +15,7 @@ from hashslot.node.engine.changes import NewArity, NewOptions
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.key_flags import find_keys_and_flags
 from hashslot.node.engine.registry import Args, Command, CommandGroup, CommandTable, Flag, KeySpec
-from hashslot.node.engine.resp import EncodedReply, OrderedSet, Reply, encode2, encode3
+from hashslot.node.engine.resp import EncodedReply, OrderedSet, Reply, ReusedArray, encode2, encode3
 from hashslot.node.runtime.version import Version, is_later
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from hashslot.node.text.glob import compile_glob
@@ -101,12 +101,19 @@ def describe_command(command: Command) -> list[object]:
     return entry[:7] if is_later("7.0.0", command.as_of) else entry
 
 
+@lru_cache(maxsize=64)
+def _describe_once(command: Command | None) -> list[object] | None:
+    """Return the result of `describe_command`, which the caller must not change, or None for no command."""
+    return None if command is None else ReusedArray(describe_command(command))
+
+
 @cache
 def _encode_info_entry(command: Command, protocol: int) -> bytes:
     """Return the COMMAND INFO entry for `command` in RESP version `protocol`."""
     return (encode3 if protocol == 3 else encode2)(describe_command(command))
 
 
+@lru_cache(maxsize=2)
 def encode_command_reply(table: CommandTable, protocol: int) -> EncodedReply:
     """Return the array of the COMMAND INFO entries of all commands of `table` in RESP version `protocol`."""
     entries = [_encode_info_entry(entry, protocol) for entry in table.list_described()]
@@ -139,7 +146,13 @@ def command(ctx: Context, args: Args) -> Reply:
 )
 def command_count(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND COUNT: reply with the number of commands."""
-    return len(ctx.node.commands.list_described())
+    return _count_commands(ctx.node.commands)
+
+
+@lru_cache(maxsize=1)
+def _count_commands(table: CommandTable) -> int:
+    """Return the number of top-level commands that clients see in `table`."""
+    return len(table.list_described())
 
 
 @group.command(
@@ -158,8 +171,7 @@ def command_info(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND INFO: reply with the arity, flags and key specs of the named commands (nil if unknown), or of all."""
     if len(args) == 2:
         return encode_command_reply(ctx.node.commands, ctx.client.resp)
-    commands = [ctx.node.commands.find_described(name) for name in args[2:]]
-    return [None if entry is None else describe_command(entry) for entry in commands]
+    return list(map(_describe_once, map(ctx.node.commands.find_described, args[2:])))
 
 
 # COMMAND DOCS ---------------------------------------------------------------------------------------------------------
@@ -319,7 +331,12 @@ def _build_command_filter(kind: bytes, value: bytes) -> Callable[[Command], bool
 )
 def command_getkeys(ctx: Context, args: Args) -> Reply:
     """Handle COMMAND GETKEYS: reply with the keys that the given command line would use."""
-    request = args[2:]
+    request, table = args[2:], ctx.node.commands
+    command = table.spellings.get(request[0])
+    if command is not None and command.keys and command.find_keys is None and command.allows(request):
+        is_simple = command.key_index > 0 or command.key_slice is not None
+        if is_simple and command.keys[0].flags != "not_key" and (keys := command.get_keys(request)):
+            return keys
     return [request[index] for index, _ in _find_request_keys(ctx, request)]
 
 

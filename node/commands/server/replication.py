@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 
 from hashslot.cluster import restarts
 from hashslot.node.commands.arguments import parse_integer_timeout_ms
@@ -329,15 +330,14 @@ def wait(ctx: Context, args: Args) -> Reply:
     required = _parse_integer(args[1])
     timeout_ms = parse_integer_timeout_ms(args[2], ctx.now_ms)
     offset = ctx.client.write_offset
-    replication.flush()
     reached = node.reply_gate.count_replicas_at(offset)
     if reached >= required or not ctx.may_block:
         return reached
+    replication.flush()
     replication.request_acks()
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
-    return node.reply_gate.wait(
-        offset, lambda: node.reply_gate.count_replicas_at(offset), replicas=required, deadline_ms=deadline_ms
-    )
+    count = partial(node.reply_gate.count_replicas_at, offset)
+    return node.reply_gate.wait(offset, count, replicas=required, deadline_ms=deadline_ms)
 
 
 @wait_group.command(
@@ -371,17 +371,19 @@ def waitaof(ctx: Context, args: Args) -> Reply:
     if local and not node.aof.is_enabled:
         raise CommandError("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")
     offset = ctx.client.write_offset
+    reply = _count_fsyncs(ctx, offset)
+    if (reply[0] >= local and reply[1] >= required) or not ctx.may_block:
+        return reply
     replication.flush()
-
-    def reply() -> Reply:
-        """Return WAITAOF's reply: 1 or 0 for whether the local AOF has fsynced the writes, and how many replicas have."""
-        return [int(node.aof.is_enabled and gate.fsynced_offset >= offset), gate.count_replicas_at(offset, on_disk=True)]
-
-    is_reached = gate.count_replicas_at(offset, on_disk=True) >= required and (not local or gate.fsynced_offset >= offset)
-    if is_reached or not ctx.may_block:
-        return reply()
     if local:
         tail.request_sync()
     replication.request_acks()
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
-    return gate.wait(offset, reply, replicas=required, fsynced=bool(local), on_disk=True, deadline_ms=deadline_ms)
+    count = partial(_count_fsyncs, ctx, offset)
+    return gate.wait(offset, count, replicas=required, fsynced=bool(local), on_disk=True, deadline_ms=deadline_ms)
+
+
+def _count_fsyncs(ctx: Context, offset: int) -> list[int]:
+    """Return WAITAOF's reply: 1 or 0 for whether the local AOF is fsynced up to `offset`, and how many replicas' are."""
+    gate = ctx.node.reply_gate
+    return [int(gate.fsynced_offset >= offset and ctx.node.aof.is_enabled), gate.count_replicas_at(offset, on_disk=True)]

@@ -199,3 +199,16 @@ def test_monitor_does_not_see_its_own_reset() -> None:
     redis.run("MONITOR")
     redis.run("RESET")
     assert seen == [] and not redis.node.monitors.clients
+
+
+def test_average_ttl_of_a_large_database_is_at_most_a_second_old() -> None:
+    redis = Harness()
+    for ttl_ms in (9000, 5000):
+        for key in range(100):
+            redis.run("SET", key, 1, "PX", ttl_ms)
+        redis.advance(1000)
+        assert f"avg_ttl={ttl_ms - 1000}," in get_info_fields(redis, "keyspace")["db0"]
+    redis.run("FLUSHALL")
+    for key in range(100):
+        redis.run("SET", key, 1, "PX", 7)
+    assert "avg_ttl=7," in get_info_fields(redis, "keyspace")["db0"]

@@ -162,7 +162,8 @@ class TransportClient(ClientConnection):
         super().__init__(served)
         self.transport = FakeTransport()
         self.protocol = served.protocol(self.connection)
-        self.protocol.connection_made(self.transport)
+        with served.frozen_time():
+            self.protocol.connection_made(self.transport)
 
     def send(self, data: bytes) -> None:
         if not self.transport.ended:
@@ -190,7 +191,8 @@ class SocketClient(ClientConnection):
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.socket.setblocking(False)
         other.setblocking(False)
-        served.poller.add(other, self.connection)
+        with served.frozen_time():
+            served.poller.add(other, self.connection)
 
     def send(self, data: bytes) -> None:
         if not self.ended:

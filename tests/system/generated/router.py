@@ -230,4 +230,6 @@ class ComparingClient:
         for key in keys:
             unit = build_inspection(key)
             self._require_equal("different data", unit, connection.call_many(unit.requests)[-1], host.name)
+        connection.call("READWRITE")
+        connection.call("SELECT", 0)
         connection.close()

@@ -61,6 +61,9 @@ class BoundPort:
     def listen(self, backlog: int) -> None:
         """Do nothing: connections are accepted once the loop has created a server."""
 
+    def setsockopt(self, level: int, option: int, value: int) -> None:
+        """Do nothing: the simulated network has no options."""
+
 
 class NetworkLoop(SimulatedLoop):
     """The event loop of a process with the address `ip`."""

@@ -19,6 +19,7 @@ cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX
     int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_METERED_IN_PYTHON
     int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, MAY_REPLICATE
+    int READS_STATISTICS, CHANGES_OWN_CLIENT
     int IS_PLAIN_IN_PYTHON, IS_STATEFUL_IN_PYTHON, WRITES_IN_PYTHON, COUNTS_AS_ACCESS
     ctypedef struct KeyRange:
         int first, end, step
@@ -75,6 +76,7 @@ cdef extern from "net/engine.h":
     ctypedef struct EngineHooks:
         void (*enter_python)(Engine *) noexcept
         void (*leave_python)(Engine *) noexcept
+        void (*reload_own_client)(Engine *) noexcept
         int (*run_queued_in_python)(Engine *, const Request *) noexcept
         void (*postpone_transaction)(Engine *, size_t, const Request *, int) noexcept
         void (*end_atomic_in_python)(Engine *) noexcept

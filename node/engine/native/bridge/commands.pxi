@@ -40,7 +40,13 @@ cdef void free_call_buffers(Call *call) noexcept:
 
 
 cdef int WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS, DENYOOM_FLAG
-cdef dict DIRECT_CALL_TRAITS = {"never": 0, "plain": IS_PLAIN_IN_PYTHON, "stateful": IS_STATEFUL_IN_PYTHON}
+cdef dict DIRECT_CALL_TRAITS = {
+    "never": 0,
+    "plain": IS_PLAIN_IN_PYTHON,
+    "reporting": IS_PLAIN_IN_PYTHON | READS_STATISTICS,
+    "connection": IS_PLAIN_IN_PYTHON | CHANGES_OWN_CLIENT,
+    "stateful": IS_STATEFUL_IN_PYTHON,
+}
 cdef tuple STATEFUL_GROUPS = ("cluster", "connection", "pubsub", "transactions")
 # The traits that follow from a command's name. NOT_WHILE_SUBSCRIBED is inverted here, because nearly all commands have it.
 cdef dict NAMED_TRAITS = {

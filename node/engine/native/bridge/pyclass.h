@@ -7,7 +7,7 @@
 #define HASHSLOT_BRIDGE_PYCLASS_H
 #include "commands/handler.h"
 
-#define CLASS_ATTRS_MAX 12
+#define CLASS_ATTRS_MAX 20
 
 /* Names a Python class and some of its __slots__. An attribute is identified by its index in `slots`. */
 typedef struct {

@@ -43,6 +43,18 @@ static int encode_sequence(Call *call, PyObject *value, PyObject *encode, int de
     return has_header && encode_elements(call, value, nests_pairs, encode, depth);
 }
 
+static int encode_verbatim(Call *call, PyObject *value) {
+    PyObject *format = attr_get(value, &VERBATIM_CLASS, VERBATIM_FORMAT),
+             *text = attr_get(value, &VERBATIM_CLASS, VERBATIM_TEXT);
+    if (!PyBytes_CheckExact(text) || !PyBytes_CheckExact(format)) return IS_RARE;
+    size_t size = (size_t)PyBytes_GET_SIZE(text);
+    if (call->resp != 3) return reply_bulk(call, PyBytes_AS_STRING(text), size);
+    char header[32];
+    return reply_raw(call, header,
+                     (size_t)snprintf(header, sizeof header, "=%zu\r\n%.3s:", size + 4, PyBytes_AS_STRING(format)))
+           && reply_raw(call, PyBytes_AS_STRING(text), size) && reply_raw(call, "\r\n", 2);
+}
+
 static int encode_known_type(Call *call, PyObject *value, PyObject *encode, int depth) {
     if (PyBytes_CheckExact(value)) return reply_bulk(call, PyBytes_AS_STRING(value), (size_t)PyBytes_GET_SIZE(value));
     if (PyLong_CheckExact(value)) {
@@ -63,6 +75,7 @@ static int encode_known_type(Call *call, PyObject *value, PyObject *encode, int 
     }
     if (is_instance_of(&ENCODED_REPLY_CLASS, value) || is_instance_of(&ENCODED_ARRAY_CLASS, value))
         return reply_encoded_object(call, Py_NewRef(value));
+    if (is_instance_of(&VERBATIM_CLASS, value)) return encode_verbatim(call, value);
     if (depth == DEPTH_MAX) return IS_RARE;
     if (PyDict_CheckExact(value)) return encode_dict(call, value, encode, depth);
     return PyList_Check(value) || PyTuple_CheckExact(value) ? encode_sequence(call, value, encode, depth) : IS_RARE;

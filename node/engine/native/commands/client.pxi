@@ -1,4 +1,5 @@
-# Fast paths for the commands that libraries send on every new connection. node/commands/connection/ defines them.
+# Fast paths for the commands that libraries send on every new connection. node/commands/connection/ and
+# node/commands/cluster/commands.py define them.
 
 
 cdef object to_client_name(const Slice *text):
@@ -72,6 +73,32 @@ cdef int select_command(Call *call, Request *r) noexcept:
     return DONE
 
 
+cdef int set_readonly(Call *call, bint enabled) noexcept:
+    """Set or clear the READONLY flag of the client of a cluster node."""
+    cdef Engine *engine = <Engine *>call
+    if engine.link == NULL or engine.atomic_depth or call.slots.count == 1 or not reply_ok(call):
+        return DECLINED
+    cdef NativeService service = get_dispatcher(call).service
+    cdef NativeTransport link = get_link(call)
+    cdef int64_t flags = attr_get_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS) & ~service.readonly_flag
+    link.flags = flags | service.readonly_flag if enabled else flags
+    attr_set_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS, link.flags)
+    engine.readonly = enabled
+    return DONE
+
+
+cdef int readonly_command(Call *call, Request *r) noexcept:
+    """Fast path for READONLY."""
+    return set_readonly(call, True)
+
+
+cdef int readwrite_command(Call *call, Request *r) noexcept:
+    """Fast path for READWRITE."""
+    return set_readonly(call, False)
+
+
+register_handler(b"READONLY", readonly_command)
+register_handler(b"READWRITE", readwrite_command)
 register_handler(b"SELECT", select_command)
 register_handler(b"HELLO", hello_command)
 register_handler(b"CLIENT|MAINT_NOTIFICATIONS", client_maint_notifications_command)

@@ -49,6 +49,8 @@ enum {
     MAY_REPLICATE = 4096,    /* it is no write, but may be propagated, so a read-only script may not call it */
     /* For direct calls of its Python handler. The first two are members of `DirectCall` (node/engine/direct_calls.py). */
     IS_PLAIN_IN_PYTHON = 1 << 13,
+    READS_STATISTICS = 1 << 24, /* this and the next are added to IS_PLAIN_IN_PYTHON */
+    CHANGES_OWN_CLIENT = 1 << 25,
     IS_STATEFUL_IN_PYTHON = 1 << 14,
     WRITES_IN_PYTHON = 1 << 15, /* it is admitted as a write, even if its native handler only reads */
     COUNTS_AS_ACCESS = 1 << 16, /* it updates the LRU and LFU data of its keys */

@@ -62,12 +62,16 @@ static bool finish_write(Engine *engine, PyObject *args) {
     return size != NULL;
 }
 
-/* Append the handler's `reply`. A stateful handler may have changed how its client's replies are encoded. */
+/* Append the handler's `reply`. It may have changed how its client's replies are encoded. */
 static bool append_reply(Engine *engine, const Request *r, PyObject *reply) {
     Call *call = &engine->call;
-    if (!(r->command->traits & IS_STATEFUL_IN_PYTHON))
-        return reply_python_value(call, reply, engine->python.encoders[call->resp == 3]);
-    return reply_encoded_object(call, PyObject_CallOneArg(attr_get(call->client, &CLIENT_CLASS, CLIENT_ENCODE), reply));
+    if (r->command->traits & (IS_STATEFUL_IN_PYTHON | CHANGES_OWN_CLIENT)) {
+        PyObject *encode = attr_get(call->client, &CLIENT_CLASS, CLIENT_ENCODE);
+        if (encode != engine->python.encoders[0] && encode != engine->python.encoders[1])
+            return reply_encoded_object(call, PyObject_CallOneArg(encode, reply));
+        call->resp = encode == engine->python.encoders[0] ? 2 : 3;
+    }
+    return reply_python_value(call, reply, engine->python.encoders[call->resp == 3]);
 }
 
 /* Turn the exception that is set into the request's error reply. */
@@ -120,8 +124,9 @@ int call_directly(Engine *engine, const Request *r) {
     Call *call = &engine->call;
     int is_stateful = r->command->traits & IS_STATEFUL_IN_PYTHON;
     copy_borrowed_values();
-    if (is_stateful || engine->stream.size || engine->tracking.changed.size)
-        engine->hooks.before_direct_call(engine, is_stateful);
+    int reads_statistics = r->command->traits & (IS_STATEFUL_IN_PYTHON | READS_STATISTICS);
+    if (reads_statistics || engine->stream.size || engine->tracking.changed.size)
+        engine->hooks.before_direct_call(engine, reads_statistics);
     PyObject *args = new_argument_list(r->argv, r->argc);
     if (!args || !bind_context(engine, r)) {
         Py_XDECREF(args);
@@ -134,6 +139,7 @@ int call_directly(Engine *engine, const Request *r) {
     set_context(engine, CONTEXT_MAY_BLOCK, Py_True);
     Py_DECREF(args);
     r->command->direct_calls++;
+    if (r->command->traits & CHANGES_OWN_CLIENT) engine->hooks.reload_own_client(engine);
     is_stateful |= flags != attr_get_int(engine->python.flags, &NODE_FLAGS_CLASS, NODE_FLAGS_MASK);
     if (is_stateful || call->propagates || call->is_observed) engine->hooks.after_direct_call(engine, is_stateful);
     return status;

@@ -11,7 +11,8 @@ static inline int can_call_directly(const Engine *engine, const Request *r) {
     if (engine->receives_pushes || engine->migrating || (traits & WRITES_IN_PYTHON && !engine->writes_allowed)) return 0;
     if (traits & HAS_UNKNOWN_KEYS && engine->call.slots->count > 1) return 0;
     /* Python can only propagate within a transaction or script after enter_python. */
-    return !engine->atomic_depth || !(engine->call.propagates || traits & (IS_STATEFUL_IN_PYTHON | HAS_UNKNOWN_KEYS));
+    int only_alone = IS_STATEFUL_IN_PYTHON | READS_STATISTICS | CHANGES_OWN_CLIENT | HAS_UNKNOWN_KEYS;
+    return !engine->atomic_depth || !(engine->call.propagates || traits & only_alone);
 }
 
 /* Run a request for which can_call_directly holds, with all its effects, and append its reply or error.

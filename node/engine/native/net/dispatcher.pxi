@@ -36,6 +36,7 @@ cdef class Dispatcher:
         self.budget_class, self.reply_so_far, self.postponed = ReplyBudget, b"", []
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
+        hooks.reload_own_client = reload_own_client
         hooks.run_queued_in_python, hooks.postpone_transaction = run_queued_in_python, postpone_transaction
         hooks.end_atomic_in_python, hooks.log_nested_request = end_atomic_in_python, log_nested_request
         hooks.count_error, hooks.notify_observers, hooks.record_tracked_read = count_error, notify_observers, record_read
@@ -125,7 +126,8 @@ cdef class Dispatcher:
         self.engine.deferred = NULL
         reply.reveals = self.engine.reveals
         link.connection.wait_for(reply)
-        return link.refresh_client(link.connection.can_use_fast_path)
+        self.service.needs_event_loop = True
+        return link.refresh_client(link.connection.finish_direct_call())
 
     cdef int defer_reply(self, NativeTransport link) except -1:
         """Hand the request whose script has been suspended to Python, which completes it."""
@@ -196,11 +198,24 @@ cdef void leave_python_hook(Engine *engine) noexcept:
     (<Dispatcher>engine.dispatcher).leave_python()
 
 
-cdef void before_direct_call(Engine *engine, int is_stateful) noexcept:
+cdef void before_direct_call(Engine *engine, int reads_statistics) noexcept:
     """Pass the pending writes to Python, so that those of a Python handler follow them, and the counters if it reads any."""
     cdef NativeService service = (<Dispatcher>engine.dispatcher).service
     service.record_writes()
-    service.flush_to_python(is_stateful)
+    service.flush_to_python(reads_statistics)
+
+
+cdef void reload_own_client(Engine *engine) noexcept:
+    """Reload the state of the current client, which a directly called handler may have changed."""
+    cdef NativeService service = (<Dispatcher>engine.dispatcher).service
+    cdef NativeTransport link = <NativeTransport>engine.link
+    link.refresh_client(link.fast_path_allowed or link.connection.can_use_fast_path)
+    if link.flags & ~<int64_t>link.client.native_safe_flags or link.client.reply_skip:
+        link.fast_path_allowed = False
+    if not link.fast_path_allowed or link.database is not service.database:
+        engine.must_return = True
+    service.select_client(link)
+    service.reload_observers()
 
 
 cdef void after_direct_call(Engine *engine, int is_stateful) noexcept:

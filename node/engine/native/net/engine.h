@@ -43,6 +43,7 @@ typedef struct Engine Engine;
 typedef struct {
     void (*enter_python)(Engine *engine);
     void (*leave_python)(Engine *engine);
+    void (*reload_own_client)(Engine *engine);
     int (*run_queued_in_python)(Engine *engine, const Request *request);
     void (*postpone_transaction)(Engine *engine, size_t reply_start, const Request *rest, int count);
     void (*end_atomic_in_python)(Engine *engine);

@@ -126,7 +126,7 @@ cdef class NativeTransport:
         try:
             return service.serve(self, data, first.end)
         finally:
-            self.fast_path_allowed = False  # the next request reloads the client's state
+            self.fast_path_allowed = self.fast_path_allowed and self.client.authenticated
 
     cdef int serve_buffered(self, size_t arrived) except -1:
         """Execute the requests in the input buffer, to which `arrived` bytes have just been written."""

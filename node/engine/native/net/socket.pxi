@@ -200,14 +200,21 @@ cdef class SocketTransport(NativeTransport):
         if self.epoll_events:
             epoll_ctl(self.poller.epoll, EPOLL_CTL_DEL, self.fd, NULL)
         self.fd = -1
-        if self.poller.ended is None:
-            self.service.loop.call_soon(self._finish_disconnect, error)
-        else:
+        if not self.poller.is_serving:
+            self.service.loop.call_soon(self.finish_disconnect, error)
+            return 0
+        self.poller.ended.append((self, error))
+        if not self.is_plain():
             self.service.needs_event_loop = True
-            self.poller.ended.append((self, error))
         return 0
 
-    def _finish_disconnect(self, error):
+    cdef bint is_plain(self) except -1:
+        """Return whether removing the client neither reads nor changes any state that the engine keeps a copy of."""
+        if self.connection is None or self.flags or self.has_transaction:
+            return False
+        return not (self.client.commands or self.client.received) and self.client.blocked_on is None
+
+    def finish_disconnect(self, error):
         """Close the socket, notify the protocol and free the buffers."""
         if self.sock is None:
             close(self.open_fd)
@@ -230,7 +237,7 @@ cdef class SocketTransport(NativeTransport):
         return 0
 
     cdef int serve_after_wake(self) except -1:
-        if self.poller.woken is None:
+        if not self.poller.is_serving:
             return self.serve_later()
         self.poller.woken.append(self)
         return 0
@@ -280,8 +287,9 @@ cdef class SocketPoller:
     cdef int epoll
     cdef set sockets
     cdef list deferred  # links that used up their time slice and have buffered requests
-    cdef list woken  # links that have been unblocked and have buffered requests; None unless `serve_ready` is running
-    cdef list ended  # (link, error) for each link that has ended in this round; None unless `serve_ready` is running
+    cdef list woken  # links that have been unblocked and have buffered requests
+    cdef list ended  # (link, error) for each link that has ended in this round
+    cdef bint is_serving  # whether `serve_ready` has yet to process those two lists
     cdef dict acceptors  # by descriptor
     cdef ReadBatcher batcher
     cdef RequestPace pace
@@ -298,7 +306,7 @@ cdef class SocketPoller:
 
     def __cinit__(self, NativeService service):
         self.service, self.loop_fd, self.pace, self.acceptors = service, -1, RequestPace(), {}
-        self.sockets, self.deferred, self.batcher = set(), [], ReadBatcher()
+        self.sockets, self.deferred, self.woken, self.ended, self.batcher = set(), [], [], [], ReadBatcher()
         self.chunk = <char *>malloc(CARRY_MAX + READ_AHEAD_CLIENTS * READ_AHEAD_BYTES + 2 * READ_SIZE)
         self.epoll = epoll_create1(EPOLL_CLOEXEC)
         if self.chunk == NULL or self.epoll < 0:
@@ -422,7 +430,7 @@ cdef class SocketPoller:
         cdef int i = 0, count = self.find_ready(timeout_ms)
         cdef NativeService service = self.service
         cdef SocketTransport link
-        cdef list deferred = self.deferred, ended
+        cdef list deferred = self.deferred, woken
         if count == 0 and not self.listener_count and not deferred:
             return 0
         if deferred:
@@ -432,33 +440,39 @@ cdef class SocketPoller:
         self.rounds += 1
         service.begin_iteration(count + len(deferred))
         self.pace.record_requests(service.engine.call.now_ms)
-        self.woken, self.ended = [], []
+        self.is_serving = True
         try:
             while i < count and service.check_after_bytes >= 0:  # else the rest waits for the memory check
                 i += self.serve_group(i, min(count - i, READ_AHEAD_CLIENTS))
             for link in deferred:
                 link.is_deferred = False
                 self.handle_events(link, 0)
-            woken, self.woken = self.woken, None
-            for link in <list>woken:
-                if link.input.size:
-                    self.handle_events(link, 0)
+            if self.woken:
+                woken, self.woken = self.woken, []
+                for link in woken:
+                    if link.input.size:
+                        self.handle_events(link, 0)
             # The periodic work sleeps on a quiet node, and a write wakes it when its changes are flushed.
             service.end_iteration(service.counters.on_change is None or not service.engine.changes)
         finally:
-            ended, self.ended, self.woken = self.ended, None, None
-            if ended:
-                self.finish_disconnects(ended)
+            self.is_serving = False
+            while self.woken:  # these were woken by the previous ones
+                (<SocketTransport>self.woken.pop(0)).serve_later()
+            if self.ended:
+                self.finish_disconnects()
         for i in range(self.listener_count):  # after the disconnects, which make room under `maxclients`
             self.accept_clients(self.listeners[i])
         return count + self.listener_count
 
-    cdef int finish_disconnects(self, list ended) except -1:
-        """Close the sockets of the links that have `ended` in this round, and notify their protocols."""
-        self.finish_iteration()
+    cdef int finish_disconnects(self) except -1:
+        """Close the sockets of the links that have ended in this round, and notify their protocols."""
+        cdef list ended
+        ended, self.ended = self.ended, []
+        if self.service.needs_event_loop:
+            self.finish_iteration()
         for link, error in ended:
             try:
-                link._finish_disconnect(error)
+                link.finish_disconnect(error)
             except Exception:
                 log.exception("Internal error while closing a client's connection")
         return 0

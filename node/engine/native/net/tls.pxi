@@ -125,8 +125,8 @@ cdef class TlsTransport(SocketTransport):
             send(self.fd, PyBytes_AS_STRING(close_notify), len(close_notify), MSG_NOSIGNAL)
         return SocketTransport.disconnect(self, error)
 
-    def _finish_disconnect(self, error):
-        SocketTransport._finish_disconnect(self, error)
+    def finish_disconnect(self, error):
+        SocketTransport.finish_disconnect(self, error)
         # Frees a lot of memory before the cycle collector would.
         self.tls = self.incoming = self.write_incoming = None
         self.read_plaintext = self.write_plaintext = self.read_outgoing = None

@@ -39,7 +39,7 @@ _EXCEPTIONS = {
         xinfo|stream xinfo|groups xinfo|consumers bf.debug bf.scandump cf.debug cf.scandump
     """,
     "only a primary sends it, and idempotent producers are kept in Python": "xidmprecord",
-    "it changes the state of a connection, which Python owns": "auth quit reset asking readonly readwrite",
+    "it changes the state of a connection, which Python owns": "auth quit reset asking",
     "no native handler yet: it is new in Redis 8": "digest increx",
     "no native handler yet: the native engine does not read arrays": """
         arset armset arget armget ardel arlen arcount arinsert arnext arseek

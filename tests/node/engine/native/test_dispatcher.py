@@ -104,12 +104,31 @@ PUSH_MESSAGES = {
 CONNECTIONS = {
     "handshake": ("", "a: HELLO 3; CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none; CLIENT SETINFO LIB-NAME x\n"
         "b: HELLO 3; CLIENT SETINFO lib-ver 1; GET k; HELLO 2; GET k; SELECT 0"),
+    "databases": ("", "a: SET k 0; SELECT 1; SET k 1; GET k; SELECT 2; SELECT 2; INCR k; SELECT 0; GET k\n"
+        "b: SELECT 1; WATCH k; BLPOP q 0\na: RPUSH q 0; SELECT 1; RPUSH q 1; DEL k\nb: MULTI; EXEC"),
+    "reset": ("reset client|capa auth", "a: HELLO 3; SELECT 1; SET k 1; WATCH k; RESET; GET k; SET k 2\n"
+        "b: SELECT 1; DEL k\na: CLIENT CAPA redirect; GET k; AUTH default x; MULTI; GET k; EXEC"),
+    "replies off": ("client|reply get client|no-touch", "a: HELLO 3; CLIENT REPLY SKIP; GET k; GET j; CLIENT REPLY ON\n"
+        "a: CLIENT REPLY OFF; GET k; CLIENT REPLY ON; GET j\nb: CLIENT NO-TOUCH ON; GET k; CLIENT NO-TOUCH OFF; GET k"),
+    "another user": ("acl|setuser auth reset set",
+        "a: ACL SETUSER u on >p +get ~k\na: AUTH u p; GET k; SET k 1; RESET; SET k 1"),
+    "invalid databases": ("select readonly", "a: SELECT 16; SELECT -1; SELECT x; READONLY; GET k"),
     "invalid handshake": ("hello client|setinfo client|maint_notifications",
         "a: HELLO 4; CLIENT SETINFO LIB-NAME \x01; CLIENT SETINFO x y\n"
         "a: CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none"),
 }  # fmt: skip
 
+LOGINS = {
+    "AUTH": ("auth", "a: AUTH secret; SET k 1; GET k\nb: AUTH default secret\nb: GET k"),
+    "HELLO": ("hello", "a: HELLO 3 AUTH default secret SETNAME x; GET k\na: GET k"),
+    "a wrong password": ("auth hello get", "a: AUTH x; GET k; HELLO 3\na: AUTH secret; GET k\nb: HELLO 3 AUTH a b; GET k"),
+    "no password": ("hello get", "a: HELLO 3; GET k\nb: HELLO 3 SETNAME x; GET k\nc: GET k"),
+    "too many arguments": ("auth", "a: AUTH " + "x " * 10 + "\nb: AUTH x; MGET " + "k " * 10),
+    "a long password": ("auth", "a: AUTH " + "x" * 20000),
+}  # fmt: skip
+
 CLUSTER = {
+    "read-only mode": ("select", "a: READONLY; GET k\na: READONLY; READWRITE; SELECT 1\na: READONLY; SET k 1"),
     "one slot": ("", "a: WATCH {t}a; MULTI; SET {t}a 1; PING; MGET {t}a {t}b; EXEC"),
     "several slots": ("exec", "a: MULTI; SET a 1; SET b 1; EXEC; GET a\na: MULTI; MGET a b; EXEC"),
     "blocking": ("", "a: BLPOP {t}a {t}b 0\nb: RPUSH {t}b x"),
@@ -184,6 +203,11 @@ def test_push_messages(name: str) -> None:
 @pytest.mark.parametrize("name", CONNECTIONS)
 def test_connection(name: str) -> None:
     check(*CONNECTIONS[name])
+
+
+@pytest.mark.parametrize("name", LOGINS)
+def test_login(name: str) -> None:
+    check(*LOGINS[name], settings={"requirepass": "secret"})
 
 
 @pytest.mark.parametrize("name", CLUSTER)

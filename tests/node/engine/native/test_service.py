@@ -199,7 +199,7 @@ def test_replica_serves_readonly_clients_natively() -> None:
         assert wire.execute("GET k", "PING") == bulk("1") + b"+PONG\r\n"
         assert in_python.call_count == 1
         wire.execute("SET k 2")
-        assert in_python.call_count == 3
+        assert in_python.call_count == 2
 
 
 # Replication stream ---------------------------------------------------------------------------------------------------

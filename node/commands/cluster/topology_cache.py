@@ -1,0 +1,36 @@
+"""Remember the replies that describe the cluster's topology, which every new cluster client asks for.
+
+Nothing invalidates an entry. It is stored with all the state that its reply depends on, and is used only while that
+is equal. Comparing takes a small part of the time that building the reply does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from operator import attrgetter
+from typing import Any, TypeVar
+
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.node.engine.resp import ReusedArray
+
+_T = TypeVar("_T")
+
+_read_topology = attrgetter("id", "address", "flags", "primary", "shard_id", "hostname", "client_address")
+_entries: dict[tuple[Hashable, ...], tuple[object, Any]] = {}
+"""The state and the result, by the function and its arguments, which have few combinations."""
+
+
+def build_cached(cluster: ClusterMachine, other_state: object, build: Callable[..., _T], *args: Hashable) -> _T:
+    """Return `build(cluster.view(), *args)`, or its earlier result, which the caller must not change.
+
+    The result may depend on the slots, and on the nodes' IDs, addresses, flags and shards. `other_state` must change
+    whenever anything else that it depends on does.
+    """
+    slotmap, members = cluster.slotmap, [*map(_read_topology, cluster.members.values())]
+    state = (slotmap, slotmap.version, cluster.settings.tls_cluster, other_state, members)
+    entry = _entries.get(key := (build, args))
+    if entry is None or entry[0] != state:
+        reply: Any = build(cluster.view(), *args)
+        entry = _entries[key] = state, ReusedArray(reply) if isinstance(reply, list) else reply
+    result: _T = entry[1]
+    return result
