@@ -24,6 +24,7 @@ from hashslot.gossip.events import (
     Tick,
 )
 from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.messages import ChannelMessage
 
 Event = GossipEvent
 
@@ -64,6 +65,14 @@ class DeliverPublish(Struct, frozen=True):
     sharded: bool = False
 
 
+class SendLightMessages(Struct, frozen=True):
+    """Send pub/sub `messages` with light headers on each of `links`, and count them. `sharded` is true for SPUBLISH."""
+
+    links: list[LinkId]
+    messages: list[ChannelMessage]
+    sharded: bool
+
+
 class PauseWrites(Struct, frozen=True):
     """Pause writes until `until_ms` for a manual failover, then call `ClusterMachine.on_writes_paused` with the offset."""
 
@@ -94,6 +103,7 @@ Effect = (
     | DataDropped
     | StateChanged
     | DeliverPublish
+    | SendLightMessages
     | PauseWrites
     | ResumeWrites
     | RequestReplicaAcks
@@ -128,6 +138,7 @@ __all__ = [
     "MessageReceived",
     "ResumeWrites",
     "RoleChanged",
+    "SendLightMessages",
     "SendMessage",
     "SlotsLost",
     "StateChanged",

@@ -29,7 +29,7 @@ from hashslot.cluster import (
     write_confirmation,
 )
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, Tick
+from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
 from hashslot.cluster.failover_state import DataOrigin, ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
@@ -45,6 +45,7 @@ from hashslot.gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMA
 from hashslot.gossip.messages import (
     SLOT_BITMAP_BYTES,
     BusHeader,
+    ChannelMessage,
     FailoverAuthAck,
     FailoverAuthRequest,
     LightPublish,
@@ -462,24 +463,26 @@ class ClusterMachine(ClusterCore):
         """
         return restarts.should_defer_full_sync(self, offset)
 
-    def publish(self, channel: bytes, message: bytes, sharded: bool) -> list[Effect]:
-        """Forward a local PUBLISH to all other nodes, or only to this shard if `sharded`. Return the effects."""
+    def publish(self, messages: list[ChannelMessage], sharded: bool) -> list[Effect]:
+        """Forward published `messages` to all other nodes, or only to this shard if `sharded`. Return the effects."""
         receivers = self.gossip.members.all_members
         if sharded:
             # Just after a failover, a replica may still be listed under the old primary. Redis 7.0 has no shard IDs.
             primary, shard_id = self.shard_primary(self.myself), self.myself.shard_id
             receivers = [each for each in receivers if each.shard_id == shard_id or primary in (each, each.primary)]
-        full: Publish | None = None
-        light = LightPublish(channel, message, sharded)
+        light_links, full = [], list[Publish]()
         for member in receivers:
             if member.link is None or member.flags & (HANDSHAKE | MYSELF):
                 continue
             # A light header has no sender field, so the link must already have carried a full header.
             if member.flags & LIGHT_HEADER and member.link.opened:
-                self.outbox.send(member.link.id, light)
-            else:
-                full = full or Publish(self.build_header(), channel, message, sharded)
-                self.outbox.send(member.link.id, full)
+                light_links.append(member.link.id)
+                continue
+            full = full or [Publish(self.build_header(), *message, sharded) for message in messages]
+            for message in full:
+                self.outbox.send(member.link.id, message)
+        if light_links:
+            self.outbox.put(SendLightMessages(light_links, messages, sharded))
         return self.outbox.finish()
 
     # Callbacks from the gossip layer (`gossip.interfaces.ClusterLayer`) -----------------------------------------------

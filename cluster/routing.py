@@ -7,13 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum
+from functools import lru_cache
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.views import ClientProfile, ClusterView, client_endpoint, client_port
+from hashslot.cluster.views import ClientProfile, ClusterView, NodeView, client_endpoint, client_port
+from hashslot.gossip.ids import Address, ClientAddress, NodeId
 from hashslot.gossip.members import Member
+from hashslot.gossip.messages import NodeFlag
 
 
 class RedirectKind(Enum):
@@ -121,7 +124,15 @@ def _build_redirect(
     cluster: ClusterMachine, kind: RedirectKind, slot: int, member: Member, viewer: ClientProfile
 ) -> Redirect:
     """Return a MOVED or ASK redirect to `member`, with the endpoint and port that suit the client `viewer`."""
-    node = cluster.node_view(member)
+    endpoint = _format_endpoint(member.address, member.hostname, member.client_address, cluster.settings.tls_cluster, viewer)
+    return Redirect(kind, f"{kind._value_} {slot} {endpoint}")
+
+
+@lru_cache(maxsize=1024)
+def _format_endpoint(
+    address: Address, hostname: str | None, client_address: ClientAddress, tls_cluster: bool, viewer: ClientProfile
+) -> str:
+    """Return the host and port that a redirect gives `viewer` for a node with these addresses."""
+    node = NodeView(NodeId(""), address, NodeFlag(0), hostname=hostname, client_address=client_address)
     host = (client_endpoint(node, viewer) or b"").decode()
-    port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), node, viewer)
-    return Redirect(kind, f"{kind.value} {slot} {host}:{port}")
+    return f"{host}:{client_port(ClusterView((), tls_cluster=tls_cluster), node, viewer)}"

@@ -8,7 +8,7 @@ The format is Redis's, version 1 (`cluster_legacy.h` in Redis and Valkey).
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from struct import Struct
 from struct import error as StructError
 
@@ -19,6 +19,7 @@ from hashslot.gossip.messages import (
     NO_EXTENSIONS,
     SLOT_BITMAP_BYTES,
     BusHeader,
+    ChannelMessage,
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
@@ -55,10 +56,13 @@ _TYPE = Struct(">12xH")
 _GOSSIP = Struct(">40sII46sHHHH2x")
 _UPDATE = Struct(">Q40s2048s")
 _PUBLISH = Struct(">II")
+_LIGHT_PUBLISH = Struct(">4sIH2xH2xII")
 _MODULE = Struct(">QIB")
 
 _NO_ID = bytes(ID_LENGTH)
 _PUBLISH_TYPES = (MessageType.PUBLISH, MessageType.PUBLISHSHARD)
+_LIGHT_KINDS = tuple(int(kind) | LIGHT_TYPE_FLAG for kind in _PUBLISH_TYPES)
+_SHARDED_TYPE_BYTE = bytes([MessageType.PUBLISHSHARD])
 _BULK_TYPES = frozenset((*_PUBLISH_TYPES, MessageType.MODULE))
 _PING_TYPES = {int(kind): kind for kind in (MessageType.PING, MessageType.PONG, MessageType.MEET)}
 _HAS_EXTENSIONS = int(MessageFlag.EXTENSIONS)
@@ -321,7 +325,7 @@ def _encode_ping(message: Ping) -> bytes:
 def _encode_non_ping(message: Message) -> bytes:
     """Encode any message other than PING, PONG and MEET."""
     if isinstance(message, LightPublish):
-        return _encode_light(message)
+        return encode_light_messages([(message.channel, message.message)], message.sharded)
     if isinstance(message, Publish):
         kind = MessageType.PUBLISHSHARD if message.sharded else MessageType.PUBLISH
         lengths = _PUBLISH.pack(len(message.channel), len(message.message))
@@ -344,11 +348,35 @@ def _encode_non_ping(message: Message) -> bytes:
     raise CodecError(f"{type(message).__name__} is not a bus message")
 
 
-def _encode_light(message: LightPublish) -> bytes:
-    """Encode a PUBLISH or PUBLISHSHARD with Valkey's short 16-byte header, which omits the sender's state."""
-    kind = MessageType.PUBLISHSHARD if message.sharded else MessageType.PUBLISH
-    body = _PUBLISH.pack(len(message.channel), len(message.message)) + message.channel + message.message
-    return _LIGHT_HEADER.pack(SIGNATURE, LIGHT_HEADER_BYTES + len(body), VERSION, kind | LIGHT_TYPE_FLAG) + body
+def encode_light_messages(messages: Iterable[ChannelMessage], sharded: bool) -> bytes:
+    """Encode one PUBLISH, or PUBLISHSHARD if `sharded`, for each of `messages`, with Valkey's 16-byte header.
+
+    That header omits the sender's state. Raises: struct.error if a length does not fit.
+    """
+    pack, kind, parts = _LIGHT_PUBLISH.pack, _LIGHT_KINDS[sharded], list[bytes]()
+    for channel, message in messages:
+        size = _LIGHT_PUBLISH.size + len(channel) + len(message)
+        parts += pack(SIGNATURE, size, VERSION, kind, len(channel), len(message)), channel, message
+    return b"".join(parts)
+
+
+def decode_light_messages(data: bytes) -> tuple[list[ChannelMessage], bool, int]:
+    """Decode the complete and valid frames with a light header, all of one type, with which `data` begins.
+
+    Returns: Their messages, whether they are sharded, and their size. `decode` must see whatever follows.
+    """
+    unpack, messages, start = _LIGHT_PUBLISH.unpack_from, [], 0
+    sharded = data[13:14] == _SHARDED_TYPE_BYTE
+    expected, last_start = _LIGHT_KINDS[sharded], len(data) - _LIGHT_PUBLISH.size
+    while start <= last_start:
+        signature, size, version, kind, channel_size, message_size = unpack(data, start)
+        message_at = start + _LIGHT_PUBLISH.size + channel_size
+        end = message_at + message_size
+        if kind != expected or signature != SIGNATURE or version != VERSION or end != start + size or end > len(data):
+            break
+        messages.append((data[message_at - channel_size : message_at], data[message_at:end]))
+        start = end
+    return messages, sharded, start
 
 
 def _check_slot_bitmap(slots: bytes) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from hashslot.gossip import cron, gossip_section, handshake, inbound, verification
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.detector import can_clear_fail
-from hashslot.gossip.events import GossipEvent, Level, LinkAccepted, LinkClosed, LinkOpened, MessageReceived, Tick
+from hashslot.gossip.events import GossipEvent, Level, LinkAccepted, LinkClosed, LinkId, LinkOpened, MessageReceived, Tick
 from hashslot.gossip.ids import Address
 from hashslot.gossip.link_rules import TREATMENTS, Treatment
 from hashslot.gossip.members import (
@@ -35,6 +35,8 @@ from hashslot.gossip.messages import BusHeader, Fail, LightPublish, Message, Mes
 LINK_SILENT_TIMEOUTS = 2
 """A member's inbound link can be replaced by a newer one after it has been silent for this many node timeouts."""
 _EXTENSIONS_FLAG = int(MessageFlag.EXTENSIONS)
+
+_DELIVERING_STATES = tuple(state for state, row in TREATMENTS.items() if row[LightPublish] is Treatment.DELIVER)
 
 
 class Gossip(GossipCore):
@@ -118,6 +120,17 @@ class Gossip(GossipCore):
             verification.on_verified_address(self, member, address, now_ms)
 
     # Receiving ----------------------------------------------------------------------------------------------------
+
+    def accept_light_messages(self, link_id: LinkId, now_ms: int) -> bool:
+        """Return whether the pub/sub messages with a light header that have arrived on a link may simply be delivered.
+
+        This is a shortcut for a step with each of them, which they need if it returns False.
+        """
+        link = self.links.get(link_id)
+        if link is None or link.state not in _DELIVERING_STATES:
+            return False
+        link.last_received_ms = now_ms
+        return True
 
     def _on_message(self, event: MessageReceived, now_ms: int) -> None:
         """Count a message received on the bus, and apply it as far as its link's state allows (`link_rules.py`)."""

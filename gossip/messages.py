@@ -183,6 +183,10 @@ class Publish(Struct, frozen=True):
     sharded: bool = False
 
 
+ChannelMessage = tuple[bytes, bytes]
+"""A channel, and a message that was published on it."""
+
+
 class LightPublish(Struct, frozen=True):
     """A PUBLISH or PUBLISHSHARD with Valkey's 16-byte header. Sent only to peers with the LIGHT_HEADER flag."""
 

@@ -29,6 +29,8 @@ _TYPES: dict[type, MessageType] = {
     ModuleMessage: MessageType.MODULE,
 }
 
+_PUBLISH_TYPES = (MessageType.PUBLISH, MessageType.PUBLISHSHARD)
+
 ExtraEffectT = TypeVar("ExtraEffectT")
 
 
@@ -97,6 +99,12 @@ class Outbox(Generic[ExtraEffectT]):
         """Add `size` to the byte counter for the type of `message`: that of bytes sent, or of bytes `received`."""
         counts, kind = self.bytes_received if received else self.bytes_sent, message_type(message)
         counts[kind] = counts.get(kind, 0) + size
+
+    def count_published(self, count: int, size: int, sharded: bool, *, received: bool = False) -> None:
+        """Count `count` pub/sub messages of `size` bytes in all as sent, or as `received`."""
+        counts, sizes = (self.received, self.bytes_received) if received else (self.sent, self.bytes_sent)
+        kind = _PUBLISH_TYPES[sharded]
+        counts[kind], sizes[kind] = counts.get(kind, 0) + count, sizes.get(kind, 0) + size
 
     def defer(self, effects: list[GossipEffect | ExtraEffectT]) -> list[GossipEffect | ExtraEffectT]:
         """Put `effects`, a result of `finish`, back in the queue for the next `finish`, and return an empty list.

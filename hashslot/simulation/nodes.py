@@ -10,6 +10,7 @@ wall clock's value when the process starts.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import product
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -433,6 +434,9 @@ class SimNode:
         match effect:
             case events.SendMessage():
                 self._send(effect.link, effect.message)
+            case events.SendLightMessages():
+                for link, message in product(effect.links, effect.messages):
+                    self._send(link, LightPublish(*message, effect.sharded))
             case events.Connect():
                 self.world.connect(self, effect)
             case events.CloseLink():

@@ -55,6 +55,8 @@ _FIELD_FORMS: Final = frozenset("STIV")
 class KeyspaceNotifier:
     """Publishes key events to this node's subscribers."""
 
+    is_notified_natively = True
+
     def __init__(self, config: Config, context: Context, observers: KeyspaceObservers, pubsub: PubSub) -> None:
         """Create the publisher of the keyspace notifications. It follows the `notify-keyspace-events` setting."""
         self._config, self._context, self._observers, self._pubsub = config, context, observers, pubsub

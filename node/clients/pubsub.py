@@ -19,6 +19,9 @@ from hashslot.node.engine.output_labels import Reveals, add_label
 from hashslot.node.engine.resp import EncodedReply, MultiReply, Push, encode2, encode3
 from hashslot.node.text.glob import Matcher, compile_glob
 
+_SUBSCRIBED = SlowPathFlags.SUBSCRIBED
+_MEASURED = int(SlowPathFlags.MEASURED)
+
 Subscribers = dict[Client, None]
 """An ordered set of clients, in order of subscription."""
 
@@ -41,7 +44,7 @@ class PubSub:
             SubscriptionKind.SHARD: self.shard_channels,
         }
         self.matchers: dict[bytes, Matcher] = {}
-        """The compiled matcher of each pattern in `patterns`."""
+        """The matchers of those `patterns` that have been needed in Python."""
         self._shard_channels_by_slot: dict[int, dict[bytes, None]] = {}
         """Shard channels with subscribers, by slot. Used only in a cluster."""
         self.buffering_client: Client | None = None
@@ -63,12 +66,13 @@ class PubSub:
 
     def add_subscription(self, client: Client, kind: SubscriptionKind, name: bytes) -> int:
         """Subscribe `client` to `name` unless it already is, and return the count for the confirmation message."""
-        if client.subscriptions is None:
-            client.subscriptions = Subscriptions()
-            client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, True)
-        client.subscriptions.names[kind][name] = None
+        subscriptions = client.subscriptions
+        if subscriptions is None:
+            subscriptions = client.subscriptions = Subscriptions()
+            client.set_slow_path_flag(_SUBSCRIBED, True)
+        subscriptions.names[kind][name] = None
         self._get_or_create_subscribers(kind, name)[client] = None
-        return client.subscriptions.count(kind)
+        return subscriptions.count(kind)
 
     def unsubscribe(self, client: Client, kind: SubscriptionKind, names: Iterable[bytes] = ()) -> MultiReply:
         """Unsubscribe `client` from `names`, or from everything of this `kind` if `names` is empty.
@@ -105,7 +109,7 @@ class PubSub:
     def _exit_subscribed_mode(self, client: Client) -> None:
         """Take `client` out of subscribed mode, after its last subscription has ended."""
         client.subscriptions = None
-        client.set_slow_path_flag(SlowPathFlags.SUBSCRIBED, False)
+        client.set_slow_path_flag(_SUBSCRIBED, False)
 
     def _get_or_create_subscribers(self, kind: SubscriptionKind, name: bytes) -> Subscribers:
         """Return the subscribers of a channel or pattern, creating an empty entry if it has none."""
@@ -113,9 +117,7 @@ class PubSub:
         subscribers = table.get(name)
         if subscribers is None:
             subscribers = table[name] = {}
-            if kind is SubscriptionKind.PATTERN:
-                self.matchers[name] = compile_glob(name)
-            elif kind is SubscriptionKind.SHARD and self._clustered:
+            if self._clustered and table is self.shard_channels:
                 self._shard_channels_by_slot.setdefault(key_slot(name), {})[name] = None
         return subscribers
 
@@ -127,9 +129,9 @@ class PubSub:
         if subscribers:
             return
         del table[name]
-        if kind is SubscriptionKind.PATTERN:
-            del self.matchers[name]
-        elif kind is SubscriptionKind.SHARD and self._clustered:
+        if table is self.patterns:
+            self.matchers.pop(name, None)
+        elif self._clustered and table is self.shard_channels:
             slot = key_slot(name)
             del self._shard_channels_by_slot[slot][name]
             if not self._shard_channels_by_slot[slot]:
@@ -147,6 +149,10 @@ class PubSub:
 
     # Messages -----------------------------------------------------------------------------------------------------
 
+    def has_subscribers(self, sharded: bool) -> bool:
+        """Return whether any client can receive a message of PUBLISH, or of SPUBLISH if `sharded`."""
+        return bool(self.shard_channels if sharded else self.channels or self.patterns)
+
     def publish(self, channel: bytes, message: bytes, sharded: bool = False, reveals: Reveals = Reveals.WRITE) -> int:
         """Deliver `message` to this node's subscribers of `channel` and of matching patterns.
 
@@ -158,17 +164,23 @@ class PubSub:
         if sharded:
             subscribers = self.shard_channels.get(channel)
             push = Push([b"smessage", channel, message])
-            if subscribers and self._flags.mask & SlowPathFlags.MEASURED:
+            if subscribers and self._flags.mask & _MEASURED:
                 self._count_traffic(key_slot(channel), len(encode2(push)) * len(subscribers))
             return self.send(subscribers, push, reveals) if subscribers else 0
         count = 0
         subscribers = self.channels.get(channel)
         if subscribers:
             count = self.send(subscribers, Push([b"message", channel, message]), reveals)
-        if self.matchers:
-            for pattern in [pattern for pattern, matches in self.matchers.items() if matches(channel)]:
+        if self.patterns:
+            for pattern in [pattern for pattern in self.patterns if self.get_matcher(pattern)(channel)]:
                 count += self.send(self.patterns.get(pattern, ()), Push([b"pmessage", pattern, channel, message]), reveals)
         return count
+
+    def get_matcher(self, pattern: bytes) -> Matcher:
+        """Return the matcher of a subscribed `pattern`, compiling it on first use."""
+        if pattern not in self.matchers:
+            self.matchers[pattern] = compile_glob(pattern)
+        return self.matchers[pattern]
 
     def send(self, clients: Iterable[Client], message: Push, reveals: Reveals = Reveals.NOTHING) -> int:
         """Send `message`, with the label `reveals`, to each client in its protocol version, and return their number.

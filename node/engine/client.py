@@ -110,8 +110,8 @@ class SubscriptionKind(Enum):
     __hash__ = object.__hash__  # That of Enum is written in Python, and the members are dict keys on a hot path.
 
 
-_SUBSCRIPTION_KINDS = tuple(SubscriptionKind)
-"""Iterating over the class itself takes a microsecond."""
+_CHANNEL, _PATTERN, _SHARD = SubscriptionKind
+"""Looking up a member in the class is slow."""
 
 
 class Subscriptions:
@@ -121,7 +121,7 @@ class Subscriptions:
 
     def __init__(self) -> None:
         """Start with no channel, pattern or shard channel subscriptions."""
-        self.names: dict[SubscriptionKind, dict[bytes, None]] = {kind: {} for kind in _SUBSCRIPTION_KINDS}
+        self.names: dict[SubscriptionKind, dict[bytes, None]] = {_CHANNEL: {}, _PATTERN: {}, _SHARD: {}}
 
     def count(self, kind: SubscriptionKind) -> int:
         """Return the client's number of subscriptions, as reported by a subscribe or unsubscribe reply of this `kind`.
@@ -129,9 +129,7 @@ class Subscriptions:
         Channels and patterns count together, and shard channels count separately.
         """
         names = self.names
-        if kind is SubscriptionKind.SHARD:
-            return len(names[SubscriptionKind.SHARD])
-        return len(names[SubscriptionKind.CHANNEL]) + len(names[SubscriptionKind.PATTERN])
+        return len(names[_SHARD]) if kind is _SHARD else len(names[_CHANNEL]) + len(names[_PATTERN])
 
     def __bool__(self) -> bool:
         """Return whether the client has at least one subscription of any kind."""

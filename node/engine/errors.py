@@ -31,6 +31,7 @@ INVALID_DB = "ERR DB index is out of range"
 ONLY_SUBSCRIBING = (
     "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 )
+WRONG_ARITY = "ERR wrong number of arguments for '{}' command"
 CLIENT_GONE = "ERR No such client"
 
 ROUTING_CODES = frozenset(("MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "CROSSSLOT", "REDIRECT"))
@@ -47,9 +48,11 @@ class CommandError(Exception):
     reveals = Reveals.WRITE
     """The most that the error reveals about the data. Only `make_refusal` lowers it."""
 
-    def __init__(self, text: str) -> None:
-        """Create an error reply. `text` is the reply without the leading "-", such as "ERR syntax error"."""
-        self.text = text
+    @property
+    def text(self) -> str:
+        """The only argument, such as "ERR syntax error". A constructor in Python would double the cost of raising."""
+        text: str = self.args[0]
+        return text
 
     @property
     def code(self) -> str:
@@ -90,4 +93,4 @@ def make_refusal(text: str) -> CommandError:
 
 def arity_error(name: str) -> CommandError:
     """Return the "wrong number of arguments" error. `name` is the full lower-case command name, such as "client|kill"."""
-    return CommandError(f"ERR wrong number of arguments for '{name}' command")
+    return CommandError(WRONG_ARITY.format(name))

@@ -24,10 +24,10 @@ from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.metering import RequestMetering
 from hashslot.node.engine.output_labels import Reveals, add_label
-from hashslot.node.engine.redirection import check_routing
-from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.redirection import find_redirect
+from hashslot.node.engine.registry import Args, Command, Flag, unknown_command_error
 from hashslot.node.engine.reply_budget import ReplyBudget
-from hashslot.node.engine.resp import Reply, append_messages, keep_only_messages
+from hashslot.node.engine.resp import Reply, append_messages, encode_error, keep_only_messages
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
@@ -55,6 +55,8 @@ _TRACKED = int(SlowPathFlags.TRACKED)
 _DEBUGGED = int(SlowPathFlags.DEBUGGED)
 _RECEIVES_PUSHES = _TRACKED | int(SlowPathFlags.SUBSCRIBED)
 _NO_REPLIES = _FROM_PRIMARY | _REPLY_OFF
+_WRITE = int(Flag.WRITE)
+_IMPLIES_ASKING = int(Flag.ASKING)
 _MAY_REPLICATE = int(Flag.MAY_REPLICATE)
 _NOT_MONITORED = int(Flag.SKIP_MONITOR | Flag.ADMIN)
 
@@ -185,8 +187,12 @@ class Executor:
 
     def _encode_error(self, client: Client, error: CommandError) -> bytes:
         """Add `error` to the error statistics, and return it as a RESP error reply, or b"" under CLIENT REPLY OFF."""
-        self._node.stats.record_error(error.code)
-        data = b"" if client.slow_path_flags & _REPLY_OFF else client.encode(error)
+        text = error.args[0]
+        self._node.stats.record_error(text.partition(" ")[0])
+        if client.slow_path_flags & _REPLY_OFF:
+            data = b""
+        else:
+            data = client.encode(error) if client.reply_skip else encode_error(text)
         return add_label(data, error.reveals) if self._replication.held_replies.is_synchronous else data
 
     def _label_in_multi(self, client: Client, transaction: Transaction, reply: bytes) -> bytes:
@@ -259,6 +265,36 @@ class Executor:
             return _suppress_reply(reply)
         return reply
 
+    def refuse(self, client: Client, args: Args) -> bytes:
+        """Count and return the encoded error for a request with an unknown command, a wrong arity or a slot to redirect.
+
+        Return b"" for any other request, which must go through `execute`. This is a shortcut for the native engine, which
+        has checked that no special state applies to the client and that the command does not end a transaction.
+        """
+        command = self._spellings.get(args[0])
+        if command is None:
+            if self._table.find(args[0]) is not None or args[0].lower() in HTTP_COMMANDS:
+                return b""
+            text = unknown_command_error(args).text
+        elif not command.min_args <= len(args) <= command.max_args:
+            text = errors.WRONG_ARITY.format(command.name)
+        elif not (text := self._find_redirect(client, command, args)):
+            return b""
+        if command is not None:
+            command.rejected += 1
+        self._node.stats.record_error(text.partition(" ")[0])
+        return encode_error(text)
+
+    def _find_redirect(self, client: Client, command: Command, args: Args) -> str:
+        """Return the text of the error that `bind_context` would raise for a request, or ""."""
+        if not (self._clustered and command.key_index):
+            return ""
+        try:
+            slot = key_slot(args[command.key_index]) if command.key_index > 0 else self._find_common_slot(command, args)
+        except CommandError as error:
+            return error.text
+        return "" if slot < 0 or self._served[slot] else self._route(client, command, args, slot, client.slow_path_flags)
+
     def _reject(self, client: Client, command: Command | None, args: Args, error: CommandError) -> CommandError:
         """End a request that was refused with `error` before it ran, and return the error for the client.
 
@@ -299,8 +335,8 @@ class Executor:
             else:
                 return
             if slot >= 0:
-                if not self._served[slot]:
-                    self._route(client, command, args, slot, slow_path_flags)
+                if not self._served[slot] and (redirect := self._route(client, command, args, slot, slow_path_flags)):
+                    raise CommandError(redirect)
                 context.slot = slot
                 context.keys = database.slots[slot]
         else:
@@ -487,7 +523,8 @@ class Executor:
             node = self._node
             writes = any(get_request_flags(node, client, command, args) & Flag.WRITE for command, args in queued)
             asking = bool(client.slow_path_flags & _ASKING)
-            check_routing(node, client, keyed[0][0], keys, slot, writes=writes, asking=asking)
+            if redirect := find_redirect(node, client, keyed[0][0], keys, slot, writes=writes, asking=asking):
+                raise CommandError(redirect)
 
     def _should_suppress_reply(self, client: Client, command: Command) -> bool:
         """Return whether `client` must get no reply to `command`.
@@ -618,17 +655,17 @@ class Executor:
         if cluster is not None and cluster.slot_owner(slot) is None:
             raise CommandError(UNBOUND.text)
 
-    def _route(self, client: Client, command: Command, args: Args, slot: int, slow_path_flags: int) -> None:
-        """Raise CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) unless this node may run the request on `slot`.
+    def _route(self, client: Client, command: Command, args: Args, slot: int, slow_path_flags: int) -> str:
+        """Return the error text (MOVED, ASK, TRYAGAIN or CLUSTERDOWN), or "" if this node may run the request on `slot`.
 
         Called for slots that need a routing decision, such as another node's slot or one that is being migrated.
         Requests from this node's primary always pass.
         """
         if client.is_primary:
-            return
-        asking = bool(slow_path_flags & _ASKING) or bool(command.flags & Flag.ASKING)
-        writes = bool(get_request_flags(self._node, client, command, args) & Flag.WRITE)
-        check_routing(self._node, client, command, command.get_keys(args), slot, writes=writes, asking=asking)
+            return ""
+        asking = bool(slow_path_flags & _ASKING or int(command.flags) & _IMPLIES_ASKING)
+        writes = bool(get_request_flags(self._node, client, command, args) & _WRITE)
+        return find_redirect(self._node, client, command, command.get_keys(args), slot, writes=writes, asking=asking)
 
 
 def get_transaction_label(queued: Sequence[tuple[Command, Args]]) -> Reveals:

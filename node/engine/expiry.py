@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from hashslot.node.engine.adjustable_clock import AdjustableClock
 from hashslot.node.engine.client import SlowPathFlags
@@ -38,6 +38,11 @@ class ActiveExpiry:
         self._clock, self._databases, self._paused_slots = clock, databases, paused_slots
         self.next_field_expiry_ms = LLONG_MAX
         """The earliest Unix time in ms at which a hash field may expire. Fields are not checked before then."""
+        self._delete_natively: Callable[[Database, list[bytes]], list[bytes]] | None = None
+
+    def attach_native(self, delete: Callable[[Database, list[bytes]], list[bytes]]) -> None:
+        """Let `expire_keys` delete in bulk with `delete(database, keys)`, which returns the keys that it has left."""
+        self._delete_natively = delete
 
     def can_delete_keys(self, slot: int | None = None) -> bool:
         """Return whether this node may delete the expired keys of `slot` now or, without a slot, those of all slots.
@@ -135,12 +140,15 @@ class ActiveExpiry:
         self.update_next_field_expiry()
         if not self.can_delete_keys() or not self._debug.active_expire or self.is_lazy:
             return 0
-        now_ms = self._context.now_ms
-        return sum(
-            self._delete_keys(database, database.data.find_expired(now_ms, visits_max))
-            for database in self._databases
-            if database.expires
-        )
+        return sum(self._expire_some(database, visits_max) for database in self._databases if database.expires)
+
+    def _expire_some(self, database: Database, visits_max: int) -> int:
+        """Do the work of `expire_keys` for one `database`."""
+        rest = expired = database.data.find_expired(self._context.now_ms, visits_max)
+        if expired and self._delete_natively is not None and not database.hidden:
+            rest = self._delete_natively(database, expired)
+            self._context.stats.expired_keys_active += len(expired) - len(rest)
+        return len(expired) - len(rest) + self._delete_keys(database, rest)
 
     def _delete_keys(self, database: Database, expired: Iterable[bytes]) -> int:
         """Delete the `expired` keys of `database`, except those of hidden slots, and return their number."""

@@ -10,13 +10,14 @@ from hashslot.cluster.networks import parse_networks
 from hashslot.cluster.routing import KeyPresence, route
 from hashslot.cluster.views import ClientProfile, EndpointType
 from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Flag
 
 if TYPE_CHECKING:
     from hashslot.node.engine.registry import Command
     from hashslot.node.runtime.node import Node
 
+_READONLY = int(SlowPathFlags.READONLY)
+_PUBSUB = int(Flag.PUBSUB)
 _parse_networks_cached = lru_cache(maxsize=8)(parse_networks)
 
 
@@ -46,17 +47,17 @@ def _build_viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> 
 
 def count_present_keys(node: Node, slot: int, keys: Sequence[bytes]) -> KeyPresence:
     """Count how many of `keys` exist in `slot` and how many are missing. Expired keys count as missing."""
-    database = node.databases[0]
-    existing = sum(
-        1 for key in keys if key in database.slots[slot] and not database.is_expired(key, node.context.expired_until_ms)
-    )
-    return KeyPresence(existing, len(keys) - existing, any(key != keys[0] for key in keys))
+    database, until_ms, existing = node.databases[0], node.context.expired_until_ms, 0
+    mapping = database.slots[slot]
+    for key in keys:
+        existing += key in mapping and not database.is_expired(key, until_ms)
+    return KeyPresence(existing, len(keys) - existing, len(keys) > 1 and keys.count(keys[0]) < len(keys))
 
 
-def check_routing(
+def find_redirect(
     node: Node, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, writes: bool, asking: bool
-) -> None:
-    """Raise CommandError (MOVED, ASK, TRYAGAIN or CLUSTERDOWN) unless this node may serve `keys` in `slot`.
+) -> str:
+    """Return the error text (MOVED, ASK, TRYAGAIN or CLUSTERDOWN), or "" if this node may serve `keys` in `slot`.
 
     `writes` is true if the request may write. `asking` is true if the client sent ASKING first, or the command implies it.
     """
@@ -67,10 +68,9 @@ def check_routing(
         lambda: count_present_keys(node, slot, keys),
         get_viewer(node, client),
         writes=writes,
-        readonly=bool(client.slow_path_flags & SlowPathFlags.READONLY),
+        readonly=bool(client.slow_path_flags & _READONLY),
         asking=asking,
-        sharded_pubsub=bool(command.flags & Flag.PUBSUB),
+        sharded_pubsub=bool(int(command.flags) & _PUBSUB),
         moves_keys=command.name == "migrate",
     )
-    if redirect is not None:
-        raise CommandError(redirect.text)
+    return "" if redirect is None else redirect.text

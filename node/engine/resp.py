@@ -328,10 +328,9 @@ def keep_only_messages(value: Reply) -> Reply:
     return MultiReply([item for item in value if type(item) in (Push, EncodedReply)])
 
 
-def _encode_error(value: CommandError) -> bytes:
-    """Encode an error reply, replacing line breaks with spaces."""
-    line = value.text.replace("\r", " ").replace("\n", " ")
-    return b"-%b\r\n" % line.encode("utf-8", "surrogateescape")
+def encode_error(text: str) -> bytes:
+    """Encode an error reply, which is the same in RESP2 and RESP3, replacing line breaks with spaces."""
+    return b"-%b\r\n" % text.replace("\r", " ").replace("\n", " ").encode("utf-8", "surrogateescape")
 
 
 def _encode_no_reply(value: NoReply) -> bytes:
@@ -526,7 +525,7 @@ _ENCODERS2: Final[dict[type, Encoder]] = {
     Verbatim: lambda value: encode_bulk(value.text),
     BigNumber: lambda value: encode_bulk(b"%d" % value.value),
     Attributed: lambda value: encode2(value.value),
-    CommandError: _encode_error,
+    CommandError: lambda value: encode_error(value.text),
     NoReply: _encode_no_reply,
 }
 

@@ -18,7 +18,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.views import EndpointType, LinkView
-from hashslot.gossip.codec import decode, encode, frame_length
+from hashslot.gossip.codec import decode, decode_light_messages, encode, encode_light_messages, frame_length
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import Message
@@ -143,6 +143,9 @@ class _BusConnection(asyncio.Protocol):
         An incomplete message stays buffered. A malformed one closes the connection.
         """
         buffer = self._buffer
+        if not buffer and not (data := self._bus.deliver_light_messages(self.id, data)):
+            return
+        is_split = bool(buffer)
         buffer += data
         try:
             while (length := frame_length(buffer, self._bus.get_frame_limit(self.id))) is not None:
@@ -153,6 +156,8 @@ class _BusConnection(asyncio.Protocol):
                 self._bus.on_message(self, decode(frame), length)
                 if self.transport is None:
                     return
+                if is_split:  # The frame that the last chunk has split is complete, and a run of messages may follow.
+                    buffer[:], is_split = self._bus.deliver_light_messages(self.id, bytes(buffer)), False
         except CodecError as error:
             peer = self.transport.get_extra_info("peername") if self.transport else None
             log.log(NOTICE, "Closing bus link %s: %s", peer[0] if peer else "", error)
@@ -209,6 +214,7 @@ class ClusterBus:
         """Called after each step that leaves the state machine in need of the next tick."""
         self._handlers: dict[type, Callable[..., None]] = {
             events.SendMessage: self._send,
+            events.SendLightMessages: self._send_light_messages,
             events.Connect: self._connect,
             events.CloseLink: self._close,
             events.Persist: self._persist,
@@ -394,6 +400,21 @@ class ClusterBus:
         known = self._cluster.member_of_link(link) is not None
         return self._node.config.proto_max_bulk_len * 2 if known else _UNKNOWN_PEER_FRAME_MAX
 
+    def deliver_light_messages(self, link: int, data: bytes) -> bytes:
+        """Deliver the pub/sub messages at the start of `data`, which has arrived on `link`, and return the rest.
+
+        This skips the state machine, whose step costs many times as much as a delivery. Any unusual message is left.
+        """
+        messages, sharded, size = decode_light_messages(data)
+        node, gossip = self._node, self._cluster.gossip
+        if not messages or node.debug.drop_packet_filter >= 0 or not gossip.accept_light_messages(link, monotonic_ms()):
+            return data
+        gossip.outbox.count_published(len(messages), size, sharded, received=True)
+        if node.pubsub.has_subscribers(sharded):
+            for channel, message in messages:
+                node.deliver_message(channel, message, sharded)
+        return data[size:]
+
     def on_message(self, link: _BusConnection, message: Message, size: int) -> None:
         """Pass a `message` received on `link` to the cluster state machine, and count its `size` in the bus statistics.
 
@@ -470,6 +491,15 @@ class ClusterBus:
             self._encoded = (message, encode(message))  # A broadcast is encoded only once.
         self._cluster.outbox.count_bytes(message, len(self._encoded[1]))
         link.write(self._encoded[1])
+
+    def _send_light_messages(self, effect: events.SendLightMessages) -> None:
+        """Encode pub/sub messages once, and write them to those of their links that still exist."""
+        data, count = encode_light_messages(effect.messages, effect.sharded), 0
+        for link_id in effect.links:
+            if (link := self._links.get(link_id)) is not None:
+                link.write(data)
+                count += 1
+        self._cluster.outbox.count_published(count * len(effect.messages), count * len(data), effect.sharded)
 
     def _close(self, effect: events.CloseLink) -> None:
         """Close a link at the state machine's request, or cancel its connection attempt."""

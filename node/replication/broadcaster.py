@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.gossip.messages import ChannelMessage
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.replication.state import Replication
 
@@ -31,10 +32,18 @@ class Broadcaster:
             """Send the held message, unless it may announce a write that is lost."""
             self._held_count -= 1
             if is_committed or not is_atomic:
-                self._io.apply_effects(cluster.publish(channel, message, sharded))
+                self._io.apply_effects(cluster.publish([(channel, message)], sharded))
 
         if self._held_count or (is_atomic and held.is_synchronous and cluster.myself.is_primary):
             self._held_count += 1
             self._io.call_soon(lambda: held.call_when_released(self._replication.offset, release))
         else:
-            self._io.apply_effects(cluster.publish(channel, message, sharded))
+            self._io.apply_effects(cluster.publish([(channel, message)], sharded))
+
+    def broadcast_all(self, messages: list[ChannelMessage], sharded: bool) -> None:
+        """Like `broadcast`, for several messages that no transaction or script has published."""
+        if self._held_count or self._cluster is None:
+            for message in messages:
+                self.broadcast(*message, sharded, is_atomic=False)
+        else:
+            self._io.apply_effects(self._cluster.publish(messages, sharded))

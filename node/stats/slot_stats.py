@@ -52,7 +52,7 @@ class SlotStats:
 
         None if slot statistics are off, or while HOTKEYS is tracking, because requests must then be measured in Python.
         """
-        return (self._cpu_ns, self._bytes_in, self._bytes_out) if self._meters == [self] else None
+        return self._counters if self._meters == [self] else None
 
     def reset(self) -> None:
         """Set every slot's CPU time and traffic counters to zero, or free them if slot statistics are disabled.
@@ -63,6 +63,7 @@ class SlotStats:
         self._cpu_ns = array("Q", zeros)
         self._bytes_in = array("Q", zeros)
         self._bytes_out = array("Q", zeros)
+        self._counters = self._cpu_ns, self._bytes_in, self._bytes_out
 
     def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
         """Add one request's CPU time and traffic to the counters of `slot`, unless that is -1."""

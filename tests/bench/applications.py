@@ -7,7 +7,7 @@ import re
 from dataclasses import asdict
 
 from hashslot.simulation.charts import draw_bar_chart
-from tests.bench import command_rows, command_table, connections, idle, latency, libraries, mixes, value_sizes
+from tests.bench import command_rows, command_table, connections, features, idle, latency, libraries, mixes, value_sizes
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
 from tests.bench.servers import describe_machine, read_version
 from tests.bench.tables import REPORT, ResultTable, write_page
@@ -19,11 +19,20 @@ PARTS = {
     "mixes": mixes,
     "commands": command_table,
     "connections": connections,
+    "features": features,
     "values": value_sizes,
     "latency": latency,
     "idle": idle,
 }
-WORKLOADS = (*libraries.LIBRARIES, *mixes.MIXES, *[f"{size}-nodes" for size in idle.SIZES], "connections", connections.NAME)
+WORKLOADS = (
+    *libraries.LIBRARIES,
+    *mixes.MIXES,
+    *[f"{size}-nodes" for size in idle.SIZES],
+    "settings",
+    "cluster-publish",
+    "connections",
+    connections.NAME,
+)
 """The names that --only accepts, besides `COMMANDS`."""
 COMMANDS = {name for text in command_rows.ROWS for name in re.findall(r"^\S+", text) + re.findall(r"^\w+\.", text)}
 """The first word of each row of the command table, and prefixes such as `JSON.`."""
@@ -59,7 +68,7 @@ def build_slower_table(results: Results) -> ResultTable:
     title = f"Results that are more than {_NOTICEABLE - 1:.0%} worse than the best other server's"
     table = ResultTable(title, ["table", "rows"], text_columns=2)
     for part, comparison in results.items():
-        if part == "commands":  # It has its own table of the slowest rows.
+        if part in ("commands", "features"):  # Their own tables show the slower rows.
             continue
         rows = []
         for workload, metrics in comparison.samples.items():

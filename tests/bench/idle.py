@@ -33,9 +33,9 @@ class QuietCluster:
         self.name = kind.name
         self._nodes = [stack.enter_context(start_empty_server(kind)) for _ in range(size)]
         self._primaries, self._replicas = self._nodes[: size // 2], self._nodes[size // 2 :]
-        self._clients: list[BenchClient] = [stack.enter_context(node.connect()) for node in self._primaries]
+        self.clients: list[BenchClient] = [stack.enter_context(node.connect()) for node in self._primaries]
         self._owners = [slot * len(self._primaries) // _SLOTS for slot in range(_SLOTS)]
-        for index, client in enumerate(self._clients):
+        for index, client in enumerate(self.clients):
             first = self._owners.index(index)
             client.execute("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
             client.execute("CLUSTER", "ADDSLOTSRANGE", first, first + self._owners.count(index) - 1)
@@ -60,7 +60,7 @@ class QuietCluster:
 
     def write(self, number: int) -> None:
         key = b"key:%d" % number
-        self._clients[self._owners[key_slot(key)]].execute("SET", key, number)
+        self.clients[self._owners[key_slot(key)]].execute("SET", key, number)
 
     def read_cpu_s(self) -> float:
         return sum(node.read_cpu_s() for node in self._nodes)

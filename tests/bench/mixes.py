@@ -59,7 +59,7 @@ class MixSession:
         return replies
 
 
-def _encode_batches(mix: Mix, steps: range, depth: int) -> list[Batch]:
+def encode_batches(mix: Mix, steps: range, depth: int) -> list[Batch]:
     pipelines = [steps[first : first + depth] for first in range(0, len(steps), depth)]
     return [(len(pipeline), [_encode_line(line) for step in pipeline for line in mix.step(step)]) for pipeline in pipelines]
 
@@ -84,7 +84,7 @@ def _measure_mix(plan: BenchPlan, name: str, mode: str, servers: list[BenchServe
         setup = list(map(_encode_line, mix.setup()))
         sessions = [MixSession(mix, server, setup, stack) for server in servers]
         steps = range(plan.scale(STEPS[16]))
-        warm_up = _encode_batches(mix, steps, 16)
+        warm_up = encode_batches(mix, steps, 16)
         for session in sessions:
             session.run(warm_up)
         errors = [server.count_error_replies() for server in servers]
@@ -94,7 +94,7 @@ def _measure_mix(plan: BenchPlan, name: str, mode: str, servers: list[BenchServe
             for session in plan.take_turns(sessions):
                 if not replies:
                     steps = range(steps.stop, steps.stop + plan.scale(count))
-                    batches = _encode_batches(mix, steps, depth)
+                    batches = encode_batches(mix, steps, depth)
                 server = session.server.kind.name
                 with session.server.measure_usage() as usage:
                     replies[server] = session.run(batches)

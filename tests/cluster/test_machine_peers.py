@@ -14,6 +14,7 @@ from hashslot.cluster.events import (
     MessageReceived,
     Persist,
     RoleChanged,
+    SendLightMessages,
     SendMessage,
     SlotsLost,
     StateChanged,
@@ -196,13 +197,15 @@ def test_published_messages_go_to_all_nodes_or_only_the_shard() -> None:
             cluster.step(LinkOpened(member.link.id), NOW)
     links = {node: member.link.id for node, member in cluster.members.items() if member.link is not None}
     cluster.members[B].flags |= NodeFlag.LIGHT_HEADER
-    sent = {effect.link: effect.message for effect in cluster.publish(b"c", b"m", False) if isinstance(effect, SendMessage)}
-    assert sent[links[B]] == LightPublish(b"c", b"m") and isinstance(sent[links[C]], Publish)
-    assert sent.keys() == set(links.values())
-    (only,) = cluster.publish(b"c", b"m", True)
+    messages = [(b"c", b"m"), (b"d", b"n")]
+    *full, light = cluster.publish(messages, False)
+    assert light == SendLightMessages([links[B]], messages, False)
+    sent = [(effect.link, effect.message.channel, effect.message.message) for effect in full]
+    assert sent == [(link, *message) for link in links.values() if link != links[B] for message in messages]
+    (only,) = cluster.publish(messages[:1], True)
     assert isinstance(only, SendMessage) and only.link == links[D], "shard channels stay in the shard"
     cluster.members[C].shard_id = cluster.myself.shard_id  # As if its new primary were not known yet.
-    assert {effect.link for effect in cluster.publish(b"c", b"m", True)} == {links[C], links[D]}
+    assert {effect.link for effect in cluster.publish(messages[:1], True)} == {links[C], links[D]}
     delivered = effects_of_type(OutboundPeer(cluster, B).send(Publish(header(B, 2), b"c", b"m", True)), DeliverPublish)
     assert delivered == [DeliverPublish(b"c", b"m", True)]
 

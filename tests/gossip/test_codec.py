@@ -12,7 +12,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.gossip.codec import HEADER_BYTES, LIGHT_HEADER_BYTES, decode, encode, frame_length
+from hashslot.gossip.codec import (
+    HEADER_BYTES,
+    LIGHT_HEADER_BYTES,
+    decode,
+    decode_light_messages,
+    encode,
+    encode_light_messages,
+    frame_length,
+)
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.ids import ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import (
@@ -234,3 +242,16 @@ def test_encoded_lengths_match_the_format(message: Message, length: int) -> None
 def test_unencodable_message_raises_codec_error(message: Message, reason: str) -> None:
     with pytest.raises(CodecError, match=reason):
         encode(message)
+
+
+@settings(max_examples=50)
+@given(st.lists(st.tuples(st.binary(max_size=20), st.binary(max_size=20)), max_size=5), st.booleans(), st.data())
+def test_run_of_light_messages_is_decoded_as_each_frame_is_up_to_the_first_other_frame(messages, sharded, data) -> None:
+    frames = [encode(LightPublish(*message, sharded)) for message in messages]
+    assert encode_light_messages(messages, sharded) == b"".join(frames)
+    last = encode(LightPublish(b"channel", b"text", sharded))
+    at = data.draw(st.sampled_from([0, 4, 7, 9, 12, 13, 19, 23]))  # the signature, a length, the version or the type
+    tails = [last[: data.draw(st.integers(0, len(last) - 1))], last[:at] + bytes([last[at] ^ 1]) + last[at + 1 :]]
+    for tail in tails + [encode(LightPublish(b"c", b"m", not sharded))] * bool(messages):
+        found, is_sharded, size = decode_light_messages(b"".join(frames) + tail)
+        assert (found, size) == (messages, sum(map(len, frames))) and (is_sharded == sharded or not messages)

@@ -175,7 +175,7 @@ def test_cluster_node_publishes_over_the_bus() -> None:
     redis.node.cluster.publish = lambda *args: published.append(args) or ["effect"]  # type: ignore
     assert propagated.capture(b"PUBLISH", b"a", b"x") == []
     assert propagated.capture(b"SPUBLISH", b"a", b"x") == []
-    assert published == [(b"a", b"x", False), (b"a", b"x", True)]
+    assert published == [([(b"a", b"x")], False), ([(b"a", b"x")], True)]
     assert redis.io.calls == [("apply_effects", "effect")] * 2
 
 

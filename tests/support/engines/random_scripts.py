@@ -256,7 +256,7 @@ def generate_script(seed: str) -> Script:
         steps.append(("send", -1, [b"CONFIG SET hll-sparse-max-bytes %d\r\n" % random.choice((0, 40, 300, 3000))]))
     steps.append(("send", -1, list(map(resp.encode_request, generator.generate_setup()))))
     if random.random() < 0.3:
-        steps.append(("listener", 0, []))
+        steps.append(("listener", random.randrange(2), []))
     handshake = list(map(resp.encode_request, templates.HANDSHAKE))
     steps += [("send", client, handshake) for client in range(len(roles)) if random.random() < 0.3]
     for _ in range(random.choice((10, 30, 100))):

@@ -272,7 +272,7 @@ _CHOICES = {
     "shape": "BYRADIUS {far} {length}/BYBOX {far} {far} {length}",
     "geoopt": "/WITHDIST/WITHCOORD WITHDIST/WITHHASH/COUNT 2/COUNT 3 ANY/COUNT 1 WITHDIST",
     "db": "0/1/2/16", "proto": "2/3/4", "reply": "OFF/SKIP", "wait": "0/0.1/0.1/1/2/-1", "wait_ms": "0/1/100/1500",
-    "pattern": "c*/c[12]/*c/__key*__:l*/__keyspace@0__:*", "events": "AKE/KE$lg/AKEnm/Ex/KEA/Kzht/AKEoc",
+    "pattern": "c*/c[12]/*c/__key*__:l*/__keyspace@0__:*", "events": "AKE/KE$lg/AKEnm/Ex/KEA/Kzht/AKEoc/AKEnocm/AKEnocmSV",
     "tracking": "//NOLOOP/OPTIN/OPTOUT/REDIRECT 1", "broadcast": "/NOLOOP/PREFIX s PREFIX h/REDIRECT 1",
     "letter": "n/m", "onoff": "ON/OFF/OFF", "yesno": "yes/no/no", "slot": "15495/3300/7365/11298",
 }  # fmt: skip

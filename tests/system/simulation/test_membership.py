@@ -44,7 +44,7 @@ def test_message_is_delivered_as_soon_as_two_nodes_know_each_other() -> None:
     while not all(other.id in node.cluster.members for node in nodes for other in nodes):
         world.run(1)
     for node in nodes:
-        node.apply_effects(node.cluster.publish(b"channel", node.name.encode(), False))
+        node.apply_effects(node.cluster.publish([(b"channel", node.name.encode())], False))
     world.run(50)
     assert (first.delivered, second.delivered) == ([second.name.encode()], [first.name.encode()])
 

@@ -139,7 +139,7 @@ cdef extern from "commands/handler.h":
         const Limits *limits
         int64_t now_ms
         int resp
-        bint propagates, may_block, is_retry, is_observed, has_hidden_slots, defers_module_writes
+        bint propagates, may_block, is_retry, is_observed, notifies_misses, has_hidden_slots, defers_module_writes
         Buffer *out
         PyObject *client
         void *scripting

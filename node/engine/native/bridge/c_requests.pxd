@@ -17,10 +17,11 @@ cdef extern from "net/tracking.h":
 
 cdef extern from "net/command_table.h":
     int COMMANDS_MAX, KEY_SPECS_MAX
-    int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_METERED_IN_PYTHON
+    int IS_CONTAINER, HAS_UNKNOWN_KEYS, IS_NOSCRIPT, IS_QUEUEABLE, IS_TRACKABLE, IS_BLOCKING, IS_REFUSED_IN_PYTHON
     int NEEDS_CONNECTION, NOT_WHILE_SUBSCRIBED, IS_MULTI, IS_EXEC, ENDS_TRANSACTION, MAY_REPLICATE
     int READS_STATISTICS, CHANGES_OWN_CLIENT
     int IS_PLAIN_IN_PYTHON, IS_STATEFUL_IN_PYTHON, WRITES_IN_PYTHON, COUNTS_AS_ACCESS
+    int REPORTS_STORES_IN_PYTHON, REPORTS_MISSES_IN_PYTHON, REPORTS_FIELDS_IN_PYTHON
     ctypedef struct KeyRange:
         int first, end, step
     KeyRange find_key_range(const Request *request, int spec)
@@ -83,6 +84,7 @@ cdef extern from "net/engine.h":
         void (*log_nested_request)(Engine *, const Request *, uint64_t) noexcept
         void (*count_error)(Engine *, const Command *, const char *, size_t) noexcept
         void (*notify_observers)(Engine *, const KeyEvent *) noexcept
+        void (*publish_event)(Engine *, const KeyEvent *) noexcept
         void (*record_tracked_read)(Engine *, const Request *) noexcept
         int (*queue_request)(Engine *, const Request *) noexcept
         int (*end_transaction)(Engine *) noexcept
@@ -93,6 +95,7 @@ cdef extern from "net/engine.h":
         PyObject *flags
         PyObject *finish_write
         PyObject *encode_failure
+        PyObject *refuse
         PyObject *encoders[2]
         PyObject *deferred_class
     ctypedef struct Engine:
@@ -103,13 +106,13 @@ cdef extern from "net/engine.h":
         const unsigned char *served
         const unsigned char *readable
         const unsigned char *migrating
-        bint reads_allowed, writes_allowed, may_expire, records_access
+        bint reads_allowed, writes_allowed, may_expire, records_access, notifies_stores, is_cross_slot
         uint64_t time_valid_until_ticks
         int64_t fixed_time_ms, time_offset_ms
         void *link
         const AclRules *acl
         int64_t database_index
-        int excluded_traits, reveals
+        int excluded_traits, python_traits, reveals
         Buffer *labels
         size_t labels_start
         bint readonly, has_transaction, is_queueing, is_tracked, receives_pushes
@@ -118,6 +121,7 @@ cdef extern from "net/engine.h":
         int log_index
         RequestCost last_cost
         Buffer stream, atomic
+        size_t propagated_bytes
         bint has_propagated, is_atomic_in_python
         int atomic_depth, atomic_count
         int64_t heap_max, evict_reached
@@ -148,6 +152,7 @@ cdef extern from "net/execute.h":
     void label_output(Engine *engine, size_t start, int reveals)
     int execute_retry(Engine *engine, Request *request)
     bint needs_slow_path(const Engine *engine, const Request *request)
+    bint expire_key(Engine *engine, const Slice *key)
     bint evict_keys(Engine *engine)
     bint prepare_transaction(Engine *engine, const Request *requests, int count)
     int run_transaction(Engine *engine, Request *requests, int count, const char *chunk)

@@ -50,13 +50,19 @@ cdef dict DIRECT_CALL_TRAITS = {
 cdef tuple STATEFUL_GROUPS = ("cluster", "connection", "pubsub", "transactions")
 # The traits that follow from a command's name. NOT_WHILE_SUBSCRIBED is inverted here, because nearly all commands have it.
 cdef dict NAMED_TRAITS = {
-    "multi": IS_MULTI | IS_METERED_IN_PYTHON,
-    "exec": IS_EXEC | ENDS_TRANSACTION | IS_METERED_IN_PYTHON,
-    "discard": ENDS_TRANSACTION,
-    "spublish": IS_QUEUEABLE | IS_METERED_IN_PYTHON,
-    **dict.fromkeys(("echo", "ping", "publish", "time", "unwatch"), IS_QUEUEABLE),
-    **dict.fromkeys(("subscribe", "unsubscribe"), NOT_WHILE_SUBSCRIBED),
+    "multi": IS_MULTI,
+    "exec": IS_EXEC | ENDS_TRANSACTION | IS_REFUSED_IN_PYTHON,
+    "discard": ENDS_TRANSACTION | IS_REFUSED_IN_PYTHON,
+    **dict.fromkeys(("echo", "ping", "publish", "spublish", "time", "unwatch"), IS_QUEUEABLE),
+    **dict.fromkeys(("subscribe", "psubscribe", "ssubscribe"), NOT_WHILE_SUBSCRIBED),
+    **dict.fromkeys(("unsubscribe", "punsubscribe", "sunsubscribe"), NOT_WHILE_SUBSCRIBED),
 }
+# net/store_events.h derives the notifications of the writes to one key in these groups, and of the commands named.
+cdef frozenset SIMPLE_STORE_GROUPS = frozenset("bitmap geo hash hyperloglog list set sorted-set stream string".split())
+cdef frozenset SIMPLE_STORE_COMMANDS = frozenset("""
+    mset msetnx del unlink expire pexpire expireat pexpireat persist lmove rpoplpush blmove brpoplpush lmpop blmpop blpop brpop
+    zmpop bzmpop bzpopmin bzpopmax xreadgroup
+""".split())
 cdef object choose_direct_call, counts_as_access  # Python functions; their modules import the engine
 cdef object borrowed_commands = None  # the CommandTable whose commands the native table borrows
 cdef object loaded_commands = None  # the same, once all of them have been loaded
@@ -194,10 +200,24 @@ cdef int find_traits(declared) except -1:
         traits |= IS_BLOCKING
     if flags & READONLY_FLAG and declared.keys and not is_script:
         traits |= IS_TRACKABLE
-    if is_script:
-        traits |= IS_METERED_IN_PYTHON
+    if not is_script:
+        traits |= find_notification_traits(declared)
     if (declared.keys or flags & READONLY_FLAG) and declared.group not in STATEFUL_GROUPS and not flags & UNQUEUEABLE_FLAGS:
         traits |= IS_QUEUEABLE
+    return traits
+
+
+cdef int find_notification_traits(declared) except -1:
+    """Return the traits that say for which keyspace notifications the Python handler of `declared` must run."""
+    cdef int traits = 0
+    name, group = declared.name, declared.group
+    if <int>declared.flags & WRITE_FLAG:
+        if not (declared.key_index > 0 and group in SIMPLE_STORE_GROUPS and name != "increx" or name in SIMPLE_STORE_COMMANDS):
+            traits |= REPORTS_STORES_IN_PYTHON
+        if group == "hash":
+            traits |= REPORTS_FIELDS_IN_PYTHON
+    if name.startswith(("object|", "memory|", "sort")):  # they look up keys silently, or keys that the request does not name
+        traits |= REPORTS_MISSES_IN_PYTHON
     return traits
 
 

@@ -57,6 +57,13 @@ static inline int has_expired(Call *call, uint64_t bucket, const Slice *key) {
     return 1;
 }
 
+const char KEY_MISS[] = "keymiss";
+
+static inline void count_miss(Call *call, const Slice *key) {
+    call->misses++;
+    if (call->notifies_misses) record_key_event(call, key, KEY_MISS);
+}
+
 int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writes, uint64_t **bucket) {
     uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
     if (found) {
@@ -71,7 +78,7 @@ int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writ
     }
     if (!writes) {
         if (found) call->hits++;
-        else call->misses++;
+        else count_miss(call, key);
     }
     return 1;
 }
@@ -80,7 +87,7 @@ int peek_key(Call *call, Table *table, uint64_t hash, const Slice *key, uint64_t
     uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
     if (found && has_expired(call, *found, key)) return 0;
     if (found) call->hits++;
-    else call->misses++;
+    else count_miss(call, key);
     return 1;
 }
 

@@ -117,6 +117,7 @@ typedef struct {
     int may_block;        /* false inside MULTI and scripts */
     int is_retry;         /* whether this is the retry of a blocked client's request */
     int is_observed;      /* whether anything needs the events of key_modified */
+    int notifies_misses;  /* whether a lookup that counts a miss also reports KEY_MISS */
     int has_hidden_slots; /* whether `slots` holds keys that clients must not see (`Database.hidden`) */
     /* Whether a write of a module type, array or vector set must be declined, so that Python checks that the replicas
      * support it (`PrimarySide.accepts_module_commands`). */
@@ -224,6 +225,9 @@ typedef struct {
     Slice key;
     const char *name;
 } KeyEvent;
+
+/* The name of the event that find_key reports for a miss. Only keyspace notifications get it. */
+extern __attribute__((visibility("hidden"))) const char KEY_MISS[];
 
 /* The slow part of notify_key_event. */
 void record_key_event(Call *call, const Slice *key, const char *name);

@@ -1,6 +1,7 @@
 /* Runs scripts. lua/runner.h documents the public functions, and node/scripts/runner.py defines the behaviour. */
 #include "lua/runner.h"
 #include "net/command_table.h"
+#include "store/heap.h"
 
 /* From `ScriptFlag` in node/scripts/source.py. */
 enum { FLAG_NO_WRITES = 1, FLAG_NO_CLUSTER = 8 };
@@ -308,9 +309,18 @@ static int eval_command(Call *call, Request *r) {
     return status;
 }
 
+/* Also gives the error by which clients learn that they must send a script's source. */
 static int evalsha_command(Call *call, Request *r) {
+    static const char NO_SCRIPT[] = "NOSCRIPT No matching script. Please use EVAL.";
     const ScriptTables *tables = call->scripting;
-    return tables ? run_request(call, r, find_cached_script(tables->scripts_by_name, r)) : DECLINED;
+    if (!tables) return DECLINED;
+    uint64_t failures = heap_failures;
+    PyObject *script = find_cached_script(tables->scripts_by_name, r);
+    if (script) return run_request(call, r, script);
+    int64_t key_count;
+    if (!parse_int_arg(r, 2, &key_count) || key_count < 0 || key_count > r->argc - FIRST_SCRIPT_ARG) return DECLINED;
+    if (find_script(tables->scripts_by_name, r, 1) || heap_failures != failures) return DECLINED;
+    return reply_error(call, NO_SCRIPT, sizeof NO_SCRIPT - 1);
 }
 
 static int fcall_command(Call *call, Request *r) {

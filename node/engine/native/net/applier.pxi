@@ -35,7 +35,10 @@ cdef class ReplicationApplier:
         cdef const unsigned char *served = engine.served
         cdef size_t offset
         cdef int64_t heap_max
-        if (client.slow_path_flags | service.node.flags.mask) & ~self.ignored_flags:
+        cdef int64_t flags = client.slow_path_flags | service.node.flags.mask
+        if flags & service.measured_flag and service.node.slot_stats.counters is not None:
+            flags &= ~service.measured_flag
+        if flags & ~self.ignored_flags:
             return start
         service.select_primary(client, &self.discarded_replies)
         engine.served = <const unsigned char *>PyBytes_AS_STRING(EVERY_SLOT)

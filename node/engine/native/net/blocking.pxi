@@ -105,6 +105,8 @@ cdef class NativeBlocking:
         cdef int status = execute_retry(service.engine, &request)
         service.record_writes()
         if status == DONE:
+            if service.engine.costs.ns != NULL:
+                service.engine.costs.ns[request.table - service.engine.call.slots.tables] += <uint64_t>link.client.spent_ns
             self.unblock(link)
             label_output(service.engine, reply_start, request.command.reveals)
             service.record_replies(link, reply_start)

@@ -40,7 +40,7 @@ enum {
     IS_QUEUEABLE = 8,  /* inside MULTI it is queued, and a native EXEC can run it, in Python if necessary */
     IS_TRACKABLE = 16, /* CLIENT TRACKING records the keys that it reads */
     IS_BLOCKING = 32,
-    IS_METERED_IN_PYTHON = 64,  /* only Python can add it to CLUSTER SLOT-STATS */
+    IS_REFUSED_IN_PYTHON = 64,  /* refusing it has side effects, so that only the executor may do that */
     NEEDS_CONNECTION = 128,     /* its handler changes the client's state or runs a script */
     NOT_WHILE_SUBSCRIBED = 256, /* a subscribed RESP2 client may not send it, or gets a different reply */
     IS_MULTI = 512,
@@ -54,6 +54,10 @@ enum {
     IS_STATEFUL_IN_PYTHON = 1 << 14,
     WRITES_IN_PYTHON = 1 << 15, /* it is admitted as a write, even if its native handler only reads */
     COUNTS_AS_ACCESS = 1 << 16, /* it updates the LRU and LFU data of its keys */
+    /* Its native handler does not give the same notifications as Python while these classes have a subscriber. */
+    REPORTS_STORES_IN_PYTHON = 1 << 17, /* n, o and c */
+    REPORTS_MISSES_IN_PYTHON = 1 << 18, /* m */
+    REPORTS_FIELDS_IN_PYTHON = 1 << 19, /* h, with the names of the fields */
 };
 
 /* Stands for a name that only Python can resolve or reject. */

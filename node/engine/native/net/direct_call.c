@@ -4,6 +4,8 @@
 #include "bridge/python_reply.h"
 #include "net/borrowed_values.h"
 
+enum { REFUSAL_MAX = 1024 }; /* more than any refusal takes, so that one that has been counted can be sent */
+
 PyObject *new_argument_list(const Slice *argv, int argc) {
     PyObject *args = PyList_New(argc);
     for (int i = 0; args && i < argc; i++) {
@@ -143,4 +145,23 @@ int call_directly(Engine *engine, const Request *r) {
     is_stateful |= flags != attr_get_int(engine->python.flags, &NODE_FLAGS_CLASS, NODE_FLAGS_MASK);
     if (is_stateful || call->propagates || call->is_observed) engine->hooks.after_direct_call(engine, is_stateful);
     return status;
+}
+
+bool refuse_directly(Engine *engine, const Request *r) {
+    const Command *command = r->command;
+    if (!engine->python.refuse || !engine->link || !engine->reads_allowed || command->traits & IS_REFUSED_IN_PYTHON)
+        return false;
+    if (engine->receives_pushes || engine->acl || engine->labels || engine->migrating) return false;
+    if (r->end - r->start >= engine->log_threshold.request || !buffer_reserve(engine->call.out, REFUSAL_MAX)) return false;
+    int is_served =
+        !r->table || (engine->served[r->table - engine->call.slots->tables] && has_single_slot(engine->call.slots, r));
+    if (command != &UNKNOWN_COMMAND && is_served && r->argc >= command->args_min && r->argc <= command->args_max)
+        return false;
+    copy_borrowed_values();
+    PyObject *arguments[] = {engine->call.client, new_argument_list(r->argv, r->argc)};
+    PyObject *reply = arguments[1] ? PyObject_Vectorcall(engine->python.refuse, arguments, 2, NULL) : NULL;
+    Py_XDECREF(arguments[1]);
+    size_t reply_start = engine->call.out->size;
+    if (!reply_encoded_object(&engine->call, reply)) PyErr_Clear();
+    return engine->call.out->size > reply_start;
 }

@@ -20,6 +20,10 @@ static inline int can_call_directly(const Engine *engine, const Request *r) {
  * Return DONE, SUSPENDED if the reply is `engine->deferred`, or DECLINED if there was no memory to begin. */
 int call_directly(Engine *engine, const Request *request);
 
+/* Reply with an error if a request that was not executed names no command, has the wrong number of arguments, or must be
+ * redirected. Return false, without any effect, if the executor must see it. */
+bool refuse_directly(Engine *engine, const Request *request);
+
 /* Return the arguments of a request as a new list of bytes, or NULL with an exception set. */
 PyObject *new_argument_list(const Slice *argv, int argc);
 

@@ -41,7 +41,7 @@ cdef class Dispatcher:
         hooks.end_atomic_in_python, hooks.log_nested_request = end_atomic_in_python, log_nested_request
         hooks.count_error, hooks.notify_observers, hooks.record_tracked_read = count_error, notify_observers, record_read
         hooks.queue_request, hooks.end_transaction = queue_request, end_transaction
-        hooks.before_direct_call, hooks.after_direct_call = before_direct_call, after_direct_call
+        hooks.before_direct_call, hooks.after_direct_call, hooks.publish_event = before_direct_call, after_direct_call, publish_event
         self.share_python_objects(node)
 
     cdef int share_python_objects(self, node) except -1:
@@ -51,7 +51,10 @@ cdef class Dispatcher:
         cdef PythonObjects *to = &self.engine.python
         context, flags = node.context, node.flags
         finish_write, encode_failure = node.executor.propagate_direct_call, node.executor.encode_failure
-        self.python_objects = context, flags, finish_write, encode_failure, encode2, encode3, Deferred
+        refuse = node.executor.refuse
+        self.python_objects = context, flags, finish_write, encode_failure, refuse, encode2, encode3, Deferred
+        if node.commands.version is None and not node.commands.has_renames:
+            to.refuse = <PyObject *>refuse
         to.context, to.flags, to.deferred_class = <PyObject *>context, <PyObject *>flags, <PyObject *>Deferred
         to.finish_write, to.encode_failure = <PyObject *>finish_write, <PyObject *>encode_failure
         to.encoders[0], to.encoders[1] = <PyObject *>encode2, <PyObject *>encode3
@@ -62,10 +65,7 @@ cdef class Dispatcher:
     cdef bint can_notify_observers(self) except -1:
         """Return whether the fast path can report everything that the node's observers need to know about writes."""
         for observer in self.observers:
-            if observer is self.pubsub.notifier:
-                if self.pubsub.has_subscribers() and self.pubsub.needs_python_for_events():
-                    return False
-            elif not getattr(observer, "is_notified_natively", False):
+            if not getattr(observer, "is_notified_natively", False):
                 return False
         return True
 
@@ -111,6 +111,8 @@ cdef class Dispatcher:
         engine.call.out, engine.call.resp = out, resp
         if self.node.propagator.targets != 3:  # REPL_ALL
             engine.may_expire = False  # only Python can propagate an expiry to targets that the script has turned off
+        if engine.costs.ns != NULL and self.node.script_runner.take_cross_slot_mark():
+            engine.is_cross_slot = True
         return self.check_ready_keys()
 
     cdef inline int check_ready_keys(self) except -1:
@@ -271,8 +273,10 @@ cdef void end_atomic_in_python(Engine *engine) noexcept:
     if engine.deferred == NULL:
         atomic, self.atomic = self.atomic, None
         self.enter_python()
+        offset = self.node.replication.offset
         try:
             atomic.close()
+            engine.propagated_bytes += <size_t>(self.node.replication.offset - offset)
         finally:
             self.leave_python()
 
@@ -306,3 +310,8 @@ cdef void notify_observers(Engine *engine, const KeyEvent *event) noexcept:
             self.blocking.on_key_changed(key, event.name)
     if event.name != NULL and self.pubsub.has_subscribers():
         self.pubsub.on_key_changed(event)
+
+
+cdef void publish_event(Engine *engine, const KeyEvent *event) noexcept:
+    """Publish the keyspace notifications of an event that no other observer needs."""
+    (<Dispatcher>engine.dispatcher).pubsub.on_key_changed(event)

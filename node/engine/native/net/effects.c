@@ -20,7 +20,7 @@ static void propagate_encoded(Engine *engine, const char *data, size_t size, int
     if (engine->atomic_depth) engine->atomic_count += count;
     else {
         engine->has_propagated = 1;
-        engine->propagated_bytes += size + (wraps ? 29 : 0);
+        engine->propagated_bytes += size + (wraps ? MULTI_AND_EXEC_BYTES : 0);
     }
 }
 
@@ -86,17 +86,22 @@ static int drop_key(Engine *engine, Table *table, uint64_t hash, uint64_t *bucke
     return 1;
 }
 
+int expire_key(Engine *engine, const Slice *key) {
+    Table *table = table_for_key(engine->call.slots, key->data, key->size);
+    uint64_t hash = hash_bytes(key->data, key->size), *bucket = table_find(table, hash, key->data, key->size);
+    if (!bucket || !is_cheap_to_free(bucket_entry(*bucket))) return 0;
+    if (!drop_key(engine, table, hash, bucket, (int)engine->call.limits->lazy_expire, "expired")) return 0;
+    engine->expired++;
+    return 1;
+}
+
 int delete_expired_key(Engine *engine, const Request *r) {
     const Slice *key = &r->argv[r->first_key];
     int key_count = 0;
     /* With several keys, only Python knows when it deletes which. NOLOOP must not hide an expiry from a tracked client. */
     FOR_EACH_KEY (r, i) key_count++;
     if (!engine->may_expire || engine->is_tracked || key_count != 1 || engine->call.expired_key.data != key->data) return 0;
-    uint64_t *bucket = table_find(r->table, r->hash, key->data, key->size);
-    if (!is_cheap_to_free(bucket_entry(*bucket))) return 0;
-    if (!drop_key(engine, r->table, r->hash, bucket, (int)engine->call.limits->lazy_expire, "expired")) return 0;
-    engine->expired++;
-    return 1;
+    return expire_key(engine, key);
 }
 
 int evict_keys(Engine *engine) {

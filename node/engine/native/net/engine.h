@@ -9,6 +9,8 @@ enum {
     BATCH_SIZE = 32, /* requests parsed at a time, unless that would split a transaction */
     BATCH_MAX = 256,
     BATCH_ARGS_MAX = 4096,
+    KEY_STATES_MAX = 64,
+    MULTI_AND_EXEC_BYTES = 29, /* the size of those two requests */
     /* A client with more unsent bytes is not served further in this iteration: it may not be reading. */
     REPLY_BYTES_MAX = 1 << 20
 };
@@ -37,6 +39,12 @@ typedef struct {
     size_t replica_count;
 } SlotCosts;
 
+/* A key of the running write, as it was before (net/store_events.h). */
+typedef struct {
+    Slice key;
+    int exists, is_string;
+} KeyState;
+
 typedef struct Engine Engine;
 
 /* What the dispatcher needs of the state that Python objects hold. net/dispatcher.pxi implements and documents these. */
@@ -50,6 +58,7 @@ typedef struct {
     void (*log_nested_request)(Engine *engine, const Request *request, uint64_t ticks);
     void (*count_error)(Engine *engine, const Command *command, const char *text, size_t size);
     void (*notify_observers)(Engine *engine, const KeyEvent *event);
+    void (*publish_event)(Engine *engine, const KeyEvent *event);
     void (*record_tracked_read)(Engine *engine, const Request *request);
     int (*queue_request)(Engine *engine, const Request *request);
     int (*end_transaction)(Engine *engine);
@@ -59,9 +68,9 @@ typedef struct {
 
 /* What direct calls of Python handlers need (net/direct_call.h). The Dispatcher owns the references. */
 typedef struct {
-    PyObject *context, *flags;               /* the node's `Context` and `NodeFlags` */
-    PyObject *finish_write, *encode_failure; /* methods of its `Executor` */
-    PyObject *encoders[2];                   /* `encode2` and `encode3` */
+    PyObject *context, *flags;                        /* the node's `Context` and `NodeFlags` */
+    PyObject *finish_write, *encode_failure, *refuse; /* methods of its `Executor` */
+    PyObject *encoders[2];                            /* `encode2` and `encode3` */
     PyObject *deferred_class;
 } PythonObjects;
 
@@ -80,6 +89,8 @@ struct Engine {
     int reads_allowed, writes_allowed; /* whether read and write commands may take the fast path now */
     int may_expire;                    /* whether an expired key may be deleted on access */
     int records_access;                /* whether SlowPathFlags.RECORDING_ACCESS is set on the node */
+    int notifies_stores;               /* whether a subscriber may get the notifications of net/store_events.h */
+    int python_traits;                 /* the native handlers of commands with any of these traits must not be used now */
     uint64_t time_valid_until_ticks;   /* a client's request that begins later needs a new `call.now_ms` */
     int64_t fixed_time_ms;             /* the wall-clock time that a test has set; 0 uses the system's clock */
     int64_t time_offset_ms;            /* what a test has added to the system's clock */
@@ -134,8 +145,11 @@ struct Engine {
     RequestCost log_threshold;                       /* requests that reach any of these are reported to Python */
     int timing_group; /* how many quick requests may share a clock reading; 1 if short durations are logged */
     SlotCosts costs;
+    int is_cross_slot; /* whether the running script has used keys of several slots, so that none is charged */
 
     TrackingFilter tracking; /* keys that need invalidation messages */
+    KeyState key_states[KEY_STATES_MAX];
+    int key_state_count;
     Batch batch;
 };
 

@@ -6,6 +6,7 @@
 #include "net/contract.h"
 #include "net/dispatch.h"
 #include "net/execute.h"
+#include "net/store_events.h"
 
 /* Statistics ------------------------------------------------------------------------------------------------------------ */
 
@@ -32,10 +33,21 @@ void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks) {
  * replication stream. */
 static void count_slot_cost(Engine *engine, const Request *r, RequestCost cost, size_t propagated) {
     SlotCosts *costs = &engine->costs;
+    int is_charged = r->table && !engine->is_cross_slot;
+    engine->is_cross_slot = 0;
+    if (!is_charged) return;
     size_t slot = (size_t)(r->table - engine->call.slots->tables);
     costs->ns[slot] += (uint64_t)((double)cost.ticks * engine->ns_per_tick);
     costs->received[slot] += cost.request;
-    costs->sent[slot] += cost.reply + propagated * costs->replica_count;
+    costs->sent[slot] += (engine->link ? cost.reply : 0) + propagated * costs->replica_count;
+}
+
+void count_nested_slot_cost(Engine *engine, const Request *r, uint64_t start_ticks, size_t reply_start) {
+    char digits[20];
+    size_t size = (size_t)format_int64(digits, r->argc) + 3, reply_end = engine->call.out->size;
+    for (int i = 0; i < r->argc; i++) size += (size_t)format_int64(digits, (int64_t)r->argv[i].size) + r->argv[i].size + 5;
+    size_t reply_size = reply_end > reply_start ? reply_end - reply_start : 0;
+    count_slot_cost(engine, r, (RequestCost){ticks_now() - start_ticks, size, reply_size}, 0);
 }
 
 /* Count a call that a command's handler has declined, for INFO slowpath. `reason` is one of the command's attributes. */
@@ -94,6 +106,18 @@ static inline int call_handler(Engine *engine, Request *r) {
     return status;
 }
 
+/* Deliver the events that the handler has reported, and those of net/store_events.h if `reports_stores`. */
+static void deliver_events(Engine *engine, int reports_stores) {
+    for (size_t pos = 0; pos < engine->call.events.size; pos += sizeof(KeyEvent)) {
+        const KeyEvent *event = (const KeyEvent *)(engine->call.events.data + pos);
+        if (event->name == KEY_MISS) engine->hooks.publish_event(engine, event);
+        else {
+            if (reports_stores) publish_store_events(engine, event);
+            deliver_event(engine, event);
+        }
+    }
+}
+
 /* Count a request that its native handler has declined, and call its Python handler if the request itself was the cause.
  * `failures` is the earlier value of `heap_failures`. */
 static __attribute__((noinline)) int fall_back(Engine *engine, const Request *r, uint64_t failures) {
@@ -106,8 +130,9 @@ static __attribute__((noinline)) int fall_back(Engine *engine, const Request *r,
 
 /* Execute an admitted request, propagate it and report its changes. Return the handler's result. */
 static inline __attribute__((always_inline)) int execute_request(Engine *engine, Request *r, const char *chunk) {
-    if (!r->command->handler) return call_directly(engine, r);
+    if (!has_native_handler(engine, r)) return call_directly(engine, r);
     Call *call = &engine->call;
+    int reports_stores = engine->notifies_stores && (r->command->flags & (CMD_WRITE | CMD_SCRIPT)) == CMD_WRITE;
     size_t reply_start = call->out->size;
     uint64_t failures = heap_failures;
     int status;
@@ -115,14 +140,13 @@ static inline __attribute__((always_inline)) int execute_request(Engine *engine,
         call->out->size = reply_start;
         clear_effects(call);
         reply_bound = (ReplyBound){call->out, reply_start};
-        status = call_handler(engine, r);
+        status = reports_stores && !record_key_states(engine, r) ? DECLINED : call_handler(engine, r);
         reply_bound.out = NULL;
     } while (status == DECLINED && call->expired_key.data && delete_expired_key(engine, r));
     if (status == DECLINED || status == BLOCKED) call->out->size = reply_start;
     if (status == DECLINED) return fall_back(engine, r, failures);
     if (call->propagates && (call->changes || call->rewritten_count)) propagate_request(engine, r, chunk);
-    for (size_t pos = 0; pos < call->events.size; pos += sizeof(KeyEvent))
-        deliver_event(engine, (const KeyEvent *)(call->events.data + pos));
+    if (call->events.size) deliver_events(engine, reports_stores);
     if (engine->is_tracked && r->command->traits & IS_TRACKABLE) engine->hooks.record_tracked_read(engine, r);
     if (call->adopted.data) trim_adopted_chunk(call); /* last, because the arguments are in that chunk */
     if (call->failed)
@@ -149,10 +173,13 @@ int execute_retry(Engine *engine, Request *r) {
     Call *call = &engine->call;
     r->command = lookup_command(r->argv, r->argc);
     locate_first_key(call->slots, r);
-    if (needs_slow_path(engine, r) || engine->costs.ns) return DECLINED;
+    if (needs_slow_path(engine, r)) return DECLINED;
+    uint64_t start_ticks = engine->costs.ns ? ticks_now() : 0;
+    size_t reply_start = call->out->size;
     call->may_block = call->is_retry = 1;
     begin_atomic(engine);
     int status = execute_nested(engine, r, NULL);
+    if (engine->costs.ns && status == DONE) count_nested_slot_cost(engine, r, start_ticks, reply_start);
     end_atomic(engine);
     call->is_retry = 0;
     return status;
@@ -168,7 +195,7 @@ void relocate_keys(const Engine *engine, const Table **tables, Request *requests
 
 /* Execute a client's request, evicting first if needed. Return the handler's result. */
 static inline int execute_top_level(Engine *engine, Request *r, const char *chunk) {
-    if (!(r->command->handler || can_call_directly(engine, r)) || !check_admission(engine, r)) return DECLINED;
+    if (!(has_native_handler(engine, r) || can_call_directly(engine, r)) || !check_admission(engine, r)) return DECLINED;
     if (!make_room(engine)) return r->command->handler ? decline(r->command, COMMAND_DECLINED_FOR_MEMORY) : DECLINED;
     if (r->command->flags & CMD_WRITE) {
         /* If the memory for a large request is refused, Python can still report that. */
@@ -213,7 +240,7 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
     engine->last_cost.ticks = end_ticks - *start_ticks;
     if (engine->last_cost.ticks >= engine->log_threshold.ticks) engine->must_log = engine->must_return = 1;
     count_calls(engine, command, index - from, engine->last_cost.ticks);
-    if (engine->costs.ns && batch->requests[from].table)
+    if (engine->costs.ns)
         count_slot_cost(engine, &batch->requests[from], engine->last_cost, engine->propagated_bytes - stream_start);
     *start_ticks = end_ticks;
     return index + engine->is_blocked;
@@ -237,7 +264,9 @@ static inline int execute_step(Engine *engine, int from, const char *chunk, uint
     engine->reveals = r->command->reveals;
     int index = execute_timing_group(engine, from, chunk, start_ticks);
     label_output(engine, reply_start, engine->reveals);
-    return index;
+    if (index > from || !refuse_directly(engine, r)) return index;
+    *start_ticks = ticks_now();
+    return from + 1;
 }
 
 int execute_batch(Engine *engine, int from, const char *chunk) {

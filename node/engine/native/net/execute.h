@@ -25,9 +25,14 @@ static inline void label_output(Engine *engine, size_t start, int reveals) {
 /* Return whether the state of the node and the client lets a request be executed or queued without Python's checks. */
 int is_admitted(const Engine *engine, const Request *request);
 
+/* Return whether a request's command has a native handler that may be used now. */
+static inline int has_native_handler(const Engine *engine, const Request *request) {
+    return request->command->handler && !(request->command->traits & engine->python_traits);
+}
+
 /* Return whether a request must go to the executor in Python without being tried here. */
 static inline int needs_slow_path(const Engine *engine, const Request *request) {
-    return !(request->command->handler || can_call_directly(engine, request)) || !is_admitted(engine, request);
+    return !(has_native_handler(engine, request) || can_call_directly(engine, request)) || !is_admitted(engine, request);
 }
 
 /* Execute a request that is part of another: a queued command or a script's. It must not need the slow path. Return
@@ -42,6 +47,10 @@ void relocate_keys(const Engine *engine, const Table **tables, Request *requests
 
 /* Add `calls` calls that took `ticks` in total to a command's statistics. */
 void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks);
+
+/* Add a request of a transaction, or the retry of a blocked one, to the statistics of its slot, which must be on. It began
+ * at `start_ticks`, and its reply at offset `reply_start`. */
+void count_nested_slot_cost(Engine *engine, const Request *request, uint64_t start_ticks, size_t reply_start);
 
 /* Effects (net/effects.c) ----------------------------------------------------------------------------------------------- */
 
@@ -60,6 +69,9 @@ void deliver_event(Engine *engine, const KeyEvent *event);
 
 /* Delete `call.expired_key`, which a handler found while executing `request`. Return false if Python must do that. */
 int delete_expired_key(Engine *engine, const Request *request);
+
+/* Delete `key`, which has expired, as active expiry does. Return false if Python must do that. */
+int expire_key(Engine *engine, const Slice *key);
 
 /* Evict keys until the heap is within its limit or the time budget is used up. Return false if Python must evict instead. */
 int evict_keys(Engine *engine);

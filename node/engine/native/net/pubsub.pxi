@@ -1,7 +1,8 @@
-# Fast paths for PUBLISH, SPUBLISH, SUBSCRIBE, UNSUBSCRIBE and keyspace notifications. node/clients/pubsub.py and
+# Fast paths for publishing, subscribing, unsubscribing and keyspace notifications. node/clients/pubsub.py and
 # node/clients/notifications.py define the behaviour and keep the state.
 
 cdef enum:
+    CACHED_EVENTS = 61
     NATIVE_PATTERN_MAX = 256  # `glob_match` can take quadratic time, so Python matches longer patterns
 
 
@@ -10,10 +11,15 @@ cdef class NativePubSub:
     """Encodes and delivers messages to the subscribers that `PubSub` lists."""
 
     cdef Dispatcher dispatcher
-    cdef object registry, notifier, channel_kind
+    cdef object registry, notifier
+    cdef dict kinds  # each SubscriptionKind, by its prefix
     cdef dict channels, patterns, shard_channels, event_classes
     cdef str module_class
+    cdef const char *cached_events[CACHED_EVENTS]  # by a hash of their address
+    cdef list cached_classes  # the class of each of those
     cdef list cluster_nodes  # None outside cluster mode
+    cdef list outgoing  # the (channel, message) pairs that have yet to be sent to the other nodes
+    cdef bint is_outgoing_sharded
     cdef Buffer message  # the encoded message that is being delivered
     cdef Buffer channel  # the channel of the notification that is being published
     cdef object buffering_client  # the client whose own messages `end_buffering` will send, or None
@@ -23,7 +29,10 @@ cdef class NativePubSub:
         from hashslot.node.clients.notifications import EVENT_CLASSES, MODULE_CLASS
         from hashslot.node.engine.client import SubscriptionKind
         self.dispatcher, self.registry, self.notifier = dispatcher, node.pubsub, node.notifications
-        self.event_classes, self.module_class, self.channel_kind = EVENT_CLASSES, MODULE_CLASS, SubscriptionKind.CHANNEL
+        self.event_classes, self.module_class = EVENT_CLASSES, MODULE_CLASS
+        self.cached_classes = [""] * CACHED_EVENTS
+        self.outgoing = []
+        self.kinds = {kind.value: kind for kind in SubscriptionKind}
         self.channels, self.patterns = node.pubsub.channels, node.pubsub.patterns
         self.shard_channels = node.pubsub.shard_channels
         self.cluster_nodes = None if node.cluster is None else node.cluster.gossip.members.all_members
@@ -36,10 +45,6 @@ cdef class NativePubSub:
         """Return whether any client is subscribed to a channel or pattern."""
         return len(self.channels) > 0 or len(self.patterns) > 0
 
-    cdef bint needs_python_for_events(self) except -1:
-        """Return whether notifications are enabled that only the Python handlers report."""
-        return self.dispatcher.context.notifies_stores or self.dispatcher.context.notifies_fields
-
     # Delivering messages ---------------------------------------------------------------------------------------------------
 
     cdef int64_t publish(self, const Slice *channel, const Slice *text, bint sharded, int reveals) except -1:
@@ -51,6 +56,8 @@ cdef class NativePubSub:
         subscribers = table.get(channel.data[: channel.size]) if table else None
         if subscribers is not None:
             self.encode(b"*3\r\n$8\r\nsmessage\r\n" if sharded else b"*3\r\n$7\r\nmessage\r\n", NULL, channel, text)
+            if sharded and self.dispatcher.engine.costs.ns != NULL:
+                self.dispatcher.engine.costs.sent[key_hash_slot(channel.data, channel.size)] += self.message.size * len(subscribers)
             count += self.send(subscribers, reveals)
         if sharded or not self.patterns:
             return count
@@ -61,10 +68,33 @@ cdef class NativePubSub:
                 count += self.send(subscribers, reveals)
         return count
 
+    cdef void forward(self, const Slice *channel, const Slice *text, bint sharded, bint is_atomic) noexcept:
+        """Pass a message to `Broadcaster`. Unless it `is_atomic`, it waits with others until `flush_outgoing`."""
+        if is_atomic or sharded != self.is_outgoing_sharded:
+            self.flush_outgoing()
+        try:
+            message = channel.data[: channel.size], text.data[: text.size]
+            if is_atomic:
+                self.dispatcher.node.broadcaster.broadcast(message[0], message[1], sharded, is_atomic=True)
+            else:
+                self.outgoing.append(message)
+                self.is_outgoing_sharded = sharded
+        except Exception:
+            log.exception("Internal error while forwarding a pub/sub message")
+
+    cdef void flush_outgoing(self) noexcept:
+        """Send the collected messages to the other nodes."""
+        if self.outgoing:
+            try:
+                messages, self.outgoing = self.outgoing, []
+                self.dispatcher.node.broadcaster.broadcast_all(messages, self.is_outgoing_sharded)
+            except Exception:
+                log.exception("Internal error while forwarding pub/sub messages")
+
     cdef bint matches(self, bytes pattern, const Slice *channel) except -1:
         """Return whether `channel` matches the subscribed `pattern`."""
         if len(pattern) > NATIVE_PATTERN_MAX:
-            return self.registry.matchers[pattern](channel.data[: channel.size])
+            return self.registry.get_matcher(pattern)(channel.data[: channel.size])
         return glob_match(pattern, len(pattern), channel.data, channel.size)
 
     cdef int encode(self, const char *head, const Slice *pattern, const Slice *channel, const Slice *text) except -1:
@@ -102,7 +132,7 @@ cdef class NativePubSub:
         """Publish the keyspace and keyevent notifications of `event`, like `KeyspaceNotifier.on_key_changed`."""
         notifier = self.notifier
         cdef frozenset classes = notifier.classes
-        if not classes or self.event_classes.get(event.name.decode(), self.module_class) not in classes:
+        if not classes or self.get_class(event.name) not in classes:
             return 0
         cdef Slice name = Slice(event.name, strlen(event.name))
         if notifier.publishes_keyspace:
@@ -110,6 +140,14 @@ cdef class NativePubSub:
         if notifier.publishes_keyevent:
             self.publish_notification(b"__keyevent@", &name, &event.key)
         return 0
+
+    cdef str get_class(self, const char *event):
+        """Return the class letter of `event`, a string literal."""
+        cdef size_t index = <size_t>event % CACHED_EVENTS
+        if self.cached_events[index] != event:
+            self.cached_classes[index] = self.event_classes.get(event.decode(), self.module_class)
+            self.cached_events[index] = event
+        return self.cached_classes[index]
 
     cdef int publish_notification(self, const char *prefix, const Slice *subject, const Slice *text) except -1:
         """Publish `text` on the channel made of the 11 bytes of `prefix`, the database's number, "__:" and `subject`."""
@@ -153,17 +191,25 @@ cdef class NativePubSub:
 
     # Subscriptions ---------------------------------------------------------------------------------------------------------
 
-    cdef int change_subscriptions(self, NativeTransport link, const Request *r, change, const char *kind) except -1:
-        """Call `change`, a method of `PubSub`, for each channel of the request `r`, and confirm each with `kind`."""
-        cdef int i
+    cdef int change_subscriptions(self, NativeTransport link, const Request *r, change, size_t verb_size) except -1:
+        """Call `change`, a method of `PubSub`, for each name in the request `r`, and confirm each.
+
+        The command's name is the prefix of a `SubscriptionKind`, and then `verb_size` more bytes.
+        """
+        cdef char[16] text
+        cdef Slice command = Slice(&text[0], r.argv[0].size)
+        cdef size_t i
+        for i in range(command.size):
+            text[i] = r.argv[0].data[i] | 32
+        kind = self.kinds[text[: command.size - verb_size]]
         for i in range(1, r.argc):
-            self.confirm(kind, &r.argv[i], change(link.client, self.channel_kind, r.argv[i].data[: r.argv[i].size]))
+            self.confirm(&command, &r.argv[i], change(link.client, kind, r.argv[i].data[: r.argv[i].size]))
         return self.dispatcher.service.reload_client(link)
 
-    cdef int confirm(self, const char *kind, const Slice *name, int64_t count) except -1:
-        """Reply with the confirmation of one subscription or its end. `kind` is its encoded first element."""
+    cdef int confirm(self, const Slice *command, const Slice *name, int64_t count) except -1:
+        """Reply with the confirmation of one subscription or its end. `command` is the command's lower-case name."""
         cdef Call *call = &self.dispatcher.engine.call
-        if not reply_raw(call, b">3\r\n" if call.resp == 3 else b"*3\r\n", 4) or not reply_raw(call, kind, strlen(kind)):
+        if not reply_raw(call, b">3\r\n" if call.resp == 3 else b"*3\r\n", 4) or not reply_slice(call, command):
             raise MemoryError
         if not reply_slice(call, name) or not reply_integer(call, count):
             raise MemoryError
@@ -184,11 +230,7 @@ cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
         call.rewritten_count = 1
     elif len(dispatcher.pubsub.cluster_nodes) > 1:
         dispatcher.service.needs_event_loop = True
-        try:
-            channel, message = r.argv[1].data[: r.argv[1].size], r.argv[2].data[: r.argv[2].size]
-            dispatcher.node.broadcaster.broadcast(channel, message, sharded, is_atomic=is_atomic)
-        except Exception:
-            log.exception("Internal error while forwarding a pub/sub message")
+        dispatcher.pubsub.forward(&r.argv[1], &r.argv[2], sharded, is_atomic)
     return reply_integer(call, count)
 
 
@@ -201,25 +243,27 @@ cdef int spublish_command(Call *call, Request *r) noexcept:
 
 
 cdef int subscribe_command(Call *call, Request *r) noexcept:
-    """Fast path for SUBSCRIBE. Declines if a subscriber takes writes off the fast path."""
+    """Fast path for SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE."""
     cdef NativePubSub pubsub = get_dispatcher(call).pubsub
-    if pubsub.needs_python_for_events():
-        return DECLINED
-    pubsub.change_subscriptions(get_link(call), r, pubsub.registry.add_subscription, b"$9\r\nsubscribe\r\n")
+    pubsub.change_subscriptions(get_link(call), r, pubsub.registry.add_subscription, len(b"subscribe"))
     (<Engine *>call).must_return = True  # from now on its requests need `begin_buffering`
     return DONE
 
 
 cdef int unsubscribe_command(Call *call, Request *r) noexcept:
-    """Fast path for UNSUBSCRIBE of named channels by a subscribed client."""
+    """Fast path for UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE of named subscriptions by a subscribed client."""
     if r.argc == 1 or (<object>call.client).subscriptions is None:
         return DECLINED
     cdef NativePubSub pubsub = get_dispatcher(call).pubsub
-    pubsub.change_subscriptions(get_link(call), r, pubsub.registry.remove_subscription, b"$11\r\nunsubscribe\r\n")
+    pubsub.change_subscriptions(get_link(call), r, pubsub.registry.remove_subscription, len(b"unsubscribe"))
     return DONE
 
 
 register_handler(b"PUBLISH", publish_command)
 register_handler(b"SPUBLISH", spublish_command)
 register_handler(b"SUBSCRIBE", subscribe_command)
+register_handler(b"PSUBSCRIBE", subscribe_command)
+register_handler(b"SSUBSCRIBE", subscribe_command)
 register_handler(b"UNSUBSCRIBE", unsubscribe_command)
+register_handler(b"PUNSUBSCRIBE", unsubscribe_command)
+register_handler(b"SUNSUBSCRIBE", unsubscribe_command)

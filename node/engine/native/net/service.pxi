@@ -47,6 +47,7 @@ cdef class NativeService:
     cdef int64_t measured_flag  # SlowPathFlags.MEASURED
     cdef int64_t exporting_flag  # SlowPathFlags.EXPORTING
     cdef object slot_counters  # the CLUSTER SLOT-STATS arrays that the engine adds to
+    cdef uint64_t *slot_ns  # the first of them
     cdef int64_t only_database  # the only database with keys, where native eviction is allowed; -1 if there are several
     cdef int evict_policy
     cdef bint is_recording  # whether requests are added to `recent_requests`
@@ -104,6 +105,7 @@ cdef class NativeService:
         load_command_metadata(node.commands)
         node.memory.attach_native(self)
         node.command_log.attach_native(self)
+        node.expiry.attach_native(self.delete_expired)
         node.fault_injection.clock.attach_native(self)
         node.users.enable_native_grants(FastPathAcl)
 
@@ -206,7 +208,7 @@ cdef class NativeService:
         self.feed.refresh()
         self.engine.call.propagates = self.feed.propagates
         self.engine.call.defers_module_writes = self.feed.must_check_modules()
-        self.engine.reads_allowed = self.fast_path_allowed and not self.context.notifies_misses
+        self.engine.reads_allowed = self.fast_path_allowed
         if flags & self.out_of_memory_flag and self.node.memory.is_eviction_due:
             self.engine.reads_allowed = False
         self.reload_observers()
@@ -226,13 +228,15 @@ cdef class NativeService:
     cdef bint attach_slot_stats(self) except -1:
         """Point the engine at the CLUSTER SLOT-STATS counters. Return False if anything else also measures requests."""
         cdef SlotCosts *costs = &self.engine.costs
-        self.slot_counters = self.node.slot_stats.counters
-        if self.slot_counters is None:
+        counters = self.node.slot_stats.counters
+        if counters is None:
             return False
-        ns, received, sent = self.slot_counters
-        costs.ns = <uint64_t *><size_t>ns.buffer_info()[0]
-        costs.received = <uint64_t *><size_t>received.buffer_info()[0]
-        costs.sent = <uint64_t *><size_t>sent.buffer_info()[0]
+        if counters is not self.slot_counters:
+            self.slot_counters = ns, received, sent = counters
+            self.slot_ns = <uint64_t *><size_t>ns.buffer_info()[0]
+            costs.received = <uint64_t *><size_t>received.buffer_info()[0]
+            costs.sent = <uint64_t *><size_t>sent.buffer_info()[0]
+        costs.ns = self.slot_ns
         costs.replica_count = self.node.replication.replica_count
         return True
 
@@ -250,9 +254,10 @@ cdef class NativeService:
         return 0
 
     cdef int flush_to_python(self, bint with_counters=True) except -1:
-        """Pass the pending writes, counters and invalidations to Python. Call this before Python code runs."""
+        """Pass the pending writes, messages, counters and invalidations to Python. Call this before Python code runs."""
         copy_borrowed_values()
         self.feed.flush_to_python(self.engine)
+        self.dispatcher.pubsub.flush_outgoing()
         if self.engine.tracking.changed.size:
             self.flush_invalidations()
         return self.counters.flush_to_python(self.engine) if with_counters else self.counters.flush_changes(self.engine)
@@ -379,6 +384,25 @@ cdef class NativeService:
         self.database = None
         return succeeded
 
+    def delete_expired(self, database, list keys):
+        """Delete the expired `keys` of `database` between requests. Return those that Python must delete."""
+        cdef Engine *engine = self.engine
+        cdef Slice text
+        cdef list rest = []
+        self.flush_to_python()
+        self.refresh()
+        self.select_database(database)
+        if engine.may_expire and not engine.tracking.active:
+            self.feed.database = database
+            for key in keys:
+                text = Slice(PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+                if not expire_key(engine, &text):
+                    rest.append(key)
+            keys, engine.has_propagated = rest, False
+        self.flush_to_python()
+        self.database = None
+        return keys
+
     def set_log_thresholds(
         self, int64_t slow_ns, int64_t request_bytes, int64_t reply_bytes, bint tracks_latency, int timing_group
     ):
@@ -499,7 +523,7 @@ cdef class NativeService:
         engine.call.resp, engine.call.out, engine.call.propagates = 2, replies, False
         engine.has_transaction = engine.may_expire = False
         engine.labels = NULL
-        engine.reads_allowed = not self.context.notifies_misses
+        engine.reads_allowed = True
         self.load_client_flags(0)
         engine.excluded_traits |= NEEDS_CONNECTION
         return 0
@@ -510,7 +534,7 @@ cdef class NativeService:
         engine.readonly, engine.is_queueing = flags & self.readonly_flag != 0, flags & self.queueing_flag != 0
         engine.is_tracked = flags & self.tracked_flag != 0
         engine.receives_pushes = flags & (self.tracked_flag | self.subscribed_flag) != 0
-        engine.excluded_traits = IS_METERED_IN_PYTHON if engine.costs.ns != NULL else 0
+        engine.excluded_traits = 0
         if engine.receives_pushes:
             engine.excluded_traits |= IS_BLOCKING
             if flags & self.subscribed_flag and engine.call.resp == 2:
@@ -524,8 +548,18 @@ cdef class NativeService:
         return self.reload_observers()
 
     cdef inline int reload_observers(self) except -1:
-        """Reload whether anything observes changes to keys."""
-        self.engine.call.is_observed = len(self.observers) > 0
+        """Reload whether anything observes changes to keys, and which of the rarer notifications have a subscriber."""
+        cdef Engine *engine = self.engine
+        engine.call.is_observed = len(self.observers) > 0
+        engine.notifies_stores = engine.call.notifies_misses = False
+        engine.python_traits = 0
+        if engine.call.is_observed and self.dispatcher.pubsub.has_subscribers():
+            engine.notifies_stores, engine.call.notifies_misses = self.context.notifies_stores, self.context.notifies_misses
+            engine.python_traits = (
+                REPORTS_STORES_IN_PYTHON * engine.notifies_stores
+                | REPORTS_MISSES_IN_PYTHON * engine.call.notifies_misses
+                | (REPORTS_FIELDS_IN_PYTHON if self.context.notifies_fields else 0)
+            )
         return 0
 
     cdef inline void provide_output_buffer(self, NativeTransport link) noexcept:
@@ -650,8 +684,9 @@ cdef class NativeService:
             self.record_replies(link, reply_start)
         if last != NULL and link.last_command != last:
             link.last_command = last
-            Py_INCREF(<object>last.last_request)
-            attr_set(link.client, &CLIENT_CLASS, CLIENT_LAST_REQUEST, <object>last.last_request)
+            last_request = () if last.last_request == NULL else <object>last.last_request
+            Py_INCREF(last_request)
+            attr_set(link.client, &CLIENT_CLASS, CLIENT_LAST_REQUEST, last_request)
         return index
 
     cdef inline int record_writes(self) except -1:

@@ -43,20 +43,32 @@ int run_transaction(Engine *engine, Request *requests, int count, const char *ch
     if (engine->labels) engine->reveals = get_transaction_label(requests, count);
     if (engine->has_transaction && engine->hooks.end_transaction(engine)) return reply_null_array(call);
     reply_array(call, count);
+    size_t header_size = call->out->size - reply_start, stream_start = engine->propagated_bytes;
+    ptrdiff_t slot = -1;
     call->may_block = 0;
     begin_atomic(engine);
     for (int i = 0; i < count && status != SUSPENDED; i++) {
         Request *r = &requests[i];
         size_t reply_size = call->out->size - reply_start;
+        uint64_t start_ticks = engine->costs.ns ? ticks_now() : 0;
         status = reply_size > FREE_REPLY_BYTES || needs_slow_path(engine, r) ? DECLINED : execute_nested(engine, r, chunk);
         transaction_reply_size = reply_size;
         if (status == DECLINED) status = engine->hooks.run_queued_in_python(engine, r);
         if (status == DECLINED) engine->has_lost_reply = engine->must_return = 1;
         if (engine->has_lost_reply) call->out->size = reply_start;
+        if (engine->costs.ns && r->table && call->slots->tables == tables) {
+            slot = r->table - tables;
+            count_nested_slot_cost(engine, r, start_ticks, reply_start + reply_size);
+        }
         if (status == SUSPENDED) engine->hooks.postpone_transaction(engine, reply_start, r + 1, count - i - 1);
         relocate_keys(engine, &tables, r + 1, count - i - 1);
     }
     end_atomic(engine);
+    if (slot >= 0 && engine->costs.ns) { /* like `RequestMetering.record_transaction` */
+        size_t replicated = (engine->propagated_bytes - stream_start) * engine->costs.replica_count;
+        engine->costs.received[slot] += MULTI_AND_EXEC_BYTES;
+        engine->costs.sent[slot] += strlen("+OK\r\n") + (size_t)count * strlen("+QUEUED\r\n") + header_size + replicated;
+    }
     call->may_block = may_block;
     return status == SUSPENDED ? SUSPENDED : DONE;
 }

@@ -94,8 +94,12 @@ class ScriptPlayer:
         return self._collect_output()
 
     def listener(self, number: int, data: list[bytes]) -> object:
-        """Attach a subscriber to all keyspace notifications."""
-        self._send("listener", [b"CONFIG", b"SET", b"notify-keyspace-events", b"AKE"], [b"PSUBSCRIBE", b"*"])
+        """Attach a subscriber to all keyspace notifications: those of class A, and the others too if `number` is 1."""
+        self._send(
+            "listener",
+            [b"CONFIG", b"SET", b"notify-keyspace-events", b"AKEnocm" if number else b"AKE"],
+            [b"PSUBSCRIBE", b"*"],
+        )
         return self._collect_output()
 
     def send(self, number: int, data: list[bytes]) -> object:

@@ -89,8 +89,14 @@ PUSH_MESSAGES = {
         "a: CONFIG SET notify-keyspace-events KEA; PSUBSCRIBE __key*\nc: BLPOP l 0\nb: SET k 1 PX 5; RPUSH l x\n+9\n"
         "b: GET k; MULTI; RPUSH l y; SORT l ALPHA STORE m; DEL l m; EXEC",
     ),
-    "notifications that only Python reports": ("config|set subscribe set", "a: CONFIG SET notify-keyspace-events En; "
-        "SUBSCRIBE __keyevent@0__:new\nb: SET k 1"),
+    "new, overwritten and missing keys": ("config|set rename", "a: CONFIG SET notify-keyspace-events EAnocm; "
+        "PSUBSCRIBE __key*\nb: SET k 1; SET k 2; RPUSH l x y; MSET l 1 j 1 j 2; GET none; MGET k none; SET e 1 PX 1\n+2\n"
+        "b: INCR e; RPUSH s x; LMOVE s d LEFT LEFT; RENAME d k; MULTI; SET m 1; TTL none; EXEC"),
+    "notifications of fields": ("config|set hset", "a: CONFIG SET notify-keyspace-events KAS; PSUBSCRIBE __*\n"
+        "b: SET k 1; HSET h f 1; HGET h f; DEL h"),
+    "patterns and shard channels": ("", "a: pSubscribe c* d; SSUBSCRIBE s\nb: PUBLISH c1 x; SPUBLISH s y\n"
+        "a: PUNSUBSCRIBE d; sunsubscribe s; PUNSUBSCRIBE c*; GET k"),
+    "refused requests": ("", "a: SET k 1; GET; NOSUCH a b; EVALSHA 0000 0; GET k"),
     "tracking": ("client|tracking", "a: HELLO 3; CLIENT TRACKING ON; MGET k j\nb: MSET k 1 i 2\nb: SET k 2\n"
         "a: SET j 1; GET k; MULTI; SET k 3; GET k; EXEC\nb: DEL k"),
     "tracking by two clients": ("client|tracking", "a: HELLO 3; CLIENT TRACKING ON NOLOOP; GET k\n"

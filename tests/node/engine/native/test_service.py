@@ -144,17 +144,21 @@ def test_monitors_see_every_request(served: ServedNode) -> None:
 
 def test_slot_stats_are_the_same_on_both_engines() -> None:
     asked = ("SET {k}1 v", "GET {k}1", "get {k}2", "HSET {k}h f v", "HGETALL {k}h", "GETRANGE {k}1 0 0", "PING")
+    asked += ("MULTI", "INCR {k}n", "PING", "LPOP {k}1", "OBJECT ENCODING {k}h", "EXEC", "SPUBLISH {k} text", "RPUSH {k}l x")
+    asked += ("EVAL return(redis.call('incr',KEYS[1])) 1 {k}n", "EVAL return(redis.call('incr','other')) 1 {k}n")
     found = []
     for is_native in (True, False):
         served = ServedNode(native=is_native, clustered=True, settings={"cluster-slot-stats-enabled": "yes"})
-        wire = served.connect()
-        for _ in range(2):
-            answer = wire.execute(*asked)
+        wire, worker, subscriber = served.connect(), served.connect(), served.connect()
+        subscriber.execute("SSUBSCRIBE {k}")
+        for chunks in ([asked], [[request] for request in asked]):
+            worker.execute("BLPOP {k}l 0")
+            answer = b"".join(wire.execute(*chunk) for chunk in chunks)
         metrics = served.node.slot_stats.get_metrics([key_slot(b"k")])
         assert metrics.pop(b"cpu-usec") >= [0] and len(answer) > 50
         found.append(metrics)
         with patch.object(Connection, "serve", autospec=True, side_effect=Connection.serve) as in_python:
-            wire.execute("SET {k}1 v")
+            wire.execute(*asked)
             assert in_python.call_count == 0
     assert found[0] == found[1]
 
@@ -595,3 +599,21 @@ def test_native_module_writes_reach_no_replica_that_lacks_modules(write: str) ->
     side.replicas[client.id].phase = ReplicaPhase.ONLINE
     wire.execute(write)
     assert not side.replicas and command.native_calls == 1
+
+
+def test_active_expiry_deletes_propagates_and_notifies_as_on_the_python_engine() -> None:
+    found = []
+    for is_native in (True, False):
+        served = ServedNode(native=is_native)
+        wire, subscriber, node = served.connect(), served.connect(), served.node
+        wire.execute(
+            "SET a 1 PX 5", "RPUSH big " + "x " * 2000, "PEXPIRE big 5", "HSET h f v", "PEXPIRE h 5", "SET kept 1 PX 99"
+        )
+        subscriber.execute("CONFIG SET notify-keyspace-events Ex", "SUBSCRIBE __keyevent@0__:expired")
+        node.replication.open_backlog()
+        served.now_ms += 10
+        node.set_time(served.now_ms)
+        assert node.expiry.expire_keys(100) == node.stats.expired_keys == node.stats.expired_keys_active == 3
+        served.run_pending()
+        found.append((sorted(subscriber.take().split(b"*3")), node.replication.offset, wire.execute("KEYS *")))
+    assert found[0] == found[1] and len(found[0][0]) == 4
