@@ -216,7 +216,7 @@ cdef int find_notification_traits(declared) except -1:
             traits |= REPORTS_STORES_IN_PYTHON
         if group == "hash":
             traits |= REPORTS_FIELDS_IN_PYTHON
-    if name.startswith(("object|", "memory|", "sort")):  # they look up keys silently, or keys that the request does not name
+    if name.startswith(("memory|", "object|", "sort", "xread")):  # they look up keys silently, twice, or by pattern
         traits |= REPORTS_MISSES_IN_PYTHON
     return traits
 

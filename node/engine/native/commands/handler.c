@@ -59,11 +59,6 @@ static inline int has_expired(Call *call, uint64_t bucket, const Slice *key) {
 
 const char KEY_MISS[] = "keymiss";
 
-static inline void count_miss(Call *call, const Slice *key) {
-    call->misses++;
-    if (call->notifies_misses) record_key_event(call, key, KEY_MISS);
-}
-
 int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writes, uint64_t **bucket) {
     uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
     if (found) {
@@ -76,18 +71,14 @@ int find_key(Call *call, Table *table, uint64_t hash, const Slice *key, int writ
         if (call->slots->clock && !call->slots->touch_on_write)
             entry_set_clock(bucket_entry(*found), next_access_clock(call->slots, entry_clock(bucket_entry(*found))));
     }
-    if (!writes) {
-        if (found) call->hits++;
-        else count_miss(call, key);
-    }
+    if (!writes) count_lookup(call, key, found != NULL);
     return 1;
 }
 
 int peek_key(Call *call, Table *table, uint64_t hash, const Slice *key, uint64_t **bucket) {
     uint64_t *found = *bucket = table_find(table, hash, key->data, key->size);
     if (found && has_expired(call, *found, key)) return 0;
-    if (found) call->hits++;
-    else count_miss(call, key);
+    count_lookup(call, key, found != NULL);
     return 1;
 }
 

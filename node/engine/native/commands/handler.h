@@ -117,7 +117,7 @@ typedef struct {
     int may_block;        /* false inside MULTI and scripts */
     int is_retry;         /* whether this is the retry of a blocked client's request */
     int is_observed;      /* whether anything needs the events of key_modified */
-    int notifies_misses;  /* whether a lookup that counts a miss also reports KEY_MISS */
+    int notifies_misses;  /* whether count_lookup reports KEY_MISS */
     int has_hidden_slots; /* whether `slots` holds keys that clients must not see (`Database.hidden`) */
     /* Whether a write of a module type, array or vector set must be declined, so that Python checks that the replicas
      * support it (`PrimarySide.accepts_module_commands`). */
@@ -226,7 +226,7 @@ typedef struct {
     const char *name;
 } KeyEvent;
 
-/* The name of the event that find_key reports for a miss. Only keyspace notifications get it. */
+/* The name of the event that count_lookup reports for a miss. Only keyspace notifications get it. */
 extern __attribute__((visibility("hidden"))) const char KEY_MISS[];
 
 /* The slow part of notify_key_event. */
@@ -237,6 +237,12 @@ void record_key_event(Call *call, const Slice *key, const char *name);
  * and `name` must be a string literal. Handlers never report "new", "overwritten", "keymiss" or field-level events. */
 static inline void notify_key_event(Call *call, const Slice *key, const char *name) {
     if (call->is_observed) record_key_event(call, key, name);
+}
+
+/* Count a keyspace hit or miss, like `Context.read`. find_key does that for a read. `key` must point into the request. */
+static inline void count_lookup(Call *call, const Slice *key, int is_found) {
+    ++*(is_found ? &call->hits : &call->misses);
+    if (!is_found && call->notifies_misses) record_key_event(call, key, KEY_MISS);
 }
 
 /* Count one change and report its event, like `Context.modified`. */

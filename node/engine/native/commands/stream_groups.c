@@ -43,7 +43,7 @@ int group_open(const Stream *stream, const Slice *name, StreamGroup *group) {
 
 int open_stream_and_group(Call *call, Request *r, Stream *stream, StreamGroup *group) {
     if (!stream_open(call, r, 1, 1, stream)) return 0;
-    ++*(stream->bucket ? &call->hits : &call->misses);
+    count_lookup(call, &r->argv[1], stream->bucket != NULL);
     return group_open(stream, r->argv + 2, group);
 }
 

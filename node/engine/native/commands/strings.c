@@ -57,7 +57,7 @@ static int mget_command(Call *call, Request *r) {
 static int reply_old_string(Call *call, const KeyRef *key) {
     char digits[INT64_DIGITS];
     Slice text;
-    ++*(key->entry ? &call->hits : &call->misses);
+    count_lookup(call, key->name, key->entry != NULL);
     return key->entry ? get_string(key->entry, digits, &text) && reply_slice(call, &text) : reply_nil(call);
 }
 
