@@ -87,8 +87,9 @@ def test_hashes(cluster: Any) -> None:
 
 def test_expiry(cluster: Any) -> None:
     (name,) = keys_of(cluster, "expiry", 1)
+    cluster.set(name, "short", px=60_000)
+    assert 50_000 < cluster.pttl(name) <= 60_000
     cluster.set(name, "short", px=60)
-    assert 0 < cluster.pttl(name) <= 60
     until(lambda: cluster.get(name) is None, "expired", 5)
     cluster.set(name, "long", ex=3600)
     assert 3590 < cluster.ttl(name) <= 3600
