@@ -42,6 +42,7 @@ BYTES_PER_SLICE, _FIRST_BYTES = 16 * 1024, 1024
 
 The first slice is smaller: its keys are parsed in Python, because the kind of sync is not known yet.
 """
+_BUSY = int(SlowPathFlags.BUSY)
 _EXTRA_ACKS = 10
 _READ_AHEAD_MAX = 16 << 20
 _READ_AHEAD_CHUNK = 64 << 10
@@ -191,6 +192,9 @@ class ReplicaSide:
             return False
         self._last_io_ms = self._node.io.monotonic_ms()
         self._node.stats.net_repl_input_bytes += len(data)
+        if not self._unprocessed and self.is_connected and not self.is_paused:  # The usual case skips the session.
+            self._buffer_commands(data)
+            return self._apply_commands()
         if self.may_read_ahead and self._unprocessed and len(self._unprocessed[-1]) < _READ_AHEAD_CHUNK:
             self._unprocessed[-1] += data
         else:
@@ -247,7 +251,7 @@ class ReplicaSide:
         if self.client is not None:
             self.client.send = _discard_output
             self._send = None
-            if not self._node.flags.mask & SlowPathFlags.BUSY:
+            if not self._node.flags.mask & _BUSY:
                 self._drain()  # Data that was received must not be lost with the connection.
         if self.is_connected:
             self._down_since_ms = self._node.io.monotonic_ms()
@@ -265,7 +269,7 @@ class ReplicaSide:
         It must while a script is busy, CLIENT PAUSE is active, or too much AOF data is waiting for the disk.
         """
         paused, recorder = self.client is not None and self._node.pause.pauses_replication, self._replication.recorder
-        return paused or bool(self._node.flags.mask & SlowPathFlags.BUSY) or (recorder is not None and recorder.is_full)
+        return paused or bool(self._node.flags.mask & _BUSY) or (recorder is not None and recorder.is_full)
 
     def drain_before_promotion(self) -> None:
         """Apply everything that has arrived from the primary, including bytes that are still unread in the socket."""
@@ -334,8 +338,7 @@ class ReplicaSide:
                 if self._send is not None:
                     self._send(data)
             case sync_session.StreamData(data):
-                self._extra_acks_left = 0
-                self._parser.feed(data)
+                self._buffer_commands(data)
             case sync_session.PayloadRecords(records, read, size):
                 self._sync_read, self._sync_size = read, size
                 self._load_records(records)
@@ -512,6 +515,11 @@ class ReplicaSide:
 
     # The stream ---------------------------------------------------------------------------------------------------
 
+    def _buffer_commands(self, data: bytes) -> None:
+        """Add `data`, a part of the replication stream, to the commands that have yet to be applied."""
+        self._extra_acks_left = 0
+        self._parser.feed(data)
+
     def _apply_commands(self) -> bool:
         """Execute a bounded batch of the commands buffered from the primary. Return True if more may remain.
 
@@ -530,6 +538,8 @@ class ReplicaSide:
                         replication.forward(raw)
                     if len(raw) >= BYTES_PER_SLICE:
                         return True
+                    if not parser.buffered_bytes:
+                        return False
                 if (request := parser.next_request()) is None:
                     return False
                 args, raw = request
