@@ -51,8 +51,7 @@ class FieldExpiryQueue:
     @property
     def next_ms(self) -> int | None:
         """The time of the earliest check, or None if the queue is empty."""
-        heap = self._get_earliest_heap()
-        return heap[0][0] if heap else None
+        return self._get_earliest_heap()[0][0] if self._reviewed or self._unreviewed else None
 
     def pop_due(self, now_ms: int) -> Check | None:
         """Remove and return the earliest check if it is due by `now_ms`, otherwise return None."""

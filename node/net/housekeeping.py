@@ -18,6 +18,8 @@ BUSY_MS = 2000
 """A node counts as quiet after it has not been busy for this long. By then its AOF is fsynced."""
 LIGHT_BYTES_PER_MS = 80
 """Up to this much traffic on the fast path leaves a node quiet. The periodic work would cost more than those requests."""
+MODERATE_BYTES_PER_MS = 1000
+"""Up to this much, a node that has nothing else to do only expires keys and replicates in the ticks within a round."""
 CHECKS_PER_ROUND = 10
 """Every connection is checked once in this many calls of `check_connections`."""
 _MIN_CONNECTIONS_PER_CHECK = 100
@@ -40,6 +42,9 @@ class Housekeeping:
         self._traffic = self._dirty = 0
         """The bytes of all connections and the number of changes, as of the last tick."""
         self._has_changes = False
+        self._expired_keys = self._active_until_ms = self._brief_until_ms = 0
+        self.is_brief = False
+        """Whether the tick that is due may skip all work but expiry and replication."""
         self._ticked_ms = self._busy_until_ms = self._next_round_ms = 0
 
     def is_due(self, now_ms: int) -> bool:
@@ -48,8 +53,13 @@ class Housekeeping:
         traffic = stats.net_input_bytes + stats.net_output_bytes + stats.net_repl_input_bytes
         new_bytes, self._traffic = traffic - self._traffic, traffic
         self._has_changes, self._dirty = node.rdb_saver.unsaved_changes != self._dirty, node.rdb_saver.unsaved_changes
-        is_busy = self.has_served_in_python or new_bytes > LIGHT_BYTES_PER_MS * (now_ms - self._ticked_ms)
+        elapsed_ms = now_ms - self._ticked_ms
+        is_busy = self.has_served_in_python or new_bytes > LIGHT_BYTES_PER_MS * elapsed_ms
+        has_expired, self._expired_keys = stats.expired_keys != self._expired_keys, stats.expired_keys
+        if self.has_served_in_python or has_expired or new_bytes > MODERATE_BYTES_PER_MS * elapsed_ms:
+            self._active_until_ms, self._brief_until_ms = now_ms + BUSY_MS, 0
         self.has_served_in_python, self._ticked_ms = False, now_ms
+        self.is_brief = now_ms < self._brief_until_ms and not node.flags.mask & ~_STEADY_FLAGS
         if is_busy or ((new_bytes or self._has_changes) and self._must_follow_requests()):
             self._busy_until_ms = now_ms + BUSY_MS
         if now_ms < self._busy_until_ms:
@@ -57,9 +67,16 @@ class Housekeeping:
         if now_ms < self._next_round_ms:
             return False
         self._next_round_ms = now_ms + ROUND_MS - _EARLY_MS
-        if self._has_timed_work():
+        if self._has_work_in_progress() or self._has_ttls():
             self._busy_until_ms = self._next_round_ms
         return True
+
+    def on_full_tick(self) -> None:
+        """Note that the last tick has done all the periodic work, and decide whether the next ones of its round must."""
+        if self._ticked_ms < self._active_until_ms or self._node.config.appendonly:
+            return
+        if not self._has_memory_policy() and not self._has_work_in_progress():
+            self._brief_until_ms = self._ticked_ms + ROUND_MS - _EARLY_MS
 
     def get_idle_ms(self, now_ms: int) -> int:
         """Return for how long after the last tick no work will be due, unless there is a write or a slow-path request."""
@@ -71,30 +88,32 @@ class Housekeeping:
 
     def _must_follow_requests(self) -> bool:
         """Return whether the few requests that have taken the fast path since the last tick need every tick."""
-        node, config = self._node, self._node.config
-        if config.maxmemory or config.maxmemory_clients or node.flags.mask & _RECORDING_ACCESS:
-            return True
-        return self._has_changes and (config.appendonly or self._has_ttls())
+        return self._has_memory_policy() or (self._has_changes and (self._node.config.appendonly or self._has_ttls()))
+
+    def _has_memory_policy(self) -> bool:
+        """Return whether memory is limited, or key accesses are recorded."""
+        config = self._node.config
+        return bool(config.maxmemory or config.maxmemory_clients or self._node.flags.mask & _RECORDING_ACCESS)
 
     def _has_ttls(self) -> bool:
         """Return whether any key or hash field can expire."""
         node = self._node
         return node.expiry.next_field_expiry_ms != LLONG_MAX or any(database.expires for database in node.databases)
 
-    def _has_timed_work(self) -> bool:
-        """Return whether anything is in progress or can expire, so that the node needs every tick without any request."""
+    def _has_work_in_progress(self) -> bool:
+        """Return whether anything is in progress, so that the node needs every tick without any request."""
         node, replication = self._node, self._node.replication
         is_saving = node.rdb_saver.in_progress or node.aof.current_rewrite is not None or node.aof.writer.queued
         has_waiters = node.reply_gate.has_waiters or replication.held_replies or node.shutdown.is_pending
         is_syncing = not all(replica.streaming for replica in replication.primary_side.replicas.values())
         is_migrating = any(job.in_progress for job in node.migrations.jobs)
         is_special = node.flags.mask & ~_STEADY_FLAGS
-        return bool(is_special or is_saving or has_waiters or is_syncing or is_migrating or self._has_ttls())
+        return bool(is_special or is_saving or has_waiters or is_syncing or is_migrating)
 
     def check_connections(self, now_ms: int) -> None:
         """Check the replicas' connections, and the next share of the others: all of them if there are few."""
         connections, unchecked = self._connections, self._unchecked
-        is_quiet = self._ticked_ms >= self._busy_until_ms
+        is_quiet = self._ticked_ms >= self._busy_until_ms or self._ticked_ms < self._brief_until_ms
         if not unchecked:
             unchecked.extend(connections)
         share = len(connections) // CHECKS_PER_ROUND + 1

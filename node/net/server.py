@@ -496,7 +496,8 @@ class NodeServer:
             return 0
         try:
             if self._housekeeping.is_due(monotonic_ms()):
-                self._run_periodic_tasks()
+                run_tasks = self._run_brief_tasks if self._housekeeping.is_brief else self._run_periodic_tasks
+                run_tasks()
             if self.bus is not None and self.bus.is_tick_due():
                 self.bus.tick()
                 self.node.replication.flush()
@@ -507,6 +508,13 @@ class NodeServer:
         if idle_ms and self._native is not None:
             self._native.call_after_next_write(self._cron.wake)
         return min(idle_ms, self.bus.get_idle_ms()) if idle_ms and self.bus is not None else idle_ms
+
+    def _run_brief_tasks(self) -> None:
+        """Run the part of the periodic work that a node with little to do needs more often than once per second."""
+        self.clock_ms()
+        if not self._expire_cycle_scheduled:
+            self._run_expire_cycle()
+        self.node.replication.tick(monotonic_ms())
 
     def _run_periodic_tasks(self) -> None:
         """Run all time-driven work: timeouts, expiry, eviction, persistence and replication.
@@ -533,6 +541,7 @@ class NodeServer:
         node.hotkeys.tick()
         node.maint_notifications.poll()
         node.stats.sample(node.commands.count_calls(), now_ms)
+        self._housekeeping.on_full_tick()
         self._housekeeping.check_connections(now_ms)
         node.replication.flush()
 

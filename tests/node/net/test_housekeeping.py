@@ -10,7 +10,7 @@ import pytest
 from hashslot.node.engine.stats import RateSampler
 from hashslot.node.net import cron_timer
 from hashslot.node.net.cron_timer import TICK_MS, CronTimer
-from hashslot.node.net.housekeeping import BUSY_MS, LIGHT_BYTES_PER_MS, ROUND_MS, Housekeeping
+from hashslot.node.net.housekeeping import BUSY_MS, LIGHT_BYTES_PER_MS, MODERATE_BYTES_PER_MS, ROUND_MS, Housekeeping
 from tests.support.engines.fake_time import CLOCK, START_MS, FakeClockLoop
 from tests.support.harness import Harness
 
@@ -34,6 +34,15 @@ class TickedNode:
             before_tick()
             self.now_ms += TICK_MS
             count += self.housekeeping.is_due(self.now_ms)
+        return count
+
+    def count_full(self, duration_ms, before_tick=lambda: None):
+        """Like `count_due`, for the ticks that do all the work."""
+        count = 0
+        for _ in range(duration_ms // TICK_MS):
+            if self.count_due(TICK_MS, before_tick) and not self.housekeeping.is_brief:
+                self.housekeeping.on_full_tick()
+                count += 1
         return count
 
     def read(self, size=50):
@@ -85,6 +94,23 @@ def test_first_ttl_needs_every_tick_until_it_is_gone(request_):
     ticked.node.expiry.update_next_field_expiry()
     ticked.count_due(BUSY_MS + ROUND_MS)
     assert ticked.count_due(3000) == 3
+
+
+@pytest.mark.parametrize(("bytes_per_ms", "count"), [(0, 3), (MODERATE_BYTES_PER_MS, 3), (MODERATE_BYTES_PER_MS + 1, 30)])
+def test_ttls_and_moderate_traffic_need_all_the_work_only_once_a_second(bytes_per_ms, count):
+    ticked = TickedNode("SET k v EX 100")
+    assert ticked.count_full(3000, lambda: ticked.read(bytes_per_ms * TICK_MS)) == count
+
+
+@pytest.mark.parametrize("request_", ["CONFIG SET maxmemory 1gb", "CLIENT PAUSE 100000", "PING", "GET soon"])
+def test_ticks_are_not_brief_with_other_work(request_):
+    ticked = TickedNode("SET k v EX 100", "SET soon v PX 1")
+    ticked.count_full(TICK_MS)
+    ticked.harness.advance(2)
+    ticked.harness.run(*request_.split())
+    ticked.housekeeping.has_served_in_python = request_ != "GET soon"
+    assert ticked.count_full(BUSY_MS) == BUSY_MS // TICK_MS
+    assert ticked.count_full(3000) == (3 if request_ in ("PING", "GET soon") else 30)
 
 
 def test_pause_needs_every_tick():
