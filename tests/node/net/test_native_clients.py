@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import socket
 import sys
-from contextlib import ExitStack
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import Any, cast
@@ -14,7 +16,7 @@ import pytest
 
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.sockets import bind_socket, format_address, set_client_options
-from tests.support.engines.connections import ServedNode
+from tests.support.engines.connections import ServedNode, core
 from tests.support.polling import until
 from tests.support.servers import start
 
@@ -95,3 +97,35 @@ def test_event_loop_keeps_working_while_the_engine_waits_for_it(tmp_path: Path) 
         until(is_active, "the engine waits again")
         server.process.terminate()
         assert server.process.wait(10) == 0
+
+
+def test_event_loop_has_the_current_time_after_the_engine_has_waited_for_it() -> None:
+    uvloop = pytest.importorskip("uvloop")
+    served, lags_s = ServedNode(native=True), list[float]()
+    with closing(uvloop.new_event_loop()) as loop:
+        poller = core.SocketPoller(core.NativeService(served.node, loop, None, list, bytearray(b"\1"), bytearray(1), 1))
+        poller.embed_loop(os.fsencode(uvloop.loop.__file__), uvloop.loop.libuv_get_loop_t_ptr(loop))
+        loop.add_reader(poller.fileno(), poller.poll)
+
+        def create_connection() -> Connection:
+            lags_s.append(connected_s - loop.time())
+            return Connection(cast(Any, served))
+
+        def connect(address: tuple[str, int]) -> None:
+            nonlocal connected_s
+            for number in range(21):
+                time.sleep(0.02 * (number == 20))  # The engine must have blocked for a while.
+                connected_s = time.monotonic()
+                with socket.create_connection(address, 5) as peer:
+                    peer.sendall(b"PING\r\n")
+                    peer.recv(100)
+
+        connected_s = 0.0
+        with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+            listener.setblocking(False)
+            poller.add_listener(listener.fileno(), create_connection, pytest.fail)
+            try:
+                loop.run_until_complete(loop.run_in_executor(pool, connect, listener.getsockname()))
+            finally:
+                poller.release_loop()
+    assert len(lags_s) == 21 and lags_s[-1] < 0.01, "loop.time() is from before the client connected"

@@ -17,6 +17,7 @@ cdef extern from "net/event_loop.h":
     bint event_loop_embed(void (*wait)(void *context) noexcept nogil, void *context)
     void event_loop_release()
     int event_loop_timeout_ms()
+    void event_loop_update_time()
 
 cdef extern from "net/system.h" nogil:
     ctypedef union epoll_data_t:

@@ -93,8 +93,10 @@ void event_loop_release(void) {
     embedded.prepare = embedded.idle = NULL;
 }
 
+void event_loop_update_time(void) { uv.update_time(embedded.loop); }
+
 int event_loop_timeout_ms(void) {
     if (uv.is_active(embedded.check)) return 0;
-    uv.update_time(embedded.loop);
+    event_loop_update_time();
     return uv.backend_timeout(embedded.loop);
 }

@@ -23,4 +23,7 @@ void event_loop_release(void);
  * `wait` may call this. */
 int event_loop_timeout_ms(void);
 
+/* Refresh the time that the loop caches for `loop.time()`. `wait` must call this whenever it has blocked. */
+void event_loop_update_time(void);
+
 #endif

@@ -514,6 +514,7 @@ cdef class SocketPoller:
             start_ticks = ticks_now()
             with nogil:
                 count = epoll_wait(self.epoll, self.events, EVENTS_MAX, timeout_ms)
+            event_loop_update_time()
             self.service.start_ticks += ticks_now() - start_ticks  # the wait does not count as busy time in INFO
         else:
             count = epoll_wait(self.epoll, self.events, EVENTS_MAX, 0)
