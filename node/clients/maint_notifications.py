@@ -87,13 +87,12 @@ class MaintenanceNotifier:
         Maintenance that is already in progress is announced after the reply.
         """
         if not self.clients:  # No state was tracked while there were no subscribers.
-            cluster, maintenance = self._node.cluster, self._node.planned_maintenance
-            self._is_failing_over, self._is_loading = maintenance.is_failing_over, maintenance.is_loading
-            if cluster is not None:
-                self._slot_moves, self._shard_primary = (
-                    SlotMoveTracker(_get_slots_by_owner(cluster)),
-                    cluster.shard_primary(cluster.myself).id,
-                )
+            if (cluster := self._node.cluster) is None:
+                maintenance = self._node.planned_maintenance
+                self._is_failing_over, self._is_loading = maintenance.is_failing_over, maintenance.is_loading
+            else:
+                self._slot_moves = SlotMoveTracker(_get_slots_by_owner(cluster))
+                self._shard_primary = cluster.shard_primary(cluster.myself).id
         is_new = client not in self.clients
         self.clients[client] = endpoint_type
         if is_new and (in_progress := self._build_in_progress_message()):

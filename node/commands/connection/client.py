@@ -213,7 +213,7 @@ def client_capa(ctx: Context, args: Args) -> Reply:
 def client_info(ctx: Context, args: Args) -> Reply:
     """Handle CLIENT INFO: reply with this connection's CLIENT LIST line."""
     ctx.client.last_request = args[:2]
-    return Verbatim(_format_client_list([ctx.client], ctx))
+    return Verbatim(format_client_line(ctx.client, ctx.now_ms, ctx.node.commands).encode("utf-8", "surrogateescape") + b"\n")
 
 
 def _format_client_list(clients: Iterable[Client], ctx: Context) -> bytes:
