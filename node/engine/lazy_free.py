@@ -17,7 +17,11 @@ from typing import Any
 from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.types import count_elements
+from hashslot.node.types.bloom import Bloom
+from hashslot.node.types.count_min import CountMin
+from hashslot.node.types.cuckoo import Cuckoo
 from hashslot.node.types.json import Json
+from hashslot.node.types.tdigest import TDigest
 
 _FREED_WHILE_SHARED = (prefer_native("Keyspace", None), prefer_native("KeyspaceSnapshot", None))
 """The native classes that decide by themselves what they can free while something else refers to them."""
@@ -25,7 +29,8 @@ _FREED_WHILE_SHARED = (prefer_native("Keyspace", None), prefer_native("KeyspaceS
 LAZY_FREE_THRESHOLD = shared_constant("LAZY_FREE_THRESHOLD", 1000)
 """Values with more elements than this are freed incrementally."""
 
-_LEAF_TYPES = frozenset((bytes, int, float, str, bool, type(None), bytearray, array, type))
+_LEAF_TYPES = frozenset((bytes, int, float, str, bool, type(None), bytearray, array, type, Bloom, Cuckoo, CountMin, TDigest))
+"""The types that are not worth taking apart, because they hold few other objects or none."""
 _SOLE_OWNER_REFCOUNT = 2
 """The reference count of an object held only by the queue: the queue plus the argument of `getrefcount`.
 
@@ -73,7 +78,7 @@ class LazyFreeQueue:
                     pending.append(value)
                     pending += remaining
                     break
-            elif references > _SOLE_OWNER_REFCOUNT:
+            elif references > _SOLE_OWNER_REFCOUNT or type(value) in _LEAF_TYPES:
                 continue
             elif hasattr(value, "free"):  # A native container, which frees its own elements.
                 if value.free(budget) is not None:

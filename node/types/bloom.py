@@ -63,7 +63,7 @@ class BadDump(Exception):
     """The header or chunk is not part of a valid filter dump."""
 
 
-@shared_slots("BLOOM_LAYER", "bits capacity count hashes size")
+@shared_slots("BLOOM_LAYER", "bits capacity count error_rate hashes legacy size", is_created_in_c=True)
 class BloomLayer:
     """One fixed-size Bloom filter. `count` is the number of items added, and `size` the number of bits."""
 
@@ -127,7 +127,7 @@ class BloomLayer:
         return clone
 
 
-@shared_slots("BLOOM", "expansion layers legacy")
+@shared_slots("BLOOM", "expansion layers legacy", is_created_in_c=True)
 class Bloom:
     """A scalable Bloom filter.
 

@@ -44,7 +44,7 @@ def compute_dimensions(error: float, probability: float) -> tuple[int, int]:
     return math.ceil(2 / error), math.ceil(math.log10(probability) / math.log10(0.5))
 
 
-@shared_slots("COUNT_MIN", "cells depth legacy total width")
+@shared_slots("COUNT_MIN", "cells depth legacy total width", is_created_in_c=True)
 class CountMin:
     """A count-min sketch. `total` is the sum of all increments.
 

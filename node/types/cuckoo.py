@@ -17,8 +17,8 @@ from hashslot.node.types.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, m
 
 DEFAULT_CAPACITY = shared_constant("CUCKOO_DEFAULT_CAPACITY", 1024)
 DEFAULT_BUCKET_SIZE = shared_constant("CUCKOO_DEFAULT_BUCKET_SIZE", 2)
-DEFAULT_MAX_ITERATIONS = 20
-DEFAULT_EXPANSION = 1
+DEFAULT_MAX_ITERATIONS = shared_constant("CUCKOO_DEFAULT_MAX_ITERATIONS", 20)
+DEFAULT_EXPANSION = shared_constant("CUCKOO_DEFAULT_EXPANSION", 1)
 BUCKET_SIZE_MAX = 255
 MAX_ITERATIONS_MAX = 65535
 EXPANSION_MAX = 32768
@@ -43,7 +43,7 @@ def _round_up_to_power_of_two(number: int) -> int:
     return 1 << max(number - 1, 0).bit_length()
 
 
-@shared_slots("CUCKOO", "bucket_size deleted expansion items layers legacy max_iterations")
+@shared_slots("CUCKOO", "bucket_size deleted expansion items layers legacy max_iterations", is_created_in_c=True)
 class Cuckoo:
     """A cuckoo filter. The parameters are those of CF.RESERVE; with an `expansion` of 0 it never grows.
 

@@ -83,22 +83,21 @@ class JsonError(Exception):
         self.text = text
 
 
-@shared_slots("DOCUMENT", "text _root is_in_use")
+@shared_slots("DOCUMENT", "text _root _is_in_use")
 class Json:
     """The value of a JSON key.
 
     Attributes:
         text: The document as compact JSON while it is closed, and None while it is open.
         may_close: Whether the document is open and waits in `OPEN_DOCUMENTS` to be closed.
-        is_in_use: Whether `root` has been used since `OPEN_DOCUMENTS` last checked.
     """
 
-    __slots__ = ("__weakref__", "_root", "is_in_use", "may_close", "text")
+    __slots__ = ("__weakref__", "_is_in_use", "_root", "may_close", "text")
 
     def __init__(self, root: Any = None, text: bytes | None = None) -> None:
         """Create an open document from the parsed `root`, which is not copied, or a closed one from compact `text`."""
         self._root, self.text = root, text
-        self.may_close = self.is_in_use = False
+        self.may_close = self._is_in_use = False
         if text is None:
             self._mark_open()
 
@@ -116,7 +115,7 @@ class Json:
         if self.text is not None:
             self._root, self.text = parse_compact(self.text), None
             self._mark_open()
-        self.is_in_use = True
+        self._is_in_use = True
         return self._root
 
     @root.setter
@@ -126,10 +125,15 @@ class Json:
 
     def _mark_open(self) -> None:
         """Have the document closed once it is no longer used."""
-        self.is_in_use = True
+        self._is_in_use = True
         if not self.may_close:
             self.may_close = True
             OPEN_DOCUMENTS.add(self)
+
+    def take_use(self) -> bool:
+        """Return whether a command has used the open document since the last call."""
+        was_used, self._is_in_use = self._is_in_use, False
+        return was_used
 
     def close(self, values_max: int = _PACKED_VALUES_MAX) -> None:
         """Replace the Python values with text, unless there are more than `values_max` or the text is too long."""
@@ -189,8 +193,7 @@ class OpenDocuments:
     def close_if_idle(self) -> bool:
         """Check the next document that is due, and close it unless it was used. Return whether more are due."""
         document = self._queue[0]()
-        if document is not None and document.may_close and document.is_in_use:
-            document.is_in_use = False
+        if document is not None and document.may_close and document.take_use():
             self._queue.rotate(-1)
             self._candidates -= 1
         else:

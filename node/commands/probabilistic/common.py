@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.engine.resp import Reply
 from hashslot.node.text.numbers import parse_double, parse_int
 
@@ -17,7 +18,7 @@ T = TypeVar("T")
 NOT_FOUND = "ERR not found"
 EXISTS = "ERR item exists"
 
-SKETCH_DEPTH_MAX = 2048
+SKETCH_DEPTH_MAX = shared_constant("SKETCH_DEPTH_MAX", 2048)
 """The most rows of a new sketch. Every update hashes its item once per row. The smallest probability needs 1,074."""
 
 

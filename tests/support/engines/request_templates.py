@@ -114,6 +114,7 @@ PFMERGE {p} {p} {p}|PFMERGE {p}|STRLEN {p}|GETRANGE {p} 0 99|DEL {p}|SETBIT {p} 
 _DOCUMENTS = """
 JSON.SET {j} {root} {json} {exists}|JSON.SET {j} {root} {json}|JSON.SET {j} $.k1 {json}|JSON.GET {j}|JSON.GET {j} {root}
 JSON.GET {j} $..k0|JSON.DEL {j} $.k0|JSON.TYPE {j}|JSON.ARRAPPEND {j} $ {int}|JSON.MGET {j} {j} $
+JSON.GET {j} $.k0[?(@>1)]|JSON.NUMINCRBY {j} $.* 1|JSON.MSET {j} $.k0 {json} {j} $.k1 1|JSON.ARRPOP {j} $.*
 """
 
 _TABLES = (_STRINGS, _HASHES, _LISTS, _SETS, _SORTED_SETS, _STREAMS, _GEO, _HYPERLOGLOGS, _DOCUMENTS)

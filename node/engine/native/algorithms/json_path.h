@@ -1,7 +1,8 @@
 /* Finds the values at a JSONPath in the compact text of a document, without parsing it.
  *
- * node/types/json_path.py defines paths. This covers names, indexes, slices without a step, wildcards and one `..`. Every
- * text must be valid and compact, as stored documents and the results of json_compact are. */
+ * node/types/json_path.py defines paths. This covers names, indexes, slices without a step, wildcards, one `..`, and
+ * filters that compare one member with a scalar. Every text must be valid and compact, as stored documents and the results
+ * of json_compact are. */
 #ifndef HASHSLOT_ALGORITHMS_JSON_PATH_H
 #define HASHSLOT_ALGORITHMS_JSON_PATH_H
 #include "commands/handler.h"
@@ -38,14 +39,22 @@ int64_t json_count_children(Slice container);
 /* Return the number of bytes that a string stands for. */
 int64_t json_string_length(Slice string);
 
+/* Parse a number. Set *is_integer, and accordingly *integer; *real is always set. Return false if it is out of range. */
+bool json_parse_number(Slice text, bool *is_integer, int64_t *integer, double *real);
+
 /* Paths ----------------------------------------------------------------------------------------------------------------- */
 
 enum { JSON_STEPS_MAX = 32 };
 
-typedef struct {
-    enum { STEP_NAME, STEP_INDEX, STEP_SLICE, STEP_WILDCARD, STEP_DESCENDANTS } kind;
+/* The outcomes of comparing two values. */
+enum { IS_LESS = 1, IS_EQUAL = 2, IS_GREATER = 4, IS_UNORDERED = 8 };
 
-    Slice name;          /* without quotes; it has no character that JSON escapes */
+typedef struct {
+    enum { STEP_NAME, STEP_INDEX, STEP_SLICE, STEP_WILDCARD, STEP_DESCENDANTS, STEP_FILTER } kind;
+
+    int outcomes;        /* those that pass a filter */
+    Slice name;          /* without quotes; it has no character that JSON escapes. A filter of `@` itself has none */
+    Slice literal;       /* what a filter compares with: JSON, except that a string may have single quotes */
     int64_t start, stop; /* an index is `start` */
 } JsonStep;
 

@@ -1,6 +1,8 @@
-/* Fast paths for Bloom filters (node/types/bloom.py). A filter that has to grow is left to Python. */
+/* Fast paths for Bloom filters (node/types/bloom.py). */
 #include "commands/module_value.h"
 #include "algorithms/murmur.h"
+#include <float.h>
+#include <math.h>
 
 static bool open_filter(Call *call, Request *r, int writes, KeyRef *key, PyObject **filter) {
     return open_module_value(call, r, 1, writes, &BLOOM_CLASS, BLOOM_LEGACY, key, filter)
@@ -69,29 +71,55 @@ typedef struct {
 
 static const Creation DEFAULTS = {BLOOM_DEFAULT_CAPACITY, BLOOM_DEFAULT_EXPANSION, 0.01, true};
 
+/* Give a key an empty filter like the constructors of `Bloom` and `BloomLayer`. Return it, or NULL to decline. */
 static PyObject *stage_filter(KeyRef *key, const Creation *new) {
-    return stage_new_instance(key, &BLOOM_CLASS, "(LdL)", (long long)new->capacity, new->error_rate,
-                              (long long)new->expansion);
+    double error_rate = fmax(fmin(new->error_rate, 0.25) * (new->expansion ? 0.5 : 1), DBL_MIN);
+    double bits_per_item = -(log(error_rate) / 0.480453013918201), bits = (double)new->capacity * bits_per_item;
+    if (bits > CREATED_BYTES_MAX * 8) return NULL;
+    size_t size = ((size_t)bits + 63) / 64 * 64;
+    PyObject *layer[] = {
+        [BLOOM_LAYER_BITS] = new_zeroed_bytes(size / 8),
+        [BLOOM_LAYER_CAPACITY] = PyLong_FromLongLong(new->capacity),
+        [BLOOM_LAYER_COUNT] = PyLong_FromLong(0),
+        [BLOOM_LAYER_ERROR_RATE] = PyFloat_FromDouble(error_rate),
+        [BLOOM_LAYER_HASHES] = PyLong_FromLong((long)ceil(0.693147180559945 * bits_per_item)),
+        [BLOOM_LAYER_LEGACY] = Py_NewRef(Py_False),
+        [BLOOM_LAYER_SIZE] = PyLong_FromSize_t(size),
+    };
+    PyObject *attrs[] = {
+        [BLOOM_EXPANSION] = PyLong_FromLongLong(new->expansion),
+        [BLOOM_LAYERS] = new_list_of(new_instance_with(&BLOOM_LAYER_CLASS, layer, 7)),
+        [BLOOM_LEGACY] = Py_NewRef(Py_False),
+    };
+    PyObject *filter = new_instance_with(&BLOOM_CLASS, attrs, 3);
+    return stage_object(key, filter) ? filter : NULL;
+}
+
+/* Add an item that the filter does not have. Return false if it is full or out of memory. */
+static bool stage_item(PyObject *filter, BitPositions positions) {
+    PyObject *layers = attr_get(filter, &BLOOM_CLASS, BLOOM_LAYERS);
+    PyObject *newest = PyList_GET_ITEM(layers, PyList_GET_SIZE(layers) - 1);
+    if (attr_get_int(newest, &BLOOM_LAYER_CLASS, BLOOM_LAYER_COUNT)
+        >= attr_get_int(newest, &BLOOM_LAYER_CLASS, BLOOM_LAYER_CAPACITY))
+        return stage_layer(filter, layers) && stage_item(filter, positions);
+    return visit_bits(newest, positions, true) && stage_increment(newest, &BLOOM_LAYER_CLASS, BLOOM_LAYER_COUNT, 1);
 }
 
 /* Add the arguments from argv[first] on, and reply for each whether it was new. */
 static int add_items(Call *call, Request *r, int first, const Creation *creation) {
     KeyRef key;
     PyObject *filter;
+    int64_t added = 0;
     if (!open_filter(call, r, 1, &key, &filter)) return DECLINED;
     if (!filter && (!creation->is_allowed || !(filter = stage_filter(&key, creation)))) return DECLINED;
-    PyObject *layers = attr_get(filter, &BLOOM_CLASS, BLOOM_LAYERS),
-             *newest = PyList_GET_ITEM(layers, PyList_GET_SIZE(layers) - 1);
-    int64_t added = 0, space = attr_get_int(newest, &BLOOM_LAYER_CLASS, BLOOM_LAYER_CAPACITY)
-                               - attr_get_int(newest, &BLOOM_LAYER_CLASS, BLOOM_LAYER_COUNT);
     for (int i = first; i < r->argc; i++) {
         BitPositions positions = hash_item(&r->argv[i]);
         bool is_new = !has_item(filter, positions);
-        if ((is_new && (++added > space || !visit_bits(newest, positions, true))) || !reply_boolean(call, is_new))
-            return DECLINED;
+        if ((is_new && !stage_item(filter, positions)) || !reply_boolean(call, is_new)) return DECLINED;
+        added += is_new;
     }
     key_modified_times(call, &key, "bf.add", added);
-    return stage_increment(newest, &BLOOM_LAYER_CLASS, BLOOM_LAYER_COUNT, added);
+    return DONE;
 }
 
 static int bf_add_command(Call *call, Request *r) { return journal_end(add_items(call, r, 2, &DEFAULTS)); }

@@ -1,7 +1,8 @@
-/* Fast paths for count-min sketches (node/types/count_min.py). Python creates them. */
+/* Fast paths for count-min sketches (node/types/count_min.py). */
 #include "commands/module_value.h"
 #include "algorithms/murmur.h"
 #include "bridge/pyarray.h"
+#include <math.h>
 
 typedef struct {
     KeyRef key;
@@ -32,6 +33,40 @@ static int64_t count_item(const Sketch *s, const Slice *item, int64_t increment)
         if (*cell < smallest) smallest = *cell;
     }
     return smallest;
+}
+
+/* Create a sketch, whose dimensions are whole numbers. */
+static int create_sketch(Call *call, Request *r, double width, double depth) {
+    static PyObject *zero;
+    KeyRef key;
+    PyObject *existing;
+    if (depth > SKETCH_DEPTH_MAX || width * depth * 4 > CREATED_BYTES_MAX
+        || !open_module_value(call, r, 1, 1, &COUNT_MIN_CLASS, COUNT_MIN_LEGACY, &key, &existing) || existing)
+        return DECLINED;
+    PyObject *module = zero ? NULL : PyImport_ImportModule("array");
+    if (module) zero = PyObject_CallMethod(module, "array", "s(i)", "I", 0);
+    Py_XDECREF(module);
+    PyObject *attrs[] = {
+        [COUNT_MIN_CELLS] = zero ? PySequence_Repeat(zero, (Py_ssize_t)(width * depth)) : NULL,
+        [COUNT_MIN_DEPTH] = PyLong_FromLong((long)depth),
+        [COUNT_MIN_LEGACY] = Py_NewRef(Py_False),
+        [COUNT_MIN_TOTAL] = PyLong_FromLong(0),
+        [COUNT_MIN_WIDTH] = PyLong_FromLong((long)width),
+    };
+    key_modified(call, key.name, "cms.init");
+    return journal_end(stage_object(&key, new_instance_with(&COUNT_MIN_CLASS, attrs, 5)) && reply_ok(call));
+}
+
+static int cms_initbydim_command(Call *call, Request *r) {
+    int64_t width, depth;
+    return parse_int_within(r, 2, 1, INT64_MAX, &width) && parse_int_within(r, 3, 1, INT64_MAX, &depth)
+           && create_sketch(call, r, (double)width, (double)depth);
+}
+
+static int cms_initbyprob_command(Call *call, Request *r) {
+    double error, probability;
+    return parse_fraction(r, 2, &error) && parse_fraction(r, 3, &probability)
+           && create_sketch(call, r, ceil(2 / error), ceil(log10(probability) / log10(0.5)));
 }
 
 static int cms_query_command(Call *call, Request *r) {
@@ -99,6 +134,8 @@ static int cms_info_command(Call *call, Request *r) {
 static const HandlerSpec COUNT_MIN_HANDLERS[] = {
     {"CMS.QUERY", cms_query_command, CMD_READ},
     {"CMS.INFO", cms_info_command, CMD_READ},
+    {"CMS.INITBYDIM", cms_initbydim_command, CMD_WRITE},
+    {"CMS.INITBYPROB", cms_initbyprob_command, CMD_WRITE},
     {"CMS.INCRBY", cms_incrby_command, CMD_WRITE},
     {"CMS.MERGE", cms_merge_command, CMD_WRITE},
     {0},

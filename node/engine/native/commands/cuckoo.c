@@ -1,4 +1,4 @@
-/* Fast paths for cuckoo filters (node/types/cuckoo.py). A filter that has to grow is left to Python. */
+/* Fast paths for cuckoo filters (node/types/cuckoo.py). */
 #include "commands/module_value.h"
 #include "algorithms/murmur.h"
 
@@ -22,8 +22,21 @@ static bool open_filter(Call *call, Request *r, int writes, Filter *f) {
     return true;
 }
 
+/* Give the key an empty filter with the default options. Return false if the handler must decline. */
 static bool stage_filter(Filter *f, int64_t capacity) {
-    if (!(f->object = stage_new_instance(&f->key, &CUCKOO_CLASS, "(L)", (long long)capacity))) return false;
+    size_t buckets = 1;
+    if (capacity > CREATED_BYTES_MAX) return false;
+    while (buckets < (size_t)capacity / CUCKOO_DEFAULT_BUCKET_SIZE) buckets *= 2;
+    PyObject *attrs[] = {
+        [CUCKOO_BUCKET_SIZE] = PyLong_FromLong(CUCKOO_DEFAULT_BUCKET_SIZE),
+        [CUCKOO_DELETED] = PyLong_FromLong(0),
+        [CUCKOO_EXPANSION] = PyLong_FromLong(CUCKOO_DEFAULT_EXPANSION),
+        [CUCKOO_ITEMS] = PyLong_FromLong(0),
+        [CUCKOO_LAYERS] = new_list_of(new_zeroed_bytes(buckets * CUCKOO_DEFAULT_BUCKET_SIZE)),
+        [CUCKOO_LEGACY] = Py_NewRef(Py_False),
+        [CUCKOO_MAX_ITERATIONS] = PyLong_FromLong(CUCKOO_DEFAULT_MAX_ITERATIONS),
+    };
+    if (!stage_object(&f->key, f->object = new_instance_with(&CUCKOO_CLASS, attrs, 7))) return false;
     load_filter(f);
     return true;
 }
@@ -53,11 +66,13 @@ static char *find_entry(const Filter *f, uint64_t hash, uint8_t wanted) {
 
 static char *find_item(const Filter *f, uint64_t hash) { return find_entry(f, hash, get_fingerprint(hash)); }
 
-/* Add an item, moving others in the newest layer if necessary. Return false if there is no space. */
-static bool stage_item(const Filter *f, uint64_t hash) {
+/* Add an item, moving others in the newest layer or adding a layer if necessary. Return false if there is no space. */
+static bool stage_item(Filter *f, uint64_t item_hash) {
+    uint64_t hash = item_hash;
     uint8_t fingerprint = get_fingerprint(hash);
     char *entry = find_entry(f, hash, 0);
-    size_t moves_max = entry ? 0 : (size_t)attr_get_int(f->object, &CUCKOO_CLASS, CUCKOO_MAX_ITERATIONS);
+    size_t moves_max = entry ? 0 : (size_t)attr_get_int(f->object, &CUCKOO_CLASS, CUCKOO_MAX_ITERATIONS),
+           mark = journal.size;
     for (size_t move = 0; !entry && move < moves_max; move++) {
         char *victim = get_bucket(f, f->layer_count - 1, hash) + move % f->bucket_size;
         uint8_t evicted = (uint8_t)*victim;
@@ -66,7 +81,14 @@ static bool stage_item(const Filter *f, uint64_t hash) {
         hash = get_other_hash(hash, fingerprint);
         entry = memchr(get_bucket(f, f->layer_count - 1, hash), 0, f->bucket_size);
     }
-    return entry && stage_byte(entry, (char)fingerprint);
+    if (entry) return stage_byte(entry, (char)fingerprint);
+    while (journal.size > mark) { /* undo the moves */
+        const Change *move = (const Change *)(void *)(journal.data + (journal.size -= sizeof *move));
+        move->finish(move, 0);
+    }
+    if (!stage_layer(f->object, f->layers)) return false;
+    f->layer_count++;
+    return stage_item(f, item_hash);
 }
 
 /* Add the arguments from argv[first] on, and reply for each whether it was added. A missing filter is created with

@@ -36,7 +36,9 @@ static int reply_with_text(JsonQuery *q) {
     if (!q->path.count)
         return json_load_root(q) && (q->path.is_legacy ? reply_slice : reply_as_only_match)(q->call, &q->text);
     result.size = 0;
-    return json_find_matches(q, 0) && append_matches(q, q->path.is_legacy) && reply_bulk(q->call, result.data, result.size);
+    if (!json_find_matches(q, 0))
+        return q->large && !q->path.is_legacy && json_serialize_matches(q) && reply_slice(q->call, &q->text);
+    return append_matches(q, q->path.is_legacy) && reply_bulk(q->call, result.data, result.size);
 }
 
 static bool is_get_option(const Slice *arg) {
@@ -100,9 +102,17 @@ static bool reply_child_count(JsonQuery *q, Slice match, const void *unused) {
     return reply_integer(q->call, json_count_children(match));
 }
 
-static int json_arrlen_command(Call *call, Request *r) { return read_matches(call, r, '[', reply_child_count); }
+/* Run JSON.ARRLEN or JSON.OBJLEN. */
+static int count_children(Call *call, Request *r, char type, PyTypeObject *class) {
+    JsonQuery q;
+    if (r->argc > 3 || !json_open_query(&q, call, r, 1, 2, 0)) return DECLINED;
+    if (json_reply_per_match(&q, type, reply_child_count, NULL)) return DONE;
+    return json_get_large(&q, class, 0) && json_begin_single_reply(&q) && reply_integer(call, PyObject_Length(q.large));
+}
 
-static int json_objlen_command(Call *call, Request *r) { return read_matches(call, r, '{', reply_child_count); }
+static int json_arrlen_command(Call *call, Request *r) { return count_children(call, r, '[', &PyList_Type); }
+
+static int json_objlen_command(Call *call, Request *r) { return count_children(call, r, '{', &PyDict_Type); }
 
 static bool reply_string_length(JsonQuery *q, Slice match, const void *unused) {
     return reply_integer(q->call, json_string_length(match));

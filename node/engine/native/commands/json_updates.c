@@ -76,7 +76,14 @@ static int set_value(Call *call, Request *r, int index, SetMode mode, const char
         key_modified(call, q.key.name, event);
         return stage_copy(&q.key, JSON, &value) ? 1 : -1;
     }
-    if (!json_find_matches(&q, 0) || (mode == SET_IF_MISSING && !q.path.is_fixed)) return -1;
+    if (!json_find_matches(&q, 0)) {
+        if (!json_get_large(&q, &PyDict_Type, 1) || q.path.steps[q.followed].kind != STEP_NAME) return -1;
+        if (mode == SET_IF_PRESENT) return 0;
+        *reshapes = true;
+        key_modified(call, q.key.name, event);
+        return json_stage_child(q.large, &q.path.steps[q.followed], value) ? 1 : -1;
+    }
+    if (mode == SET_IF_MISSING && !q.path.is_fixed) return -1;
     if (mode == (q.count ? SET_IF_MISSING : SET_IF_PRESENT)) return 0;
     *reshapes |= !q.count || strchr("[{", *value.data);
     for (int64_t i = 0; i < q.count; i++) {
@@ -155,9 +162,12 @@ static int json_del_command(Call *call, Request *r) {
         return journal_end(json_load_root(&q) && stage_deletion(&q.key) && reply_integer(call, 1));
     }
     parents.size = 0;
-    if (!json_find_matches(&q, 1)
-        || (q.count && !buffer_append(&parents, (char *)q.matches, (size_t)q.count * sizeof(Slice))))
-        return DECLINED;
+    if (!json_find_matches(&q, 1)) {
+        if (!q.large || q.followed != q.path.count - 1) return DECLINED;
+        key_modified(call, q.key.name, "json.del");
+        return journal_end(json_stage_removal(q.large, &q.path.steps[q.followed]) && reply_integer(call, 1));
+    }
+    if (q.count && !buffer_append(&parents, (char *)q.matches, (size_t)q.count * sizeof(Slice))) return DECLINED;
     for (int64_t i = 0; i < q.count; i++) {
         int64_t count = delete_children(((Slice *)(void *)parents.data)[i], &q.path.steps[q.path.count - 1]);
         if (count < 0) return DECLINED;
@@ -184,11 +194,19 @@ static int json_clear_command(Call *call, Request *r) {
 
 /* Commands with a reply for each match ---------------------------------------------------------------------------------- */
 
-/* Run a command whose path is argv[2], if there is one, and that changes the matches of one type with `visit`. */
-static int update_matches(Call *call, Request *r, char type, MatchVisitor visit, const void *argument, const char *event) {
+/* Changes a list of an open document through the journal, and writes its reply. Returns false to decline. */
+typedef bool (*ListUpdater)(JsonQuery *q, PyObject *list, const void *argument);
+
+/* Run a command whose path is argv[2], if there is one, and that changes the matches of one type with `visit`. If given,
+ * `update_list` does the same for a large array of an open document. */
+static int update_matches(Call *call, Request *r, char type, MatchVisitor visit, ListUpdater update_list,
+                          const void *argument, const char *event) {
     JsonQuery q;
-    return json_open_query(&q, call, r, 1, 2, 1) && json_reply_per_match(&q, type, visit, argument)
-           && journal_end(json_stage_edits(&q, event));
+    if (!json_open_query(&q, call, r, 1, 2, 1)) return DECLINED;
+    if (json_reply_per_match(&q, type, visit, argument)) return journal_end(json_stage_edits(&q, event));
+    if (!update_list || !json_get_large(&q, &PyList_Type, 0)) return DECLINED;
+    key_modified(call, q.key.name, event);
+    return journal_end(json_begin_single_reply(&q) && update_list(&q, q.large, argument));
 }
 
 static bool toggle(JsonQuery *q, Slice match, const void *unused) {
@@ -197,7 +215,9 @@ static bool toggle(JsonQuery *q, Slice match, const void *unused) {
            && (q->path.is_legacy ? reply_slice(q->call, &text) : reply_integer(q->call, text.size == 4));
 }
 
-static int json_toggle_command(Call *call, Request *r) { return update_matches(call, r, 't', toggle, NULL, "json.toggle"); }
+static int json_toggle_command(Call *call, Request *r) {
+    return update_matches(call, r, 't', toggle, NULL, NULL, "json.toggle");
+}
 
 static bool append_string(JsonQuery *q, Slice match, const void *argument) {
     const Slice *suffix = argument;
@@ -209,7 +229,7 @@ static bool append_string(JsonQuery *q, Slice match, const void *argument) {
 static int json_strappend_command(Call *call, Request *r) {
     Slice suffix;
     if (r->argc != 4 || !json_compact(&r->argv[3], &suffix) || *suffix.data != '"') return DECLINED;
-    return update_matches(call, r, '"', append_string, &suffix, "json.strappend");
+    return update_matches(call, r, '"', append_string, NULL, &suffix, "json.strappend");
 }
 
 /* Arrays ---------------------------------------------------------------------------------------------------------------- */
@@ -237,7 +257,7 @@ static bool replace_array(Slice array, Slice head, Slice middle, Slice tail) {
 }
 
 typedef struct {
-    Slice elements;
+    Slice array; /* of the new elements */
     int64_t count, index;
     bool appends;
 } Insertion;
@@ -246,7 +266,17 @@ static bool insert_elements(JsonQuery *q, Slice array, const void *argument) {
     const Insertion *new = argument;
     int64_t count = json_count_children(array), at = new->appends ? count : json_clamp_index(new->index, count);
     return new->index >= -count && new->index <= count && reply_integer(q->call, count + new->count)
-           && replace_array(array, get_elements(array, 0, at, count), new->elements, get_elements(array, at, count, count));
+           && replace_array(array, get_elements(array, 0, at, count), (Slice){new->array.data + 1, new->array.size - 2},
+                            get_elements(array, at, count, count));
+}
+
+static bool insert_into_list(JsonQuery *q, PyObject *list, const void *argument) {
+    const Insertion *new = argument;
+    int64_t count = PyList_GET_SIZE(list), at = new->appends ? count : json_clamp_index(new->index, count);
+    if (new->index < -count || new->index > count) return false;
+    for (JsonChildren children = json_children(new->array); json_next_child(&children);)
+        if (!stage_list_insertion(list, at++, json_parse(children.value))) return false;
+    return reply_integer(q->call, count + new->count);
 }
 
 /* Run JSON.ARRAPPEND or JSON.ARRINSERT, whose values start at argv[first]. */
@@ -256,11 +286,12 @@ static int insert_values(Call *call, Request *r, int first, Insertion insertion,
     elements.size = 0;
     for (int i = first; i < r->argc; i++)
         if (elements.size + r->argv[i].size > JSON_PACKED_BYTES_MAX || !json_compact(&r->argv[i], &value)
-            || (i > first && !buffer_append(&elements, ",", 1)) || !buffer_append(&elements, value.data, value.size))
+            || !buffer_append(&elements, i > first ? "," : "[", 1) || !buffer_append(&elements, value.data, value.size))
             return DECLINED;
-    insertion.elements = (Slice){elements.data, elements.size};
+    if (!buffer_append(&elements, "]", 1)) return DECLINED;
+    insertion.array = (Slice){elements.data, elements.size};
     insertion.count = r->argc - first;
-    return update_matches(call, r, '[', insert_elements, &insertion, event);
+    return update_matches(call, r, '[', insert_elements, insert_into_list, &insertion, event);
 }
 
 static int json_arrappend_command(Call *call, Request *r) {
@@ -287,12 +318,17 @@ static bool pop_element(JsonQuery *q, Slice array, const void *index) {
     return reply_slice(q->call, &popped) && replace_array(array, head, (Slice){0}, tail);
 }
 
+static bool pop_from_list(JsonQuery *q, PyObject *list, const void *index) {
+    int64_t at = find_nearest_element(*(const int64_t *)index, PyList_GET_SIZE(list));
+    return json_serialize(q, PyList_GET_ITEM(list, at)) && reply_slice(q->call, &q->text) && stage_list_removal(list, at, 1);
+}
+
 /* Fast path for JSON.ARRPOP without FORMAT. */
 static int json_arrpop_command(Call *call, Request *r) {
     int64_t index = -1;
     if (r->argc > 4 || (r->argc == 4 && (is_keyword(&r->argv[2], "FORMAT") || !parse_int_arg(r, 3, &index))))
         return DECLINED;
-    return update_matches(call, r, '[', pop_element, &index, "json.arrpop");
+    return update_matches(call, r, '[', pop_element, pop_from_list, &index, "json.arrpop");
 }
 
 static bool trim_array(JsonQuery *q, Slice array, const void *argument) {
@@ -303,10 +339,20 @@ static bool trim_array(JsonQuery *q, Slice array, const void *argument) {
            && replace_array(array, get_elements(array, first, stop, count), (Slice){0}, (Slice){0});
 }
 
+static bool trim_list(JsonQuery *q, PyObject *list, const void *argument) {
+    enum { TRIMMED_MAX = 1024 };
+
+    const int64_t *range = argument;
+    int64_t count = PyList_GET_SIZE(list), first = json_clamp_index(range[0], count),
+            stop = find_nearest_element(range[1], count) + 1;
+    return first < stop && count - (stop - first) <= TRIMMED_MAX && stage_list_removal(list, stop, count - stop)
+           && stage_list_removal(list, 0, first) && reply_integer(q->call, stop - first);
+}
+
 static int json_arrtrim_command(Call *call, Request *r) {
     int64_t range[2];
     return parse_int_arg(r, 3, &range[0]) && parse_int_arg(r, 4, &range[1])
-           && update_matches(call, r, '[', trim_array, range, "json.arrtrim");
+           && update_matches(call, r, '[', trim_array, trim_list, range, "json.arrtrim");
 }
 
 /* Numbers --------------------------------------------------------------------------------------------------------------- */

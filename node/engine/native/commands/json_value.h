@@ -2,8 +2,8 @@
  *
  * Handlers see only text. A closed document is searched and spliced as it is. In an open one, the path's leading names and
  * indexes are followed through the Python values. The value there, if it is small, is serialized, and parsed again after a
- * change. Searching takes time in proportion to the text, so a large closed document that is used often is left to
- * Python once, which opens it. */
+ * change; a few commands also work on a large list or dict itself. Searching takes time in proportion to the text, so a
+ * large closed document that is used often is left to Python once, which opens it. */
 #ifndef HASHSLOT_COMMANDS_JSON_VALUE_H
 #define HASHSLOT_COMMANDS_JSON_VALUE_H
 #include "algorithms/json_path.h"
@@ -17,6 +17,7 @@ typedef struct {
     Slice text;          /* the document, or the part of an open one that contains all matches */
     int followed;        /* the number of steps that lead to `text` */
     PyObject *container; /* if `followed` is not 0: the dict or list that holds `text` */
+    PyObject *large;     /* if the value after those steps is too large to become `text`: that value */
     Slice *matches;
     int64_t count;
 } JsonQuery;
@@ -52,7 +53,30 @@ typedef bool (*MatchVisitor)(JsonQuery *q, Slice match, const void *argument);
  * and nil for the others. A legacy path must match exactly one value of that type, and gets no array. */
 bool json_reply_per_match(JsonQuery *q, char type, MatchVisitor visit, const void *argument);
 
-/* Parse a number. Set *is_integer, and accordingly *integer; *real is always set. Return false if it is out of range. */
-bool json_parse_number(Slice text, bool *is_integer, int64_t *integer, double *real);
+/* Large containers of open documents, for handlers that go on after json_find_matches has failed ------------------------ */
+
+/* Return `q->large` if it has this type and the path without its last `omitted` steps leads to it, or else NULL. */
+static inline PyObject *json_get_large(const JsonQuery *q, PyTypeObject *type, int omitted) {
+    return q->large && Py_TYPE(q->large) == type && q->followed == q->path.count - omitted ? q->large : NULL;
+}
+
+/* Begin the reply for a path with one match. */
+static inline bool json_begin_single_reply(JsonQuery *q) { return q->path.is_legacy || reply_array(q->call, 1); }
+
+/* Set `q->text` to the text of a value. Return false if out of memory. */
+bool json_serialize(JsonQuery *q, PyObject *value);
+
+/* Set `q->text` to an array of the matches below `q->large`. Return false unless the path has wildcards or slices, and
+ * otherwise only names and indexes. */
+bool json_serialize_matches(JsonQuery *q);
+
+/* Return a new Python value for compact text, or NULL if out of memory. */
+PyObject *json_parse(Slice text);
+
+/* Set the member of a dict, or the existing element of a list, that `step` names. Return false if out of memory. */
+bool json_stage_child(PyObject *container, const JsonStep *step, Slice text);
+
+/* Remove the child that `step` names. Return false unless it exists and is small. */
+bool json_stage_removal(PyObject *container, const JsonStep *step);
 
 #endif

@@ -10,14 +10,17 @@ bool open_module_value(Call *call, Request *r, int index, int writes, ClassLayou
            || (*value && (legacy_attr == HAS_NO_LEGACY_FORM || attr_get(*value, class, legacy_attr) == Py_False));
 }
 
-PyObject *stage_new_instance(KeyRef *key, ClassLayout *class, const char *format, ...) {
-    va_list values;
-    va_start(values, format);
-    PyObject *args = class->type || class_resolve(class) ? Py_VaBuildValue(format, values) : NULL;
-    va_end(values);
-    PyObject *object = args ? PyObject_Call((PyObject *)class->type, args, NULL) : NULL;
-    Py_XDECREF(args);
-    return stage_object(key, object) ? object : NULL;
+PyObject *new_zeroed_bytes(size_t size) {
+    PyObject *bytes = PyByteArray_FromStringAndSize(NULL, 0);
+    if (bytes && PyByteArray_Resize(bytes, (Py_ssize_t)size)) Py_CLEAR(bytes);
+    if (bytes) memset(PyByteArray_AS_STRING(bytes), 0, size);
+    return bytes;
+}
+
+bool stage_layer(PyObject *filter, PyObject *layers) {
+    PyObject *layer = stage_growth(layers) ? PyObject_CallMethod(filter, "_grow", NULL) : NULL;
+    Py_XDECREF(layer);
+    return layer != NULL;
 }
 
 static void finish_counter(const Change *change, int keep) {

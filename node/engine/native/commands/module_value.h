@@ -14,9 +14,17 @@ enum { JOURNAL_BYTES_MAX = 32 << 20 };
 bool open_module_value(Call *call, Request *r, int index, int writes, ClassLayout *class, int legacy_attr, KeyRef *key,
                        PyObject **value);
 
-/* Give a key a new instance of a class, whose constructor gets the tuple that Py_BuildValue makes of `format`. Return a
- * borrowed reference, or NULL if the constructor fails. */
-PyObject *stage_new_instance(KeyRef *key, ClassLayout *class, const char *format, ...);
+/* Python creates values of more bytes than this, and enforces their limits. */
+enum { CREATED_BYTES_MAX = 1 << 20 };
+
+/* Return a new bytearray of zeros, or NULL if out of memory. */
+PyObject *new_zeroed_bytes(size_t size);
+
+/* Return a new list of one item, stealing the reference. Return NULL if `item` is NULL or out of memory. */
+static inline PyObject *new_list_of(PyObject *item) { return item ? Py_BuildValue("[N]", item) : NULL; }
+
+/* Append a layer to the list `layers` of a filter with its `_grow` method. Return false if the filter cannot grow. */
+bool stage_layer(PyObject *filter, PyObject *layers);
 
 /* Add `increment` to an attribute that is an int. Return false if out of memory. */
 static inline bool stage_increment(PyObject *object, const ClassLayout *class, int attr, int64_t increment) {

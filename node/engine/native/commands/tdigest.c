@@ -119,10 +119,10 @@ static bool stage_draft(PyObject *digest, const Draft *d) {
                               d->compressions - get_int(digest, DIGEST_COMPRESSIONS));
 }
 
-/* Give a key a new digest with the contents of a draft. */
+/* Give a key a new digest with the contents of a draft. Opening another digest has resolved the class. */
 static bool stage_digest(KeyRef *key, const Draft *d) {
-    PyObject *digest = stage_new_instance(key, &DIGEST_CLASS, "(L)", (long long)d->compression);
-    return digest && stage_draft(digest, d);
+    PyObject *digest = PyObject_CallFunction((PyObject *)DIGEST_CLASS.type, "L", (long long)d->compression);
+    return stage_object(key, digest) && stage_draft(digest, d);
 }
 
 /* Writing --------------------------------------------------------------------------------------------------------------- */

@@ -36,9 +36,9 @@ _REQUESTS = {
     "stream": "XADD k * a b|XADD k * a b c d|XLEN k",
     "string": "APPEND k more|SETEX k 9 text|APPEND k more|GET k",
     "json": "JSON.GET k $.a[1].b|JSON.NUMINCRBY k $.a[1].b 0.25|JSON.MSET k $.a[0] 7 k $.a[1].c 8",
-    "bloom": "BF.MADD k NEW NEW",
-    "cuckoo": "CF.INSERT k ITEMS NEW NEW|CF.DEL k 7",
-    "count-min": "CMS.INCRBY k a 300 b 1|CMS.MERGE k 1 k",
+    "bloom": "BF.MADD k NEW NEW|BF.ADD NEW a",
+    "cuckoo": "CF.INSERT k ITEMS NEW NEW|CF.DEL k 7|CF.ADD NEW a",
+    "count-min": "CMS.INCRBY k a 300 b 1|CMS.MERGE k 1 k|CMS.INITBYDIM NEW 300 2",
     "top-k": "TOPK.INCRBY k NEW 300 NEW 400 a 500|TOPK.QUERY k NEW",
     "t-digest": "TDIGEST.ADD k 1 -2 3|TDIGEST.CDF k 5|TDIGEST.MERGE k 1 k OVERRIDE|TDIGEST.RESET k",
 }

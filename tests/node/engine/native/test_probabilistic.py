@@ -37,6 +37,7 @@ _REQUESTS = {
     """,
     "cms.": """
         CMS.INITBYDIM KEY 7 3
+        CMS.INITBYPROB KEY FRACTION FRACTION
         CMS.INITBYDIM KEY 7 SMALL
         CMS.INCRBY KEY ITEM SIZE
         CMS.INCRBY KEY ITEM SMALL ITEM COUNT
@@ -97,7 +98,7 @@ _GENERATORS = {
     "ITEMS": lambda rng: [generate_item(rng) for _ in range(rng.randrange(9))],
     "NUMBER": lambda rng: [generate_number(rng)],
     "NUMBERS": lambda rng: [generate_number(rng) for _ in range(rng.randrange(9))],
-    "FRACTION": lambda rng: [rng.choice((b"0", b"1", b"0.9", b"1e-9", b"2", *[b"%.3f" % rng.random()] * 9))],
+    "FRACTION": lambda rng: [rng.choice((b"0", b"1", b"0.9", b"0.25", b"1e-9", b"2", *[b"%.3f" % rng.random()] * 9))],
     "SIZE": one_of(*b"1 4 5 10 10 30 100 300 0".split()),
     "SMALL": one_of(*b"0 1 1 2 2 3 5 -1".split()),
     "COUNT": one_of(*b"0 1 2 7 1000 100000 100001 2147483647 4294967295 9223372036854775807 -1 x".split()),
