@@ -64,6 +64,9 @@ class RequestGenerator:
         tables = [templates.LIMIT_CHANGES] * random.choice((0, 0, 3, 12)) + [templates.EVENT_CHANGES] * random.randrange(2)
         if "x" in self._kinds:  # Most stream commands need a consumer group.
             tables += [templates.GROUP_CREATIONS] * 2 * self._key_count * len(self._tags)
+        if "j" in self._kinds:
+            tables += [templates.DOCUMENT_CREATIONS] * 2 * self._key_count * len(self._tags)
+        tables += [[template] for template in templates.SKETCH_CREATIONS if random.random() < 0.8]
         settings = [self._fill(table) for table in tables]
         scripts = lua_templates.LOAD_REQUESTS if self._script_rate else []
         return [*templates.FIRST_REQUESTS, templates.LIMITED_USER, *settings, *scripts]
@@ -131,6 +134,8 @@ class RequestGenerator:
             return self._fill(templates.SINGLE_CANDIDATE, mutation_rate=0)
         if luck < 0.1 and may_block:
             return self._fill(self._blocking, tag)
+        if luck > 0.95:
+            return self._fill(templates.SKETCH_INFO if luck > 0.993 and not may_block else templates.SKETCHES)
         return self._fill(templates.GENERIC if luck < 0.25 else self._common, tag)
 
     def _reset_requests(self) -> list[Args]:

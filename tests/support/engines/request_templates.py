@@ -114,7 +114,12 @@ PFMERGE {p} {p} {p}|PFMERGE {p}|STRLEN {p}|GETRANGE {p} 0 99|DEL {p}|SETBIT {p} 
 _DOCUMENTS = """
 JSON.SET {j} {root} {json} {exists}|JSON.SET {j} {root} {json}|JSON.SET {j} $.k1 {json}|JSON.GET {j}|JSON.GET {j} {root}
 JSON.GET {j} $..k0|JSON.DEL {j} $.k0|JSON.TYPE {j}|JSON.ARRAPPEND {j} $ {int}|JSON.MGET {j} {j} $
-JSON.GET {j} $.k0[?(@>1)]|JSON.NUMINCRBY {j} $.* 1|JSON.MSET {j} $.k0 {json} {j} $.k1 1|JSON.ARRPOP {j} $.*
+JSON.GET {j} $.k0[?(@>1)]|JSON.NUMINCRBY {j} $.* 1|JSON.MSET {j} $.k1 {small} {j} $.k2 {json}|JSON.ARRPOP {j} $.*
+JSON.SET {j} $ {document}|JSON.SET {j} $ {document}|JSON.MERGE {j} $.k1 {json}|JSON.FORGET {j} $.k0[?(@>2)]
+JSON.ARRINSERT {j} $.* 0 {json}|JSON.ARRTRIM {j} $.* 1 {small}|JSON.TOGGLE {j} $..*|JSON.STRAPPEND {j} $..* "b"
+JSON.NUMMULTBY {j} $..* 0.5|JSON.NUMPOWBY {j} $.k0[0] 2|JSON.GET {j} $.k0[1:] $.k1|JSON.RESP {j} $.k1|JSON.ARRLEN {j} $..*
+JSON.ARRINDEX {j} $.k0 1|JSON.STRLEN {j} $..*|JSON.OBJKEYS {j} $|JSON.OBJLEN {j} $.*|JSON.MSET {j} $ {document}
+JSON.CLEAR {j} $.k1
 """
 
 _TABLES = (_STRINGS, _HASHES, _LISTS, _SETS, _SORTED_SETS, _STREAMS, _GEO, _HYPERLOGLOGS, _DOCUMENTS)
@@ -137,6 +142,22 @@ ZRANDMEMBER one:z {rank} {withscores}|ZSCAN one:z 0 {match}|ZSCAN {z} 0 COUNT 90
 """)
 """Commands whose choice or order depends on the engine, with at most one element to return. They must not be mutated."""
 
+SKETCHES = parse_templates("""
+BF.RESERVE bf 0.01 4|BF.ADD bf {member}|BF.MADD bf {members}|BF.INSERT bf CAPACITY 8 ITEMS {member}|BF.EXISTS bf {member}
+BF.MEXISTS bf {members}|BF.CARD bf|CF.RESERVE cf 32|CF.ADD cf {member}|CF.ADDNX cf {member}|CF.DEL cf {member}
+CF.INSERT cf ITEMS {members}|CF.INSERTNX cf ITEMS {member}|CF.COUNT cf {member}|CF.EXISTS cf {member}
+CF.MEXISTS cf {members}|CMS.INITBYDIM cms 20 3|CMS.INITBYPROB cms 0.1 0.2|CMS.INCRBY cms {member} {small}
+CMS.MERGE cms 2 cms cms|CMS.QUERY cms {members}|TOPK.RESERVE topk 3|TOPK.RESERVE topk 5 8 3 0.9|TOPK.ADD topk {members}
+TOPK.INCRBY topk {member} {small}|TOPK.LIST topk WITHCOUNT|TOPK.QUERY topk {members}|TOPK.COUNT topk {member}
+TDIGEST.CREATE td|TDIGEST.CREATE td COMPRESSION 3|TDIGEST.RESET td|TDIGEST.ADD td {numbers}|TDIGEST.ADD td {score} 1
+TDIGEST.ADD td {small}|TDIGEST.MERGE td 1 td|TDIGEST.MIN td|TDIGEST.MAX td|TDIGEST.QUANTILE td 0.1 0.5|TDIGEST.CDF td {score}
+TDIGEST.RANK td {small}|TDIGEST.REVRANK td {small}|TDIGEST.BYRANK td {small}|TDIGEST.BYREVRANK td {small}
+TDIGEST.TRIMMED_MEAN td 0.1 0.9
+""")
+"""Commands of filters and sketches, on one key of each type."""
+SKETCH_INFO = parse_templates("BF.INFO bf|CF.INFO cf|CMS.INFO cms|TOPK.INFO topk|TDIGEST.INFO td")
+"""Not for scripts: in RESP3 the keys of these maps become Lua tables, whose order depends on their addresses."""
+
 BLOCKING = parse_templates("""
 BLPOP {l} {l} {wait}|BRPOP {l} {wait}|BLMOVE {l} {l} {end} {end} {wait}|BRPOPLPUSH {l} {l} {wait}|BZPOPMIN {z} {wait}
 BLMPOP {wait} 2 {l} {l} {end} {countopt}|BZPOPMAX {z} {z} {wait}|BZMPOP {wait} 2 {z} {z} {minmax} {countopt}
@@ -153,6 +174,8 @@ SUBSCRIBE __keyevent@0__:del __keyevent@0__:expired|PUBLISH {channel} {text}|GET
 TRACKING = parse_templates("CLIENT TRACKING ON {tracking}")
 BROADCAST_TRACKING = parse_templates("CLIENT TRACKING ON BCAST {broadcast}")
 GROUP_CREATIONS = parse_templates("XGROUP CREATE {x} g1 0 MKSTREAM")
+DOCUMENT_CREATIONS = parse_templates("JSON.SET {j} $ {document}")
+SKETCH_CREATIONS = parse_templates("TDIGEST.CREATE td|TDIGEST.ADD td {numbers}|TOPK.RESERVE topk 4|CMS.INITBYDIM cms 9 2")
 WATCHES = parse_templates("WATCH {k}|WATCH {k} {k}|WATCH {k} {k} {k}")
 LIMIT_CHANGES = parse_templates("CONFIG SET {limit} {count}|CONFIG SET {limit} 128")
 EVENT_CHANGES = parse_templates("CONFIG SET notify-keyspace-events {events}")
@@ -284,6 +307,7 @@ GENERATORS: dict[str, ArgGenerator] = {
     "int": _random_int,
     "id": _random_id,
     "json": lambda random: [generate_json(random)],
+    "document": lambda random: [b'{"k0":[%d,2.5,"a",{"k0":3},true],"k1":0}' % random.randrange(9)],
     "point": _random_point,
     "fields": _random_fields,
     "member": lambda random: [random.choice(_MEMBERS)],

@@ -19,10 +19,7 @@ _MORE_TEMPLATES = {
     "j": """JSON.MSET {j} $ {json} {j} $ {json}|JSON.MERGE {j} $ {json}|JSON.FORGET {j} $.k1|JSON.CLEAR {j} $.k0
         JSON.SET {j} $ [1,[2,3.5],true,"a"]|JSON.ARRINSERT {j} $ 0 {small}|JSON.ARRPOP {j}|JSON.ARRTRIM {j} $ 0 {small}
         JSON.NUMINCRBY {j} $..* 0.1|JSON.NUMMULTBY {j} $[0] 3|JSON.NUMPOWBY {j} $[0] 2|JSON.TOGGLE {j} $..*
-        JSON.STRAPPEND {j} $..* "b"|JSON.SET {j} $.k0 [1,2.5,"a",{"k0":3},true]|JSON.TOGGLE {j} $.k0[-1]
-        JSON.NUMINCRBY {j} $.k0[*] 2|JSON.MERGE {j} $.k1 {json}|JSON.GET {j} $.k0[1:] $.k1|JSON.RESP {j} $.k1
-        JSON.ARRLEN {j} $..*|JSON.ARRINDEX {j} $.k0 1|JSON.STRLEN {j} $..*|JSON.OBJKEYS {j} $|JSON.OBJLEN {j} $.*
-        JSON.DEL {j} $.k0[?(@>2)]""",
+        JSON.STRAPPEND {j} $..* "b" """,
     "a": """ARSET {a} {offset} {text} {text}|ARMSET {a} {small} {text} {offset} {int}|ARDEL {a} {small}|ARINSERT {a} {text}
         ARDELRANGE {a} {small} {offset}|ARRING {a} 5 {text} {int}|ARSEEK {a} {small}|ARGET {a} {small}|ARNEXT {a}""",
     "b": """BF.RESERVE {b} 0.01 4|BF.ADD {b} {member}|BF.MADD {b} {members}|BF.INSERT {b} CAPACITY 8 ITEMS {member}

@@ -23,6 +23,7 @@ import pickle
 import traceback
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from hashlib import blake2b
 from importlib import import_module
 from typing import Any, cast
@@ -33,6 +34,8 @@ from hashslot.node.commands.common import build_save_options
 from hashslot.node.engine import resp
 from hashslot.node.engine.native import core
 from hashslot.node.persistence import payload
+from hashslot.node.persistence.encodings import MODULE_CLASSES
+from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.runtime.node import COMMANDS, Node
 from hashslot.node.types import field_tables, get_encoding
 from hashslot.node.types.json import Json
@@ -158,10 +161,10 @@ class ScriptPlayer:
         node = self.stage.node
         counted = self._collect_counters()
         replica = self.clients.get("replica")
-        if isinstance(replica, ReplicaTransport) and not replica.ended:
-            here, there = _dump_keyspace(node, _visible_value), _dump_keyspace(replica.stage.node, _visible_value)
-            assert here == there, [one for one in (*here, *there) if (one in here) != (one in there)]
         options = build_save_options(node)
+        if isinstance(replica, ReplicaTransport) and not replica.ended:
+            here, there = (_dump_keyspace(one, partial(_visible_value, options)) for one in (node, replica.stage.node))
+            assert here == there, [one for one in (*here, *there) if (one in here) != (one in there)]
         return counted, _dump_keyspace(node, lambda value: (get_encoding(value, node.config), payload.dump(value, options)))
 
     def calls(self, number: int, data: list[bytes]) -> object:
@@ -252,13 +255,17 @@ def _is_waiting(transport: ClientTransport) -> bool:
     return client.blocked_on is not None or client.postponed
 
 
-def _visible_value(value: Any) -> object:
+def _visible_value(options: SaveOptions, value: Any) -> object:
     """Return a value as clients see it.
 
     A stream's node layout depends on each node's settings, and a replica need not know of consumers that have only
     polled.
     """
-    visible = value.serialize() if isinstance(value, Json) else value_to_python(value)
+    if isinstance(value, Json):
+        return value.serialize()
+    if type(value) in MODULE_CLASSES:
+        return payload.dump(value, options)
+    visible = value_to_python(value)
     return {**visible, "nodes": [], "groups": list(visible["groups"])} if isinstance(value, Stream) else visible
 
 
