@@ -156,8 +156,10 @@ static void chunk_list_remove(Chunk **list, Chunk *chunk) {
 
 /* Map memory for a chunk, aligned to CHUNK_SIZE. Return NULL on failure. */
 static Chunk *map_chunk(void) {
-    char *ptr = map_pages(CHUNK_SIZE, 0);
-    if (ptr && containing_chunk(ptr) != (Chunk *)ptr) {
+    static uintptr_t hint; /* the aligned space below the previous chunk is mostly free, which saves three system calls */
+    char *ptr = mmap((void *)hint, CHUNK_SIZE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (ptr == MAP_FAILED) return NULL;
+    if (containing_chunk(ptr) != (Chunk *)ptr) {
         unmap_pages(ptr, CHUNK_SIZE);
         ptr = map_pages(2 * CHUNK_SIZE, 0);
         if (!ptr) return NULL;
@@ -167,8 +169,9 @@ static Chunk *map_chunk(void) {
         ptr = aligned;
     }
 #ifdef MADV_NOHUGEPAGE
-    if (ptr) madvise(ptr, CHUNK_SIZE, MADV_NOHUGEPAGE); /* most chunks start out mostly unused */
+    madvise(ptr, CHUNK_SIZE, MADV_NOHUGEPAGE); /* most chunks start out mostly unused */
 #endif
+    hint = (uintptr_t)ptr - CHUNK_SIZE;
     return (Chunk *)ptr;
 }
 
