@@ -9,7 +9,7 @@ Value types are defined in `node/types/`. A string is `bytes`, `int` (if that is
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Protocol
 
@@ -19,14 +19,19 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.dict_keyspace import DictKeyspace
 from hashslot.node.engine.field_expiry_queue import Check, FieldExpiryQueue
-from hashslot.node.engine.native.boundary import shared_slots
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.engine.scan import DictScanner
+from hashslot.node.text.glob import compile_glob
 from hashslot.node.types import EncodingSettings
 from hashslot.node.types.field_tables import AnyFieldTable
 from hashslot.node.types.hash import Hash
 
 Keyspace = prefer_native("Keyspace", DictKeyspace)
 """The key store of the engine in use. Its mappings behave like dicts."""
+
+_match_keys: Callable[[Any, int, int, bytes, int], list[bytes]] | None = prefer_native("match_keys", None)
+_NATIVE_PATTERN_MAX = shared_constant("NATIVE_PATTERN_MAX", 256)
+"""Python matches a longer pattern, because its worst case is better."""
 
 Value = Any
 """`bytes | int | bytearray`, or an instance of a class in `node/types/`."""
@@ -36,6 +41,15 @@ Keys = dict[bytes, Value]
 
 _TTL_SAMPLES = 32
 _TTL_REUSE_KEYS_MIN, _TTL_REUSE_MS = 64, 1000
+
+
+def find_pattern_slot(pattern: bytes) -> int | None:
+    """Return the slot shared by all keys that the glob `pattern` can match, or None if their slots may differ."""
+    start = pattern.find(b"{")
+    end = pattern.find(b"}", start + 1)
+    has_tag = start >= 0 and end > start + 1  # After an empty tag, the whole key is hashed.
+    deciding_part = pattern[:end] if has_tag else pattern
+    return None if any(special in deciding_part for special in b"*?[\\") else key_slot(pattern)
 
 
 class Walker(Protocol):
@@ -148,6 +162,21 @@ class Database:
         The database must not change meanwhile.
         """
         return self.data.keys(self.hidden)
+
+    def find_keys(self, pattern: bytes, cutoff_ms: int) -> list[bytes]:
+        """Return the visible keys that match the glob `pattern` and have not expired by `cutoff_ms` (KEYS).
+
+        `*` includes the empty key, which no other pattern with a star matches.
+        """
+        slot = find_pattern_slot(pattern) if self.clustered else None
+        if _match_keys is not None and len(pattern) <= _NATIVE_PATTERN_MAX:
+            first, end = (0, SLOT_COUNT) if slot is None else (slot, slot + 1)
+            found = _match_keys(self.data, first, end, pattern, cutoff_ms)
+            return [key for key in found if self.get_slot(key) not in self.hidden] if self.hidden else found
+        candidates = self.keys() if slot is None else self.get_visible_keys(slot)
+        matching = candidates if pattern == b"*" else filter(compile_glob(pattern), candidates)
+        get_expiry_ms = self.expires.get
+        return [key for key in matching if get_expiry_ms(key, cutoff_ms + 1) > cutoff_ms]
 
     def store(self, key: bytes, value: Value, expire_at_ms: int | None) -> None:
         """Store a key directly, without notifications or propagation. Used for loading data."""

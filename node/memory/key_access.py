@@ -130,8 +130,8 @@ class KeyAccessTracker:
         self.started_ms = 0
         """When recording started; 0 while it is off."""
         self._config.on_change("maxmemory-policy", self._on_policy_changed)
+        self._config.on_change("lfu-decay-time", lambda _: self.tick())
         self._on_policy_changed(self._config.maxmemory_policy)
-        self.tick()
 
     @property
     def is_lfu(self) -> bool:
@@ -279,4 +279,4 @@ class KeyAccessTracker:
         self._observers.set_observing(self, is_lrm_policy(policy))
         if policy.endswith(("lru", "lrm", "lfu")):
             self.start_recording()
-            self.tick()
+        self.tick()

@@ -6,15 +6,17 @@ encoding, its data and its backlen: its own length, in a form that can be read b
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from struct import Struct
 
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.primitives import parse_canonical_int
 
 _HEADER = Struct("<IH")
 _UNKNOWN_COUNT = 0xFFFF
 _LONGEST_INT = 20
+_decode_native: Callable[[bytes], list[bytes] | None] | None = prefer_native("decode_listpack", None)
 
 
 def _encode_backlen(size: int) -> bytes:
@@ -84,7 +86,7 @@ def backlen_size(size: int) -> int:
     return 1 if size < 128 else len(_encode_backlen(size))
 
 
-def encode(items: Iterable[bytes]) -> bytes:
+def encode_in_python(items: Iterable[bytes]) -> bytes:
     """Return the listpack of `items`, each in the smallest form that Redis would use."""
     parts: list[bytes] = []
     count = 0
@@ -106,12 +108,20 @@ def encode(items: Iterable[bytes]) -> bytes:
     return _HEADER.pack(len(body) + 7, min(count, _UNKNOWN_COUNT)) + body + b"\xff"
 
 
+encode = prefer_native("encode_listpack", encode_in_python)
+
+
 def _decode_wide_int(data: bytes, pos: int, size: int) -> bytes:
     """Return the decimal digits of the `size`-byte signed integer at `pos`."""
     return b"%d" % int.from_bytes(data[pos : pos + size], "little", signed=True)
 
 
 def decode(data: bytes) -> list[bytes]:
+    """Return what `decode_in_python` does. The native engine decodes the listpack, unless it is empty or invalid."""
+    return (_decode_native is not None and _decode_native(data)) or decode_in_python(data)
+
+
+def decode_in_python(data: bytes) -> list[bytes]:
     """Return the items of a listpack, with integers as their decimal digits.
 
     Raises: RdbError if a length, the count or a backlen is inconsistent, or bytes follow the end.

@@ -6,8 +6,10 @@ decides whether to wait or to fail. Writing uses lookup tables, because every fu
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from struct import Struct
 
+from hashslot.node.engine.choice import prefer_native
 from hashslot.node.persistence import lzf
 from hashslot.node.persistence.errors import NeedMoreData, RdbError
 
@@ -46,6 +48,11 @@ def parse_canonical_int(text: bytes) -> int | None:
             value = -int(digits)
             return value if value >= INT64_MIN else None
     return None
+
+
+_load_rdb_elements: Callable[[object, int, bytes, int, int, int], int] | None = prefer_native("load_rdb_elements", None)
+_NATIVE_STRING_MAX = 1 << 19
+"""The longest string that the native engine reads."""
 
 
 def encode_length(n: int) -> bytes:
@@ -132,6 +139,14 @@ class RdbCursor:
     def commit(self) -> None:
         """Mark everything before the current position as consumed, so that it is not read again after NeedMoreData."""
         self.mark = self.pos
+
+    def read_table_elements(self, tag: int, table: object, count: int) -> None:
+        """Let the native engine read and commit up to `count` elements of a value of the RDB type `tag` into `table`.
+
+        The caller reads the others: all if `table` is not native, and otherwise those from the first unusual one on.
+        """
+        if _load_rdb_elements is not None and self.max_string >= _NATIVE_STRING_MAX:
+            self.pos = self.mark = _load_rdb_elements(table, tag, self.data, self.pos, self.end, count)
 
     def read_byte(self) -> int:
         """Consume one byte and return its value. Raises NeedMoreData at the end of the input."""

@@ -10,6 +10,7 @@ from struct import Struct
 
 from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.encodings import CHUNKED_SAVERS, LOADERS, SAVERS, VALKEY_LOADERS, describe_unsupported_type
 from hashslot.node.persistence.encodings.base import ValueChunks
@@ -37,7 +38,7 @@ from hashslot.node.persistence.records import (
     SlotInfo,
 )
 
-_load_rdb_keys: Callable[[object, bytes, int, int, int | None], tuple[int, int]] | None = prefer_native(
+_load_rdb_keys: Callable[[object, bytes, int, int, int | None, bool], tuple[int, int, bool]] | None = prefer_native(
     "load_rdb_keys", None
 )
 
@@ -49,7 +50,7 @@ KEY_METADATA, which holds module data, came with version 13; before that the cod
 """
 IDLE, FREQ, AUX, RESIZE, EXPIRE_MS, EXPIRE_S, SELECT, END = 0xF8, 0xF9, 0xFA, 0xFB, 0xFC, 0xFD, 0xFE, 0xFF
 
-NEWEST_REDIS = 17
+NEWEST_REDIS = shared_constant("RDB_NEWEST_REDIS", 17)
 """The RDB version of Redis 8.12. Redis 8.6 writes 13, 8.8 writes 14, and 8.10 writes 15."""
 VALKEY_VERSION = RDB_VERSION_VALKEY
 NEWEST_VALKEY = 81
@@ -61,16 +62,18 @@ _NO_TAG = -1
 _JOB_NAME_LENGTH = 40
 _SLOTS = 16384
 
-_NATIVE_KEY_FIRST_BYTES = frozenset((*range(21), EXPIRE_MS, IDLE, FREQ))
+_NATIVE_KEY_FIRST_BYTES = frozenset((*range(22), 26, 27, EXPIRE_MS, IDLE, FREQ))
 """The first bytes of the key records that `RdbReader.bulk_loader` may be able to load."""
+_RETRIED_BYTES_MAX = 4096
+"""If a chunk ends within this many bytes of a record's start, the bulk loader gets that record again with the next."""
 
 _EXPIRE = Struct("<Bq")
 
 
-BulkKeyLoader = Callable[[bytes, int, int, int], int]
-"""Loads keys straight from bytes, given (data, start, end, database index).
+BulkKeyLoader = Callable[[bytes, int, int, int, bool], tuple[int, bool]]
+"""Loads keys straight from bytes, given (data, start, end, database index, whether the types are Valkey's).
 
-Returns the index at which it stopped; the reader parses the record there itself.
+Returns the index of the record at which it stopped, and whether that is because the record is incomplete.
 """
 
 
@@ -85,15 +88,13 @@ def make_native_key_loader(
     if _load_rdb_keys is None:
         return None
 
-    def load_keys(data: bytes, position: int, end: int, db_index: int) -> int:
-        """Load keys from the RDB bytes `data[position:end]` into database `db_index`, using the native engine.
-
-        Return the index in `data` of the first record that was not loaded.
-        """
-        if db_index < len(databases):
-            position, keys = _load_rdb_keys(databases[db_index].data, data, position, end, now_ms)
-            on_loaded(keys)
-        return position
+    def load_keys(data: bytes, position: int, end: int, db_index: int, is_valkey: bool) -> tuple[int, bool]:
+        """Load keys from the RDB bytes `data[position:end]` into database `db_index`: see `BulkKeyLoader`."""
+        if db_index >= len(databases):
+            return position, False
+        position, keys, is_incomplete = _load_rdb_keys(databases[db_index].data, data, position, end, now_ms, is_valkey)
+        on_loaded(keys)
+        return position, is_incomplete
 
     return load_keys
 
@@ -223,9 +224,10 @@ class RdbReader:
                     continue
                 has_key_prefix = self._expire_ms is not None or self._idle_s is not None or self._freq is not None
                 if self.bulk_loader is not None and not has_key_prefix and data[pos] in _NATIVE_KEY_FIRST_BYTES:
-                    pos = cursor.pos = cursor.mark = self.bulk_loader(data, pos, end, self._db)
-                    if pos == end:
-                        raise NeedMoreData(pos + 1)
+                    pos, is_incomplete = self.bulk_loader(data, pos, end, self._db, self._is_valkey)
+                    cursor.pos = cursor.mark = pos
+                    if pos == end or (is_incomplete and end - pos <= _RETRIED_BYTES_MAX):
+                        raise NeedMoreData(end + 1)
                 tag = data[pos]
                 self._key_offset = self.offset + pos
                 cursor.pos = pos + 1

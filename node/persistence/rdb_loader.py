@@ -38,6 +38,8 @@ _FIRST_BYTES = 1024
 """Bytes read before the node starts serving. Any keys in them are parsed in Python."""
 USED_MEMORY = b"used-mem"
 CHUNK_BYTES = 16 * 1024
+_BULK_CHUNK_BYTES = 64 * 1024
+"""The size of the chunks while the native engine loads all of their keys."""
 TIME_SLICE_NS = 2_000_000
 _PROGRESS_INTERVAL_MS = 2000
 _METADATA_RECORDS = (RdbHeader, AuxField, FunctionRecord, ResizeDb, SelectDb, SlotImport, SlotInfo)
@@ -123,6 +125,7 @@ class RdbLoader:
         self._error: LoadError | None = None
         self._reader = RdbReader(relaxed=node.config.rdb_version_check == "relaxed")
         self._keys_started = False
+        self._chunk_bytes = CHUNK_BYTES
         self._aux_fields: dict[bytes, bytes] = {}
         self._library_sources: list[bytes] = []
         self._is_replica = False
@@ -187,7 +190,7 @@ class RdbLoader:
         started_ns = time.perf_counter_ns()
         try:
             while time.perf_counter_ns() - started_ns < TIME_SLICE_NS:
-                if not self._read_chunk():
+                if not self._read_chunk(self._chunk_bytes):
                     self._reader.close()
                     self._complete_load()
                     return
@@ -197,7 +200,7 @@ class RdbLoader:
         self._progress_logger.log_progress(self.bytes_read, self.size)
         self._node.io.continue_loading(self._load_slice)
 
-    def _read_chunk(self, size: int = CHUNK_BYTES) -> bool:
+    def _read_chunk(self, size: int) -> bool:
         """Read up to `size` more bytes of the RDB file, and store the keys that they complete in the node.
 
         Return True if any bytes were read, or False at the end of the file.
@@ -205,7 +208,10 @@ class RdbLoader:
         assert self._file is not None
         chunk = self._file.read(size)
         self.bytes_read += len(chunk)
-        self._store_records(self._reader.feed(chunk))
+        keys_before = self.keys
+        records = self._reader.feed(chunk)
+        self._chunk_bytes = _BULK_CHUNK_BYTES if self.keys > keys_before and not records else CHUNK_BYTES
+        self._store_records(records)
         return bool(chunk)
 
     def _store_records(self, records: list[RdbRecord]) -> None:

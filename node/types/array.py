@@ -7,15 +7,21 @@ other. The slice numbers are kept sorted. An array also has a cursor: the index 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
-SLICE_BITS = 12
+from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+
+SLICE_BITS = shared_constant("ARRAY_SLICE_BITS", 12)
 INDEX_MAX = (1 << 64) - 2
 """The highest index. An array's length and cursor can be one more than this."""
 _BLOCK_BITS = 11
 """One directory block in Redis holds 2**11 slices."""
+_SHORT_RANGE = 16
+_PROBES_PER_VALUE = 4
+"""Trying each index of a range is faster than sorting a slice, unless the range is this many times as large as the slice."""
 
 
+@shared_slots("ARRAY", "_slices _shared_slices count length cursor")
 class Array:
     """The value of an array key. `cursor` is 0 until something is inserted."""
 
@@ -49,7 +55,8 @@ class Array:
     def freeze(self) -> Array:
         """Return a read-only array that keeps the present values, without copying them."""
         frozen = Array()
-        frozen._slices, frozen._slice_numbers, frozen.count = dict(self._slices), list(self._slice_numbers), self.count
+        frozen._slices, frozen._slice_numbers = dict(self._slices), list(self._slice_numbers)
+        frozen.count, frozen.length = self.count, self.length
         self._shared_slices = dict.fromkeys(self._slice_numbers)
         return frozen
 
@@ -71,7 +78,7 @@ class Array:
     def set(self, index: int, value: bytes) -> None:
         """Store `value` at `index`."""
         slice_number = index >> SLICE_BITS
-        values = self._get_slice_for_write(slice_number)
+        values = self._get_slice_for_write(slice_number) if self._shared_slices else self._slices.get(slice_number)
         if values is None:
             values = self._slices[slice_number] = {}
             self._is_wide = self._is_wide or slice_number >> _BLOCK_BITS > 0
@@ -87,13 +94,14 @@ class Array:
     def delete(self, index: int) -> bool:
         """Remove the value at `index`. Return False if there was none."""
         slice_number = index >> SLICE_BITS
-        values = self._get_slice_for_write(slice_number)
+        values = self._get_slice_for_write(slice_number) if self._shared_slices else self._slices.get(slice_number)
         if values is None or values.pop(index, None) is None:
             return False
         self.count -= 1
         if not values:
             self._drop_slice(slice_number)
-        self._update_length(index)
+        if index + 1 == self.length:
+            self._update_length(index)
         return True
 
     def _drop_slice(self, slice_number: int) -> None:
@@ -102,9 +110,7 @@ class Array:
         del self._slice_numbers[bisect_left(self._slice_numbers, slice_number)]
 
     def _update_length(self, index: int) -> None:
-        """Lower the array's `length` (highest used index plus one) if `index`, just emptied, was the highest."""
-        if index + 1 < self.length:
-            return
+        """Lower the array's `length` (highest used index plus one) after `index`, the highest, has been emptied."""
         if not self._slice_numbers:
             self.length = 0
             return
@@ -116,22 +122,54 @@ class Array:
 
     # Ranges -------------------------------------------------------------------------------------------------------
 
+    def iter_slices(self, start: int, end: int) -> Iterator[tuple[Iterable[int], dict[int, bytes]]]:
+        """Yield the used indexes from `start` to `end` inclusive slice by slice, each time with the slice's values by index.
+
+        The order is reversed if `start` is greater than `end`. The caller must not modify the values.
+        """
+        backwards = start > end
+        low, high = (end, start) if backwards else (start, end)
+        if high >= self.length:
+            high = self.length - 1
+        sorted_numbers = self._slice_numbers
+        positions = range(bisect_left(sorted_numbers, low >> SLICE_BITS), bisect_right(sorted_numbers, high >> SLICE_BITS))
+        for position in reversed(positions) if backwards else positions:
+            slice_number = sorted_numbers[position]
+            values, first = self._slices[slice_number], slice_number << SLICE_BITS
+            last = first + (1 << SLICE_BITS) - 1
+            indexes = range(low if low > first else first, (high if high < last else last) + 1)
+            if len(indexes) > _PROBES_PER_VALUE * len(values):
+                yield sorted(filter(indexes.__contains__, values), reverse=backwards), values
+            else:
+                yield filter(values.__contains__, reversed(indexes) if backwards else indexes), values
+
     def items(self, start: int, end: int) -> Iterator[tuple[int, bytes]]:
         """Yield (index, value) from `start` to `end` inclusive, in reverse if `start` is greater than `end`."""
-        low, high = min(start, end), max(start, end)
-        sorted_numbers = self._slice_numbers
-        slice_numbers = sorted_numbers[
-            bisect_left(sorted_numbers, low >> SLICE_BITS) : bisect_right(sorted_numbers, high >> SLICE_BITS)
-        ]
-        backwards = start > end
-        for slice_number in reversed(slice_numbers) if backwards else slice_numbers:
-            values = self._slices[slice_number]
-            for index in sorted(values, reverse=backwards):
-                if low <= index <= high:
-                    yield index, values[index]
+        for indexes, values in self.iter_slices(start, end):
+            for index in indexes:
+                yield index, values[index]
+
+    def list_values(self, start: int, end: int) -> list[bytes]:
+        """Return the values that `items` yields."""
+        found: list[bytes] = []
+        for indexes, values in self.iter_slices(start, end):
+            found += map(values.__getitem__, indexes)
+        return found
+
+    def get_range(self, start: int, end: int) -> list[bytes | None]:
+        """Return the value or None for each index from `start` to `end` inclusive, in reverse if `start` is greater."""
+        if start >> SLICE_BITS == end >> SLICE_BITS:
+            indexes = range(start, end + 1) if start <= end else range(start, end - 1, -1)
+            return list(map(self._slices.get(start >> SLICE_BITS, {}).get, indexes))
+        found: list[bytes | None] = [None] * (abs(end - start) + 1)
+        for index, value in self.items(start, end):
+            found[abs(index - start)] = value
+        return found
 
     def delete_range(self, low: int, high: int) -> int:
         """Remove the values at indexes `low` to `high` inclusive, and return how many there were."""
+        if high - low < _SHORT_RANGE:
+            return sum(map(self.delete, range(low, high + 1)))
         sorted_numbers = self._slice_numbers
         slice_numbers = sorted_numbers[
             bisect_left(sorted_numbers, low >> SLICE_BITS) : bisect_right(sorted_numbers, high >> SLICE_BITS)
@@ -170,9 +208,9 @@ class Array:
         last = self.cursor + len(values) - 1
         if last > INDEX_MAX:
             return None
-        for index, value in enumerate(values, self.cursor):
-            self.set(index, value)
-        self.cursor = last + 1
+        for value in values:
+            self.set(self.cursor, value)
+            self.cursor += 1
         return last
 
     def insert_in_ring(self, size: int, values: Sequence[bytes]) -> int:
@@ -215,17 +253,17 @@ class Array:
         empty index gives None.
         """
         index = (self.cursor or self.length) - 1
-        entries: list[bytes | None] = []
-        for _ in range(min(count, self.count)):
-            entries.append(self.get(index))
-            index = index - 1 if index else self.length - 1
-        return entries
+        count = min(count, self.count)
+        latest = self.get_range(index, max(0, index - count + 1))
+        return (
+            latest if len(latest) == count else latest + self.get_range(self.length - 1, self.length - count + len(latest))
+        )
 
     # Structure, for ARINFO --------------------------------------------------------------------------------------------
 
-    def get_slice_sizes(self) -> list[int]:
-        """Return the number of values in each non-empty slice (group of 4096 indexes), in index order, for ARINFO."""
-        return [len(self._slices[slice_number]) for slice_number in self._slice_numbers]
+    def count_slices(self) -> int:
+        """Return the number of non-empty slices (groups of 4096 indexes), for ARINFO."""
+        return len(self._slices)
 
     def get_directory_size(self) -> tuple[int, int]:
         """Return the (capacity, block count) that ARINFO reports for the array's directory.

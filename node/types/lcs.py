@@ -10,6 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+_ONE_HOT = b"0" * 255 + b"1" + b"0" * 255
+"""Each slice of 256 bytes is a table that translates one byte to "1" and all others to "0"."""
+
 
 class LcsMatch(NamedTuple):
     """One run of matching bytes: its first and last positions in each string."""
@@ -30,7 +33,7 @@ def compute_length(first: bytes, second: bytes) -> int:
     if len(first) > len(second):
         first, second = second, first
     flat = (1 << len(second)) - 1
-    for row in _iter_rows(first, second):
+    for row in _iter_rows(first, second, _find_positions(first, second)):
         flat = row
     return len(second) - flat.bit_count()
 
@@ -40,53 +43,37 @@ def find_subsequence(first: bytes, second: bytes) -> tuple[bytes, list[LcsMatch]
 
     Each substring is given by its positions in both strings, last substring first. Ties are broken as in Redis.
     """
-    rows = list(_iter_rows(first, second))
-    width = len(second) // 8 + 1
-    subsequence = bytearray()
+    positions = _find_positions(first, second)
+    rows = list(_iter_rows(first, second, positions))
     matches: list[LcsMatch] = []
-    run: list[int] | None = None
     i, j = len(first), len(second)
-    row = rows[i - 1].to_bytes(width, "little") if i and j else b""
     while i and j:
-        if first[i - 1] == second[j - 1]:
-            subsequence.append(first[i - 1])
+        first_end, second_end = i, j
+        while i and j and first[i - 1] == second[j - 1]:
             i -= 1
             j -= 1
-            if run is None:
-                run = [i, i, j, j]
-            else:
-                run[0], run[2] = i, j
-            moved = True
-        else:
-            if run is not None:
-                matches.append(LcsMatch(*run))
-                run = None
-            # Redis moves up if the cell above is greater than the cell to the left, which is where this row increases.
-            moved = not row[(j - 1) >> 3] >> ((j - 1) & 7) & 1
-            if moved:
-                i -= 1
-            else:
-                j -= 1
-        if moved and i:
-            row = rows[i - 1].to_bytes(width, "little")
-    if run is not None:
-        matches.append(LcsMatch(*run))
-    subsequence.reverse()
-    return bytes(subsequence), matches
+        if i < first_end:
+            matches.append(LcsMatch(i, first_end - 1, j, second_end - 1))
+            continue
+        # Redis moves left until the bytes match or this row increases. In the second case it then moves up.
+        j = ((positions[first[i - 1]] | ~rows[i - 1]) & ((1 << j) - 1)).bit_length()
+        if j and first[i - 1] != second[j - 1]:
+            i -= 1
+    return b"".join([first[match.first_start : match.first_end + 1] for match in reversed(matches)]), matches
 
 
-def _iter_rows(first: bytes, second: bytes) -> Iterator[int]:
+def _find_positions(first: bytes, second: bytes) -> dict[int, int]:
+    """Return for each byte of `first` the bit mask of its positions in `second`."""
+    backwards = second[::-1]
+    return {byte: int(backwards.translate(_ONE_HOT[255 - byte : 511 - byte]) or b"0", 2) for byte in set(first)}
+
+
+def _iter_rows(first: bytes, second: bytes, positions: dict[int, int]) -> Iterator[int]:
     """Yield the rows of the dynamic-programming table for the longest common subsequence, one per byte of `first`.
 
     A row is a bit mask, in which bit j is 0 if the subsequence length increases at byte j of `second`.
     """
-    backwards = second[::-1]
-    mask = (1 << len(second)) - 1
-    positions: dict[int, int] = {}
-    for byte in set(first):
-        digits = bytes(49 if other == byte else 48 for other in range(256))
-        positions[byte] = int(backwards.translate(digits) or b"0", 2)
-    row = mask
+    row = mask = (1 << len(second)) - 1
     for byte in first:
         both = row & positions[byte]
         row = ((row + both) | (row - both)) & mask

@@ -186,7 +186,7 @@ def register() -> None:
     native_tables.register()
     set_expiry_table_class(NativeExpiryTable)
     murmur.set_implementations(core.murmur64, core.murmur32)
-    vector_set.set_implementations(core.NativeVectorGraph, core.encode_vector, core.project_vector)
+    vector_set.set_implementations(core.NativeVectorGraph, core.encode_vector, core.project_vector, core.scale_int8_vector)
     core.register_packed_type(core.KIND_HASH, Hash, pack_hash, unpack_hash)
     core.register_packed_type(core.KIND_SET, Set, pack_set, unpack_set)
     core.register_packed_type(core.KIND_LIST, List, pack_list, unpack_list)

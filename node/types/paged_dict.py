@@ -6,7 +6,7 @@ A copy shares its pages with the original, and each side copies a page before it
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Iterable, Iterator, MutableMapping
 from itertools import chain
 from typing import Self, TypeVar
 from zlib import crc32
@@ -92,6 +92,23 @@ class IdDict(PagedDict[int, V]):
     @staticmethod
     def _get_page_number(key: int) -> int:
         return key >> _ID_PAGE_BITS
+
+    def __getitem__(self, key: int) -> V:
+        return self._pages[key >> _ID_PAGE_BITS][key]
+
+    def find(self, key: int) -> V | None:
+        """Return the value of `key`, or None. This is several times as fast as `get`."""
+        page = self._pages.get(key >> _ID_PAGE_BITS)
+        return None if page is None else page.get(key)
+
+    def list_values(self, keys: Iterable[int]) -> list[V]:
+        """Return the values of `keys`, which must exist."""
+        pages = self._pages
+        return [pages[key >> _ID_PAGE_BITS][key] for key in keys]
+
+    def replace(self, key: int, value: V) -> None:
+        """Give an existing `key` a new value."""
+        self._get_writable_page(key >> _ID_PAGE_BITS)[key] = value
 
 
 class NameDict(PagedDict[bytes, V]):

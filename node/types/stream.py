@@ -59,7 +59,9 @@ def _get_node_bytes_limit(setting: int) -> int:
     return setting if 0 < setting <= NODE_BYTES_MAX else NODE_BYTES_MAX
 
 
-@shared_slots("STREAM", "_nodes _start length entries_added last_id first_id max_deleted_id groups _generation _radix")
+@shared_slots(
+    "STREAM", "_nodes _start length entries_added last_id first_id max_deleted_id groups producers _generation _radix"
+)
 class Stream:
     """The value of a stream key, which may be empty.
 
@@ -88,7 +90,7 @@ class Stream:
         self._start = 0
         """The nodes before this index have been removed."""
         self._radix: RadixNodeCounter | None = None
-        """None until the stream has `_RADIX_TRACKED_FROM` nodes."""
+        """None until the stream has `_RADIX_TRACKED_FROM` nodes, or XINFO STREAM has counted several."""
         self._generation = 0
         """The number of times that the nodes have been shared with a snapshot."""
         self._id_cache = _NO_ID_CACHE
@@ -207,7 +209,11 @@ class Stream:
 
     def count_radix_nodes(self) -> int:
         """Return how many nodes Redis's radix tree would have for this stream (`radix-tree-nodes` in XINFO STREAM)."""
-        return len(self._radix or RadixNodeCounter([node.first for node in self.nodes()]))
+        if self._radix is None:
+            if self.node_count() <= 1:
+                return self.node_count() + 1
+            self._radix = RadixNodeCounter([node.first for node in self.nodes()])
+        return len(self._radix)
 
     # Adding -------------------------------------------------------------------------------------------------------
 

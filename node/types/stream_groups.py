@@ -8,7 +8,7 @@ from heapq import heapify, heappop, heappush
 from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.pending_entries import Delivery, create_pending_entries
 
-NEVER = -1
+NEVER = shared_constant("NEVER_ACTIVE", -1)
 """The `active_ms` of a consumer that has never received an entry."""
 UNKNOWN = -1
 """The `entries_read` of a group when it cannot be determined."""
@@ -20,7 +20,7 @@ _STALE_HEAP_ITEMS = 128
 _NACKED_BASE_MS = shared_constant("NACKED_BASE_MS", -(1 << 62))
 
 
-@shared_slots("CONSUMER", "name pending seen_ms active_ms")
+@shared_slots("CONSUMER", "name pending seen_ms active_ms", is_created_in_c=True)
 class Consumer:
     """A consumer in a group. `seen_ms` is the time of its last request, and `active_ms` of its last delivery, or `NEVER`."""
 
@@ -37,7 +37,7 @@ class Consumer:
         self.pending = create_pending_entries()
 
 
-@shared_slots("GROUP", "last_id entries_read pending consumers nack_consumer _nack_count _idle_heap")
+@shared_slots("GROUP", "last_id entries_read pending consumers nack_consumer _nack_count _idle_heap", is_created_in_c=True)
 class ConsumerGroup:
     """A consumer group.
 

@@ -10,10 +10,12 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Sequence
 
+from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.types.stream_id import MS_SHIFT
 from hashslot.node.types.xxh3 import digest128
 
-DURATION_S, MESSAGES_MAX = 100, 100
+DURATION_S = shared_constant("IDMP_DURATION_S", 100)
+MESSAGES_MAX = shared_constant("IDMP_MESSAGES_MAX", 100)
 """The default values of the settings."""
 DURATION_S_LIMIT, MESSAGES_LIMIT = 86_400, 10_000
 

@@ -71,6 +71,14 @@ def read_int8_range(vector: bytes, dimensions: int) -> float:
     return magnitude
 
 
+def scale_int8_vector(steps: bytes, magnitude: float, norm: float) -> list[float]:
+    """Return the floats that the quantized `steps` stand for, rounded to 32 bits after each operation as in Redis."""
+    return [
+        round_to_float32(round_to_float32(round_to_float32(step * magnitude) / INT8_MAX) * norm)
+        for step in array("b", steps)
+    ]
+
+
 def compute_distances(quantization: int, dimensions: int, query: bytes, others: list[bytes]) -> list[float]:
     """Return the cosine distance from the vector `query` to each vector in `others`.
 

@@ -19,12 +19,10 @@ from hashslot.node.types.paged_dict import IdDict, NameDict
 from hashslot.node.types.vector_graph import (
     BITS,
     FLOATS,
-    INT8_MAX,
     HnswGraph,
     compute_vector_size,
     decode_floats,
     read_int8_range,
-    round_to_float32,
 )
 
 QUANTIZATION_NAMES = ("f32", "int8", "bin")
@@ -54,20 +52,20 @@ def _compute_layer_count(name: bytes) -> int:
 
 Quantizer = Callable[[int, bytes, int], tuple[bytes, float]]
 Projector = Callable[[bytes, bytes], bytes]
+Scaler = Callable[[bytes, float, float], list[float]]
 
-_implementations: tuple[type[HnswGraph], Quantizer, Projector] = (
+_implementations: tuple[type[HnswGraph], Quantizer, Projector, Scaler] = (
     HnswGraph,
     vector_graph.quantize_vector,
     vector_graph.project_vector,
+    vector_graph.scale_int8_vector,
 )
 
 
-def set_implementations(graph: type[HnswGraph], quantize: Quantizer, project: Projector) -> None:
-    """Make vector sets use the given `graph` class and `quantize` and `project` functions instead of the
-    pure Python ones.
-    """
+def set_implementations(graph: type[HnswGraph], quantize: Quantizer, project: Projector, scale: Scaler) -> None:
+    """Make vector sets use the given `graph` class and functions instead of the pure Python ones."""
     global _implementations
-    _implementations = graph, quantize, project
+    _implementations = graph, quantize, project, scale
 
 
 def build_projection_matrix(rows: int, columns: int) -> bytes:
@@ -181,7 +179,7 @@ class VectorSet:
         self._snapshots: tuple[ref[VectorSetSnapshot], ...] = ()
 
     def __len__(self) -> int:
-        return len(self.by_id)
+        return len(self.id_by_name)
 
     @property
     def input_dimensions(self) -> int:
@@ -239,14 +237,10 @@ class VectorSet:
         if self.quantization == BITS:
             bits = int.from_bytes(vector, "little")
             return [1.0 if bits >> index & 1 else -1.0 for index in range(self.dimensions)]
+        norm = element.norm
         if self.quantization == FLOATS:
-            return [round_to_float32(number * element.norm) for number in decode_floats(vector)]
-        magnitude = read_int8_range(vector, self.dimensions)
-        steps = memoryview(vector)[: self.dimensions].cast("b")
-        return [
-            round_to_float32(round_to_float32(round_to_float32(step * magnitude) / INT8_MAX) * element.norm)
-            for step in steps
-        ]
+            return array("f", [number * norm for number in decode_floats(vector)]).tolist()
+        return _implementations[3](vector[: self.dimensions], read_int8_range(vector, self.dimensions), norm)
 
     # Searching ----------------------------------------------------------------------------------------------------
 
@@ -321,7 +315,7 @@ class VectorSet:
         element = self.find(name)
         if element is None:
             return False
-        self.by_id[element.id] = VectorElement(element.id, element.name, element.norm, attributes)
+        self.by_id.replace(element.id, VectorElement(element.id, element.name, element.norm, attributes))
         self.attribute_count += bool(attributes) - bool(element.attributes)
         return True
 
@@ -353,7 +347,7 @@ class VectorSet:
         It tries random IDs first, since IDs are consecutive except for removals.
         """
         for _ in range(100):
-            element = self.by_id.get(random.randrange(self.last_id) + 1)
+            element = self.by_id.find(random.randrange(self.last_id) + 1)
             if element is not None:
                 return element.name
         return list(self.id_by_name)[random.randrange(len(self))]

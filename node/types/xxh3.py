@@ -5,17 +5,24 @@ The `xxhash` package is imported on first use, because most nodes never need it.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import cache
+
+
+@cache
+def _load_functions() -> tuple[Callable[[bytes], int], Callable[[bytes], int]]:
+    """Return the 64-bit and the 128-bit hash function. An import statement would take longer than hashing."""
+    import xxhash
+
+    return xxhash.xxh3_64_intdigest, xxhash.xxh3_128_intdigest
+
 
 def hex_digest(text: bytes) -> bytes:
     """Return the 64-bit XXH3 hash of `text` as 16 hexadecimal digits, as DIGEST does."""
-    import xxhash
-
-    return b"%016x" % xxhash.xxh3_64_intdigest(text)
+    return b"%016x" % _load_functions()[0](text)
 
 
 def digest128(text: bytes) -> tuple[int, int]:
     """Return the low and high halves of the 128-bit XXH3 hash of `text`."""
-    import xxhash
-
-    high, low = divmod(xxhash.xxh3_128_intdigest(text), 1 << 64)
+    high, low = divmod(_load_functions()[1](text), 1 << 64)
     return low, high

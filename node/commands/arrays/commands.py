@@ -5,13 +5,11 @@ Range commands are in `ranges.py`. See https://redis.io/docs/data-types/arrays/.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from hashslot.node.commands.arguments import SPACES, parse_unsigned
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.repeats import check_repeats
+from hashslot.node.engine.repeats import FREE_USES, check_repeats
 from hashslot.node.engine.resp import BigNumber, Reply
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
 from hashslot.node.types.array import INDEX_MAX, SLICE_BITS, Array
@@ -23,6 +21,8 @@ _READ = Flag.READONLY | Flag.FAST
 _WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 
 _OVERFLOW = "ERR insert index overflow"
+_PLAIN_DIGITS_BELOW = 19
+"""Any shorter number is a valid index."""
 
 
 def parse_array_index(text: bytes, highest: int = INDEX_MAX) -> int:
@@ -30,6 +30,8 @@ def parse_array_index(text: bytes, highest: int = INDEX_MAX) -> int:
 
     Raises: CommandError if `text` is not an integer in that range.
     """
+    if text.isdigit() and len(text) < _PLAIN_DIGITS_BELOW:
+        return int(text)
     digits = text.partition(b"\0")[0]
     number = parse_int(digits)
     if number is None and (digits := digits.lstrip(SPACES)):
@@ -65,10 +67,10 @@ def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count:
     Unless `count` is 0, this sends the keyspace notification `event`, and deletes `key` if the array is now empty.
     """
     if count:
-        if not len(array):
+        if not array.count:
             ctx.discard(key)
         _record_changes(ctx, event, key, count)
-        if not len(array) and ctx.node.observers:
+        if not array.count and ctx.node.observers:
             ctx.node.observers.notify(ctx.database, "del", key)
     return count
 
@@ -88,11 +90,16 @@ def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count:
 )
 def arset(ctx: Context, args: Args) -> Reply:
     """Handle ARSET: write values at consecutive array indexes, and reply with how many of those were empty before."""
-    start = parse_array_index(args[2])
-    values = args[3:]
-    if start + len(values) - 1 > INDEX_MAX:
+    index, count = parse_array_index(args[2]), len(args) - 3
+    if index + count - 1 > INDEX_MAX:
         raise CommandError("ERR array index overflow")
-    return _write_values(ctx, "arset", args[1], range(start, start + len(values)), values)
+    array = _get_or_create_array(ctx, args[1])
+    before = array.count
+    for value in args[3:]:
+        array.set(index, value)
+        index += 1
+    _record_changes(ctx, "arset", args[1], count)
+    return array.count - before
 
 
 @group.command(
@@ -109,20 +116,14 @@ def armset(ctx: Context, args: Args) -> Reply:
     """Handle ARMSET: write each (index, value) pair to an array, and reply with how many indexes were empty before."""
     if len(args) % 2:
         raise arity_error("armset")
-    return _write_values(ctx, "armset", args[1], [parse_array_index(text) for text in args[2::2]], args[3::2])
-
-
-def _write_values(ctx: Context, event: str, key: bytes, indexes: Sequence[int], values: Args) -> Reply:
-    """Write `values` at `indexes` of the array at `key`, and return how many of those indexes were empty before.
-
-    Creates the array if needed, and sends the keyspace notification `event`.
-    """
-    array = _get_or_create_array(ctx, key)
-    before = len(array)
-    for index, text in zip(indexes, values, strict=True):
-        array.set(index, text)
-    _record_changes(ctx, event, key, len(values))
-    return len(array) - before
+    indexes = list(map(parse_array_index, args[2::2]))
+    array = _get_or_create_array(ctx, args[1])
+    before, position = array.count, 3
+    for index in indexes:
+        array.set(index, args[position])
+        position += 2
+    _record_changes(ctx, "armset", args[1], len(indexes))
+    return array.count - before
 
 
 @group.command(
@@ -154,11 +155,12 @@ def arget(ctx: Context, args: Args) -> Reply:
 def armget(ctx: Context, args: Args) -> Reply:
     """Handle ARMGET: reply with the value at each of the given array indexes, with nil for the empty ones."""
     array = ctx.read_as(args[1], Array)
-    indexes = [parse_array_index(text) for text in args[2:]]
+    indexes = list(map(parse_array_index, args[2:]))
     if array is None:
         return [None] * len(indexes)
-    check_repeats(indexes, lambda index: len(array.get(index) or b""))
-    return [array.get(index) for index in indexes]
+    if len(indexes) > FREE_USES:
+        check_repeats(indexes, lambda index: len(array.get(index) or b""))
+    return list(map(array.get, indexes))
 
 
 @group.command(
@@ -173,11 +175,11 @@ def armget(ctx: Context, args: Args) -> Reply:
 )
 def ardel(ctx: Context, args: Args) -> Reply:
     """Handle ARDEL: delete the values at the given array indexes, and reply with how many existed."""
-    indexes = [parse_array_index(text) for text in args[2:]]
+    indexes = list(map(parse_array_index, args[2:]))
     array = ctx.write_as(args[1], Array)
     if array is None:
         return 0
-    return _record_deletions(ctx, "ardel", args[1], array, sum([array.delete(index) for index in indexes]))
+    return _record_deletions(ctx, "ardel", args[1], array, sum(map(array.delete, indexes)))
 
 
 @group.command(
@@ -194,12 +196,14 @@ def ardelrange(ctx: Context, args: Args) -> Reply:
     """Handle ARDELRANGE: delete the values in inclusive ranges of array indexes, and reply with how many existed."""
     if len(args) % 2:
         raise arity_error("ardelrange")
-    indexes = [parse_array_index(text) for text in args[2:]]
+    indexes = list(map(parse_array_index, args[2:]))
     array = ctx.write_as(args[1], Array)
     if array is None:
         return 0
-    ranges = zip(indexes[::2], indexes[1::2], strict=True)
-    count = sum([array.delete_range(min(start, end), max(start, end)) for start, end in ranges])
+    count = 0
+    for position in range(0, len(indexes), 2):
+        start, end = indexes[position], indexes[position + 1]
+        count += array.delete_range(start, end) if start <= end else array.delete_range(end, start)
     return _record_deletions(ctx, "ardelrange", args[1], array, count)
 
 
@@ -233,7 +237,7 @@ def arlen(ctx: Context, args: Args) -> Reply:
 def arcount(ctx: Context, args: Args) -> Reply:
     """Handle ARCOUNT: reply with the number of non-empty indexes of an array, or 0 if the key does not exist."""
     array = ctx.read_as(args[1], Array)
-    return 0 if array is None else len(array)
+    return 0 if array is None else array.count
 
 
 @group.command(
@@ -257,20 +261,20 @@ def arinfo(ctx: Context, args: Args) -> Reply:
     array = ctx.read_as(args[1], Array)
     if array is None:
         raise CommandError("ERR no such key")
-    sizes = array.get_slice_sizes()
+    slices = array.count_slices()
     directory_size, super_directory_entries = array.get_directory_size()
     info: dict[bytes, Reply] = {
-        b"count": len(array),
+        b"count": array.count,
         b"len": index_reply(array.length),
         b"next-insert-index": index_reply(array.cursor) if array.cursor <= INDEX_MAX else 0,
-        b"slices": len(sizes),
+        b"slices": slices,
         b"directory-size": directory_size,
         b"super-dir-entries": super_directory_entries,
         b"slice-size": 1 << SLICE_BITS,
     }
     if len(args) > 2:
-        info |= {b"dense-slices": 0, b"sparse-slices": len(sizes), b"avg-dense-size": 0.0, b"avg-dense-fill": 0.0}
-        info[b"avg-sparse-size"] = sum(sizes) / len(sizes)
+        info |= {b"dense-slices": 0, b"sparse-slices": slices, b"avg-dense-size": 0.0, b"avg-dense-fill": 0.0}
+        info[b"avg-sparse-size"] = array.count / slices
     return info
 
 
@@ -292,10 +296,7 @@ def arinsert(ctx: Context, args: Args) -> Reply:
 
     Writing starts at the array's insert cursor, which then advances past the new values. Creates the array if needed.
     """
-    array = ctx.write_as(args[1], Array)
-    if array is None:
-        array = _get_or_create_array(ctx, args[1])
-    last = array.insert(args[2:])
+    last = _get_or_create_array(ctx, args[1]).insert(args[2:])
     if last is None:
         raise CommandError(_OVERFLOW)
     _record_changes(ctx, "arinsert", args[1], len(args) - 2)

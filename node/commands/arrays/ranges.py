@@ -6,6 +6,7 @@ Ranges include both ends. If `start` is greater than `end`, the range is travers
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import reduce
 from operator import and_, or_, xor
 from typing import Any
@@ -22,6 +23,8 @@ from hashslot.node.text.posix_regex import BackReferenceError, RegexError, compi
 from hashslot.node.types.array import Array
 
 group = CommandGroup("array")
+
+Predicate = Callable[[bytes], Any]
 
 _RANGE_SIZE_MAX = 1_000_000
 _RANGE_COMPLEXITY = "O(N) for N values in the range, however wide it is."
@@ -52,11 +55,7 @@ def argetrange(ctx: Context, args: Args) -> Reply:
     size = abs(end - start) + 1
     if size > _RANGE_SIZE_MAX:
         raise CommandError(f"ERR range exceeds maximum of {_RANGE_SIZE_MAX} items")
-    reply: list[bytes | None] = [None] * size
-    if array is not None:
-        for index, text in array.items(start, end):
-            reply[abs(index - start)] = text
-    return reply
+    return [None] * size if array is None else array.get_range(start, end)
 
 
 @group.command(
@@ -80,22 +79,22 @@ def arscan(ctx: Context, args: Args) -> Reply:
     elif len(args) != 4:
         raise arity_error("arscan")
     array = ctx.read_as(args[1], Array)
-    return [] if array is None else _collect_rows(array.items(start, end), limit)
+    return [] if array is None else _collect_rows(array, start, end, limit)
 
 
-def _collect_rows(items: Iterator[tuple[int, bytes]], limit: int) -> list[Reply]:
-    """Return the first `limit` items as [index, value] reply rows. A `limit` of 0 means all of them."""
+def _collect_rows(array: Array, start: int, end: int, limit: int, accepts: Predicate | None = None) -> list[Reply]:
+    """Return the first `limit` values (0: all) from `start` to `end` as [index, value] rows, if `accepts` allows them."""
     rows: list[Reply] = []
-    for index, text in items:
-        rows.append([index_reply(index), text])
-        if len(rows) == limit:
-            break
+    for indexes, values in array.iter_slices(start, end):
+        for index in indexes:
+            if accepts is None or accepts(values[index]):
+                rows.append([index if index <= LLONG_MAX else index_reply(index), values[index]])
+                if len(rows) == limit:
+                    return rows
     return rows
 
 
 # Searching ------------------------------------------------------------------------------------------------------------
-
-Predicate = Callable[[bytes], Any]
 
 _PREDICATES_MAX = 250
 _EXPRESSION_BYTES_MAX = 2048
@@ -109,13 +108,13 @@ def _fold_case(text: bytes, ignore_case: bool) -> bytes:
 def _make_exact_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
     """Return an ARGREP predicate that tests whether a value equals `pattern`. `ignore_case` makes it case-insensitive."""
     wanted = _fold_case(pattern, ignore_case)
-    return lambda text: _fold_case(text, ignore_case) == wanted
+    return (lambda text: text.lower() == wanted) if ignore_case else wanted.__eq__
 
 
 def _make_substring_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
     """Return an ARGREP predicate that tests whether a value contains `pattern`. `ignore_case` makes it case-insensitive."""
     wanted = _fold_case(pattern, ignore_case)
-    return lambda text: wanted in _fold_case(text, ignore_case)
+    return (lambda text: wanted in text.lower()) if ignore_case else lambda text: wanted in text
 
 
 def _make_glob_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
@@ -124,7 +123,7 @@ def _make_glob_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
     `ignore_case` makes it case-insensitive.
     """
     matcher = compile_glob(_fold_case(pattern, ignore_case))
-    return lambda text: matcher(_fold_case(text, ignore_case))
+    return (lambda text: matcher(text.lower())) if ignore_case else matcher
 
 
 def _make_regex_predicate(pattern: bytes, ignore_case: bool) -> Predicate:
@@ -227,16 +226,19 @@ def argrep(ctx: Context, args: Args) -> Reply:
     start, end = [
         (0 if text == b"-" else last) if index is None else index for text, index in zip(args[2:4], ends, strict=True)
     ]
-    items = ((index, text) for index, text in array.items(start, end) if search.is_match(text))
-    rows = _collect_rows(items, search.limit)
+    accepts = search.predicates[0] if len(search.predicates) == 1 else search.is_match
+    rows = _collect_rows(array, start, end, search.limit, accepts)
     return rows if search.with_values else [row[0] for row in rows]
 
 
 # Aggregation ----------------------------------------------------------------------------------------------------------
 
 _SIGNIFICANT_DIGITS = 17
+_PLAIN_BELOW = 10**_SIGNIFICANT_DIGITS
+"""A smaller integer is formatted with all its digits."""
 _SCIENTIFIC_BELOW = -4
 _EXPONENT_MAX = 999_999
+_MANTISSA_BITS = 64
 
 
 def _format_17g(number: LongDouble | None) -> bytes:
@@ -245,11 +247,13 @@ def _format_17g(number: LongDouble | None) -> bytes:
         return b"nan"
     if number.is_infinite:
         return b"inf" if number.mantissa > 0 else b"-inf"
+    mantissa, exponent = number
+    if -_MANTISSA_BITS <= exponent <= 0 and not mantissa % (1 << -exponent) and abs(mantissa >> -exponent) < _PLAIN_BELOW:
+        return b"%d" % (mantissa >> -exponent)
     from decimal import Context as Precision
     from decimal import Decimal
 
     precision = Precision(prec=_SIGNIFICANT_DIGITS, Emax=_EXPONENT_MAX, Emin=-_EXPONENT_MAX)
-    mantissa, exponent = number
     exact = Decimal(mantissa << exponent) if exponent >= 0 else Decimal(mantissa)
     rounded = precision.plus(exact) if exponent >= 0 else precision.divide(exact, Decimal(1 << -exponent))
     if not rounded:
@@ -276,11 +280,15 @@ def _add_long_doubles(left: LongDouble | None, right: LongDouble) -> LongDouble 
     return add_float(left, right)
 
 
-def _sum_values(texts: Iterator[bytes]) -> Reply:
+def _sum_values(texts: list[bytes]) -> Reply:
     """Return the formatted sum of the values that are numbers (AROP SUM), or None if there are none.
 
     Sums in Python integers for as long as that is exact, then switches to the slower long double arithmetic.
     """
+    if b"".join(texts).isdigit():
+        with suppress(ValueError):  # An empty value, or one of thousands of digits.
+            if (plain_sum := sum(map(int, texts))) < _PLAIN_BELOW:
+                return b"%d" % plain_sum
     integer_sum, total, has_number = 0, None, False
     for text in texts:
         number = parse_int(text)
@@ -303,10 +311,10 @@ def _sum_values(texts: Iterator[bytes]) -> Reply:
     return _format_17g(parse_float(b"%d" % integer_sum) if total is None else total)
 
 
-def _make_min_max_operation(choose: Callable[..., LongDouble]) -> Callable[[Iterator[bytes]], Reply]:
+def _make_min_max_operation(choose: Callable[..., LongDouble]) -> Callable[[list[bytes]], Reply]:
     """Return the function that computes AROP MIN or MAX over array values. `choose` is the built-in `min` or `max`."""
 
-    def aggregate(texts: Iterator[bytes]) -> Reply:
+    def aggregate(texts: list[bytes]) -> Reply:
         """Return the minimum or maximum of the numbers among the array values `texts`, as text (AROP MIN or MAX).
 
         The enclosing function's `choose` is `min` or `max`. Returns None if no value is a number.
@@ -317,10 +325,10 @@ def _make_min_max_operation(choose: Callable[..., LongDouble]) -> Callable[[Iter
     return aggregate
 
 
-def _make_bitwise_operation(combine: Callable[[int, int], int]) -> Callable[[Iterator[bytes]], Reply]:
+def _make_bitwise_operation(combine: Callable[[int, int], int]) -> Callable[[list[bytes]], Reply]:
     """Return the function that computes AROP AND, OR or XOR, by reducing array values with the operator `combine`."""
 
-    def aggregate(texts: Iterator[bytes]) -> Reply:
+    def aggregate(texts: list[bytes]) -> Reply:
         """Return the bitwise AND, OR or XOR of the numbers among the array values `texts`, each truncated to an integer.
 
         The enclosing function's `combine` is the operator. Returns None if no value is a number.
@@ -345,7 +353,7 @@ def _parse_truncated_int(text: bytes) -> int | None:
     return number if LLONG_MIN <= number <= LLONG_MAX else None
 
 
-_OPERATIONS: dict[bytes, Callable[[Iterator[bytes]], Reply]] = {
+_OPERATIONS: dict[bytes, Callable[[list[bytes]], Reply]] = {
     b"SUM": _sum_values,
     b"MIN": _make_min_max_operation(min),
     b"MAX": _make_min_max_operation(max),
@@ -383,7 +391,7 @@ def arop(ctx: Context, args: Args) -> Reply:
     array = ctx.read_as(args[1], Array)
     if array is None:
         return 0 if is_count else None
-    texts = (text for _, text in array.items(start, end))
+    texts = array.list_values(start, end)
     if is_count:
-        return sum(1 for text in texts if operation == b"USED" or text == args[5])
+        return len(texts) if operation == b"USED" else texts.count(args[5])
     return _OPERATIONS[operation](texts)

@@ -15,8 +15,8 @@ from hashslot.node.commands.common import store_value
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import KEY_METADATA, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.text.glob import Matcher, compile_glob
+from hashslot.node.engine.resp import OK, BulkStrings, Reply
+from hashslot.node.text.glob import Matcher
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types import get_type_name
 
@@ -146,10 +146,7 @@ def type_command(ctx: Context, args: Args) -> Reply:
     ),
 )
 def keys(ctx: Context, args: Args) -> Reply:
-    matches = compile_glob(args[1])
-    match_all = args[1] == b"*"  # Includes the empty key, which no other pattern with a star matches.
-    expiry_times, all_keys, cutoff_ms = ctx.expires, ctx.database.keys(), ctx.expiry_cutoff_ms
-    return [key for key in all_keys if (match_all or matches(key)) and expiry_times.get(key, cutoff_ms + 1) > cutoff_ms]
+    return BulkStrings(ctx.database.find_keys(args[1], ctx.expiry_cutoff_ms))
 
 
 @group.command(

@@ -13,6 +13,7 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.engine.keyspace import find_pattern_slot
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.repeats import FREE_USES, RepeatCounter, check_repeated_bytes
 from hashslot.node.engine.resp import Reply
@@ -102,7 +103,7 @@ def _check_pattern(ctx: Context, pattern: bytes, args: Args, option: str) -> Non
     `args[1]`, or if the ACL user cannot read all keys.
     """
     if ctx.node.clustered and pattern != b"#":
-        slot = _find_pattern_slot(pattern)
+        slot = find_pattern_slot(pattern)
         if slot is None or slot != key_slot(args[1]):
             raise CommandError(
                 f"ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different "
@@ -110,15 +111,6 @@ def _check_pattern(ctx: Context, pattern: bytes, args: Args, option: str) -> Non
             )
     if ctx.client.slow_path_flags & SlowPathFlags.RESTRICTED and not ctx.node.users.can_read_all_keys(ctx.client, args):
         raise CommandError(f"ERR {option} option of SORT denied due to insufficient ACL permissions.")
-
-
-def _find_pattern_slot(pattern: bytes) -> int | None:
-    """Return the slot shared by all keys that SORT's BY or GET `pattern` can name, or None if their slots may differ."""
-    start = pattern.find(b"{")
-    end = pattern.find(b"}", start + 1)
-    has_tag = start >= 0 and end > start + 1  # After an empty tag, the whole key is hashed.
-    deciding_part = pattern[:end] if has_tag else pattern
-    return None if any(special in deciding_part for special in b"*?[\\") else key_slot(pattern)
 
 
 # Lookups --------------------------------------------------------------------------------------------------------------

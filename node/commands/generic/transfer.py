@@ -15,7 +15,7 @@ from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.payload import downgrade_payload
 from hashslot.node.persistence.payload import dump as dump_value
 from hashslot.node.persistence.payload import restore as restore_value
-from hashslot.node.types import copy_value
+from hashslot.node.types import copy_value, get_encoding
 from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
@@ -191,6 +191,7 @@ def restore(ctx: Context, args: Args) -> Reply:
     ctx.notify_overwritten(key, overwritten, value)
     if ctx.node.propagator.is_active:
         _propagate_restore(ctx, args, value, expiry_ms, absolute=options["absttl"] or not expiry_ms)
+    get_encoding(value, config)  # This chooses the encoding, which must not depend on later changes of the limits.
     return OK
 
 

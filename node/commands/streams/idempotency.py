@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.streams.common import parse_stream_id
 from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_UPDATE, Args, CommandGroup, Flag
@@ -69,17 +69,16 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
     values: dict[bytes, int] = {}
-    options = OptionReader(args, 2)
-    for option in options:
-        if option not in _OPTION_LIMITS or not options.count_remaining():
+    for index in range(2, len(args), 2):
+        option = args[index].upper()
+        if option not in _OPTION_LIMITS or index + 1 == len(args):
             raise CommandError(SYNTAX)
-        name = option.decode()
         if option in values:
-            raise CommandError(f"ERR {name} specified multiple times")
+            raise CommandError(f"ERR {option.decode()} specified multiple times")
         maximum, unit = _OPTION_LIMITS[option]
-        values[option] = options.next_integer()
-        if not 1 <= values[option] <= maximum:
-            raise CommandError(f"ERR {name} must be between 1 and {maximum} {unit}")
+        number = values[option] = parse_integer(args[index + 1])
+        if not 1 <= number <= maximum:
+            raise CommandError(f"ERR {option.decode()} must be between 1 and {maximum} {unit}")
     if not values:
         raise CommandError("ERR At least one parameter must be specified")
     producers = get_or_create_producers(ctx, stream)

@@ -5,9 +5,11 @@ See https://redis.io/docs/latest/develop/data-types/vector-sets/.
 
 from __future__ import annotations
 
+import math
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
+from contextlib import suppress
 
 from hashslot.node.commands.probabilistic.common import parse_int_or_raise
 from hashslot.node.engine.context import Context
@@ -41,6 +43,7 @@ _DEFAULT_SEARCH_EF = 100
 _FILTER_EF_PER_RESULT = 100
 """The default FILTER-EF: how many candidates are tested against the filter for each requested result."""
 _NO_VECTOR = "ERR invalid vector specification"
+_DECIMAL_CHARACTERS = b"0123456789+-.eE"
 _QUANTIZATIONS = {b"NOQUANT": FLOATS, b"Q8": BYTES, b"BIN": BITS}
 
 
@@ -58,15 +61,24 @@ def _parse_vector(args: Args, index: int) -> tuple[bytes, int]:
     if form != b"VALUES" or index + 1 >= len(args):
         raise CommandError(_NO_VECTOR)
     end = index + 2 + parse_int_or_raise(args[index + 1], _NO_VECTOR, 1, DIMENSIONS_MAX)
-    numbers = array("f")
-    for text in args[index + 2 : end]:
-        number = parse_double(text)
-        if number is None:
-            raise CommandError(_NO_VECTOR)
-        numbers.append(number)
     if end > len(args):
         raise CommandError(_NO_VECTOR)
-    return numbers.tobytes(), end
+    return array("f", _parse_components(args[index + 2 : end])).tobytes(), end
+
+
+def _parse_components(texts: Args) -> list[float]:
+    """Parse the numbers of a VALUES vector. Raises CommandError if one is invalid."""
+    if not b"".join(texts).translate(None, _DECIMAL_CHARACTERS):
+        with suppress(ValueError):
+            numbers = list(map(float, texts))
+            # Only a result of infinity or zero can stand for a number that is out of range.
+            zeros = {text for text, number in zip(texts, numbers, strict=True) if not number} if 0.0 in numbers else ()
+            if math.isfinite(sum(numbers)) and None not in map(parse_double, zeros):
+                return numbers
+    parsed = [number for text in texts if (number := parse_double(text)) is not None]
+    if len(parsed) < len(texts):
+        raise CommandError(_NO_VECTOR)
+    return parsed
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -402,14 +414,14 @@ def vemb(ctx: Context, args: Args) -> Reply:
 
     With RAW, reply with the quantization's name, the stored bytes, the norm and, for 8-bit quantization, the range.
     """
-    if any(option.upper() != b"RAW" for option in args[3:]):
+    if len(args) > 3 and any(option.upper() != b"RAW" for option in args[3:]):
         raise CommandError("ERR invalid option")
     lookup = _lookup_element(ctx, args)
     if lookup is None:
         return None
     vector_set, node = lookup
     if len(args) == 3:
-        return list(vector_set.dequantize(node))
+        return vector_set.dequantize(node)
     vector = vector_set.graph.vector(node.id)
     if vector_set.quantization != BYTES:
         return [QUANTIZATION_NAMES[vector_set.quantization], vector, node.norm]
@@ -472,7 +484,8 @@ def vinfo(ctx: Context, args: Args) -> Reply:
 )
 def vismember(ctx: Context, args: Args) -> Reply:
     """Run VISMEMBER: reply with whether the vector set contains the element."""
-    return _lookup_element(ctx, args) is not None
+    vector_set = ctx.read_as(args[1], VectorSet)
+    return vector_set is not None and args[2] in vector_set.id_by_name
 
 
 @group.command(
@@ -495,7 +508,7 @@ def vlinks(ctx: Context, args: Args) -> Reply:
         return None
     vector_set, node = lookup
     layers = vector_set.graph.links(node.id)[::-1]
-    names = [[vector_set.by_id[node_id].name for node_id in links] for links in layers]
+    names = [[neighbor.name for neighbor in vector_set.by_id.list_values(links)] for links in layers]
     if len(args) == 3:
         return names
     vector = vector_set.graph.vector(node.id)

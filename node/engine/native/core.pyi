@@ -36,6 +36,9 @@ def murmur32(text: bytes, seed: int) -> int:
 def encode_vector(kind: int, vector: bytes, size: int) -> tuple[bytes, float]:
     """Return the floats in `vector` normalized and encoded as `kind` in `size` bytes, and their original length."""
 
+def scale_int8_vector(steps: bytes, magnitude: float, norm: float) -> list[float]:
+    """Return the floats that the quantized `steps` stand for. Same as `scale_int8_vector` in node/types/vector_graph.py."""
+
 def project_vector(matrix: bytes, vector: bytes) -> bytes:
     """Return the product of a row-major `matrix` and `vector`. Same as `project_vector` in node/types/vector_graph.py."""
 
@@ -48,8 +51,25 @@ def lzf_compress(text: bytes, limit: int) -> bytes | None:
 def lzf_decompress(data: bytes, size: int) -> bytes | None:
     """Return the `size` bytes that were compressed to `data`, or None if `data` is corrupt."""
 
-def load_rdb_keys(keyspace: Any, data: bytes, start: int, end: int, now_ms: int | None) -> tuple[int, int]:
-    """Load the RDB records in `data[start:end]` into `keyspace`. Return the offset reached and the number of keys loaded."""
+def decode_listpack(data: bytes) -> list[bytes] | None:
+    """Return the items of a listpack, or None if it is empty or invalid."""
+
+def encode_listpack(items: Iterable[bytes]) -> bytes:
+    """Return the listpack of `items`. Same as `encode` in node/persistence/listpack.py."""
+
+def load_rdb_keys(
+    keyspace: Any, data: bytes, start: int, end: int, now_ms: int | None, is_valkey: bool = ...
+) -> tuple[int, int, bool]:
+    """Load the RDB records in `data[start:end]` into `keyspace`.
+
+    Return the offset reached, the number of keys loaded, and whether the record at that offset is incomplete.
+    """
+
+def load_rdb_elements(table: object, tag: int, data: bytes, start: int, end: int, count: int) -> int:
+    """Load up to `count` elements of a value of the RDB type `tag` into a native `table`. Return the offset reached."""
+
+def match_keys(keyspace: Any, slot: int, end: int, pattern: bytes, cutoff_ms: int) -> list[bytes]:
+    """Return the keys of the slots from `slot` up to `end` that match `pattern` and have not expired by `cutoff_ms`."""
 
 def list_native_commands() -> list[str]:
     """Return the names of the commands that have a native handler, such as "get" and "xgroup|create"."""

@@ -84,6 +84,7 @@ def load_table(cursor: RdbCursor) -> Hash:
     """Read a hash of RDB type 4 from `cursor`: a count, then that many fields and values."""
     table = _start_or_resume(cursor)
     fields = table.fields
+    cursor.read_table_elements(TAG_HASH, fields, table.count - len(fields))
     read_string = cursor.read_string
     for _ in range(len(fields), table.count):
         name = read_string()

@@ -129,7 +129,7 @@ def _read_listpack_node(cursor: RdbCursor) -> ListBlock | None:
         raise RdbError(f"a list has a node of unknown kind {container}")
     data = cursor.read_string()
     elements = listpack.decode(data)
-    return ListBlock(elements) if elements else None
+    return ListBlock(elements, len(listpack.encode(elements))) if elements else None
 
 
 def _encode_node(block: ListBlock, compress: bool) -> bytes:

@@ -46,6 +46,7 @@ def load_table(cursor: RdbCursor) -> Set:
             raise EmptyValue("a set without members")
         cursor.commit()
     members = partial.members
+    cursor.read_table_elements(TAG_SET, members, partial.count - len(members))
     read_string = cursor.read_string
     for _ in range(len(members), partial.count):
         member = read_string()

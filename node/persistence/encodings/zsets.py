@@ -79,6 +79,8 @@ def _make_skiplist_loader(read_score: Callable[[RdbCursor], float]) -> ValueLoad
                 raise EmptyValue("a sorted set without members")
             cursor.commit()
         table = partial.table
+        if read_score is _read_binary_score and not partial.batch:
+            cursor.read_table_elements(TAG_ZSET_BINARY, table, partial.count - len(table))
         while (start := len(table)) < partial.count:
             size = min(BLOCK_SIZE, partial.count - start)
             _read_members(cursor, partial.batch, size, read_score)

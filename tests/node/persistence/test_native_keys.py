@@ -8,6 +8,8 @@ import random
 import pytest
 
 from hashslot.node.engine.choice import NATIVE
+from hashslot.node.persistence import listpack
+from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader, encode_key
 from hashslot.node.persistence.records import KeyRecord
@@ -16,7 +18,7 @@ from tests.support.rdb_files import make_filled_node, save_to_bytes
 from tests.support.seeds import FUZZ_SEED
 
 if NATIVE:
-    from hashslot.node.engine.native.core import load_rdb_keys
+    from hashslot.node.engine.native.core import decode_listpack, load_rdb_keys
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="it is about the native engine")
 
@@ -51,11 +53,11 @@ def test_native_reader_matches_the_python_loaders(settings: dict[str, str]) -> N
         redis = Harness(settings={name.replace("_", "-"): value for name, value in settings.items()})
         database, reader, taken = redis.node.databases[0], RdbReader(), 0
 
-        def take(data: bytes, at: int, end: int, number: int, database=database) -> int:  # type: ignore[no-untyped-def]
+        def take(data: bytes, at: int, end: int, number: int, is_valkey: bool, database=database):  # type: ignore[no-untyped-def]
             nonlocal taken
-            stopped, keys = load_rdb_keys(database.data, data, at, end, START_MS)
+            stopped, keys, is_incomplete = load_rdb_keys(database.data, data, at, end, START_MS, is_valkey)
             taken += keys
-            return stopped
+            return stopped, is_incomplete
 
         if native:
             reader.bulk_loader = take
@@ -80,12 +82,12 @@ def test_existing_or_expired_key_is_left_to_python() -> None:
     redis.run("SET", "there", 1)
     keyspace = redis.node.databases[0].data
     new, there = encode_key(b"new", b"value", None), encode_key(b"there", b"value", None)
-    assert load_rdb_keys(keyspace, new + there + new, 0, len(new + there), START_MS) == (len(new), 1)
+    assert load_rdb_keys(keyspace, new + there + new, 0, len(new + there), START_MS) == (len(new), 1, False)
     due = encode_key(b"due", b"value", START_MS)
-    assert load_rdb_keys(keyspace, due, 0, len(due), START_MS) == (0, 0)
-    assert load_rdb_keys(keyspace, due, 0, len(due), None) == (len(due), 1), "on a replica nothing expires by itself"
+    assert load_rdb_keys(keyspace, due, 0, len(due), START_MS) == (0, 0, False)
+    assert load_rdb_keys(keyspace, due, 0, len(due), None) == (len(due), 1, True), "nothing expires on a replica"
     for size in range(len(due)):
-        assert load_rdb_keys(keyspace, encode_key(b"half", b"value", START_MS), 0, size, None) == (0, 0)
+        assert load_rdb_keys(keyspace, encode_key(b"half", b"value", START_MS), 0, size, None) == (0, 0, True)
 
 
 def test_damaged_bytes_break_nothing() -> None:
@@ -105,9 +107,50 @@ def test_damaged_bytes_break_nothing() -> None:
         at, text = 0, bytes(damaged)
         while at < len(text):
             end = min(len(text), at + rng.choice((20, 500, 100_000)))
-            stopped, _ = load_rdb_keys(keyspace, text, at, end, None)
+            stopped, _, _ = load_rdb_keys(keyspace, text, at, end, None)
             assert at <= stopped <= end
             at = stopped + rng.randrange(1, 40)
         for key in list(keyspace.keys()):
             harness.run("DUMP", key)
             harness.run("OBJECT", "ENCODING", key)
+
+
+@pytest.mark.parametrize(
+    ("tag", "producers", "is_valkey", "is_loaded"),
+    [
+        (21, b"", True, True),
+        (26, b"\x40\x64\x40\x64\0\0\0", False, True),
+        (27, b"\x40\x64\x40\x64\0\0\0", False, True),
+        (27, b"\x40\x64\x40\x64\0\0\0", True, False),
+        (27, b"\x40\x64\x05\0\0\0", False, False),
+        (27, b"\x40\x64\x40\x64\0\1\0", False, False),
+    ],
+)
+def test_newer_stream_type_is_loaded_natively_unless_it_has_producers(
+    tag: int, producers: bytes, is_valkey: bool, is_loaded: bool
+) -> None:
+    source, target = Harness(), Harness()
+    source.run("XADD", "x", "1-1", "field", "value")
+    record = bytes([tag]) + encode_key(b"x", source.node.databases[0].slots[0][b"x"], None)[1:] + producers
+    assert load_rdb_keys(target.node.databases[0].data, record, 0, len(record), None, is_valkey)[1] == is_loaded
+    assert target.run("DUMP", "x") == (source.run("DUMP", "x") if is_loaded else None)
+
+
+def test_native_listpacks_match_those_of_python() -> None:
+    rng = random.Random(FUZZ_SEED)
+    print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
+    numbers = [
+        b"%d" % (sign * (1 << bits) + step) for bits in (7, 12, 15, 23, 31, 63) for sign in (1, -1) for step in (-1, 0)
+    ]
+    choices = [*numbers, b"-0", b"01", *[b"x" * size for size in (0, 63, 64, 125, 126, 4095, 4096, 16377, 16378)]]
+    for _ in range(500):
+        items = rng.choices(choices, k=rng.randint(1, 6))
+        data = bytearray(listpack.encode(items))
+        assert data == listpack.encode_in_python(items)
+        assert decode_listpack(bytes(data)) == items
+        data[rng.randrange(min(len(data), 30))] = rng.randrange(256)
+        try:
+            expected = listpack.decode_in_python(bytes(data))
+        except RdbError:
+            expected = None
+        assert decode_listpack(bytes(data)) == expected

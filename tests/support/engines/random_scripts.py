@@ -62,6 +62,7 @@ class RequestGenerator:
         """Return the requests that configure the node and load the Lua scripts."""
         random = self._random
         tables = [templates.LIMIT_CHANGES] * random.choice((0, 0, 3, 12)) + [templates.EVENT_CHANGES] * random.randrange(2)
+        tables += [templates.ACCESS_RECORDING] * random.choice((0, 0, 0, 2))
         if "x" in self._kinds:  # Most stream commands need a consumer group.
             tables += [templates.GROUP_CREATIONS] * 2 * self._key_count * len(self._tags)
         if "j" in self._kinds:

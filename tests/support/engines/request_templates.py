@@ -10,6 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
+from hashslot.node.persistence.payload import dump
+from hashslot.node.types.set import Set
+from hashslot.node.types.zset import ZSet
 from tests.support.engines.fake_time import START_MS
 from tests.support.engines.random_documents import generate_json
 
@@ -55,6 +58,7 @@ LPOP {l}|RPOP {l}|LPOP {l} {count}|RPOP {l} {count}|LLEN {l}|LINDEX {l} {rank}|L
 LSET {l} {rank} {text}|LTRIM {l} {rank} {rank}|LTRIM {l} 0 {offset}|LREM {l} {rank} {text}|LINSERT {l} {side} {text} {text}
 RPOPLPUSH {l} {l}|LMOVE {l} {l} {end} {end}|LPOS {l} {text} {lposopt}|LMPOP 2 {l} {l} {end} {countopt}|RPUSH {l} {members}
 LREM {l} {rank} {member}|LINSERT {l} {side} {member} {text}|LPOS {l} {member} {lposopt}|LPUSH {l} {member}
+SORT {l} ALPHA {order} {window}|SORT_RO {l} {order} GET #|SORT {l} BY nosort {order} {window} STORE {l}
 """
 
 _SETS = """
@@ -63,6 +67,7 @@ SISMEMBER {t} {member}|SISMEMBER {t} {small}|SMISMEMBER {t} {member} {small}|SCA
 SMOVE {t} {t} {member}|SMOVE {t} {t} {small}|SINTER {t} {t}|SINTER {t} {t} {t}|SUNION {t} {t}|SDIFF {t} {t}
 SINTERCARD 2 {t} {t} LIMIT {count}|SINTERSTORE {t} {t} {t}|SUNIONSTORE {t} {t} {t}|SDIFFSTORE {t} {t} {t}
 SSCAN {t} 0 COUNT 9000 {match}|SADD {t} {members}|SADD {t} {numbers}|SREM {t} {members}|SADD {t} {small} {small}
+SORT {t} {order} {window}|SORT {t} BY nosort STORE {l}
 """
 
 _SORTED_SETS = """
@@ -79,6 +84,7 @@ ZMPOP 2 {z} {z} {minmax} {countopt}|ZADD {z} {zaddopt} {zaddopt} {score} {member
 ZUNION 2 {z} {z} {combine} {withscores}|ZINTER 2 {z} {z} {combine} {withscores}|ZDIFF 2 {z} {z} {withscores}
 ZUNIONSTORE {z} 2 {z} {z} {combine}|ZINTERSTORE {z} 2 {z} {t} {combine}|ZDIFFSTORE {z} 2 {z} {z}|ZINTERCARD 2 {z} {z}
 ZADD {z} 0 {member} 0 {member} 0 {member}|ZADD {z} {score} {member} {score} {member} {score} {member}
+ZUNION 3 {z} {t} {z} WITHSCORES
 """
 
 _STREAMS = """
@@ -122,10 +128,17 @@ JSON.ARRINDEX {j} $.k0 1|JSON.STRLEN {j} $..*|JSON.OBJKEYS {j} $|JSON.OBJLEN {j}
 JSON.CLEAR {j} $.k1
 """
 
-_TABLES = (_STRINGS, _HASHES, _LISTS, _SETS, _SORTED_SETS, _STREAMS, _GEO, _HYPERLOGLOGS, _DOCUMENTS)
-BY_KEY_KIND = {kind: parse_templates(table) for kind, table in zip("shltzxgpj", _TABLES, strict=True)}
+_ARRAYS = """
+ARSET {a} {offset} {text} {int}|ARMSET {a} {small} {int} {small} {int}|ARINSERT {a} {int}|ARRING {a} 40 {int}|ARLEN {a}
+ARDEL {a} {small} {small}|ARDELRANGE {a} {small} {small}|ARSEEK {a} {small}|ARGET {a} {small}|ARMGET {a} {small} {offset}
+ARCOUNT {a}|ARNEXT {a}|ARGETRANGE {a} {small} {small}|ARLASTITEMS {a} {count} {rev}|ARSCAN {a} {small} {offset} LIMIT 3
+ARGREP {a} - {small} MATCH 1 WITHVALUES|AROP {a} {small} {small} SUM|AROP {a} 0 {offset} USED
+"""
+
+_TABLES = (_ARRAYS, _STRINGS, _HASHES, _LISTS, _SETS, _SORTED_SETS, _STREAMS, _GEO, _HYPERLOGLOGS, _DOCUMENTS)
+BY_KEY_KIND = {kind: parse_templates(table) for kind, table in zip("ashltzxgpj", _TABLES, strict=True)}
 KEY_KINDS = "".join(BY_KEY_KIND)
-"""The first letters of keys: string, hash, list, set, sorted set, stream, geospatial index, HyperLogLog and JSON."""
+"""The first letters of keys: array, string, hash, list, set, sorted set, stream, geo index, HyperLogLog and JSON."""
 
 GENERIC = parse_templates("""
 EXISTS {k}|EXISTS {k} {k} {k}|TYPE {k}|TTL {k}|PTTL {k}|DEL {k}|DEL {k} {k}|UNLINK {k}|EXPIRE {k} {ttl}|PERSIST {k}
@@ -133,6 +146,7 @@ EXPIRE {k} {ttl} {expopt}|PEXPIRE {k} {ttl_ms} {expopt}|EXPIREAT {k} {at} {expop
 OBJECT ENCODING {k}|OBJECT ENCODING {k}|OBJECT REFCOUNT {k}|DUMP {k}|DBSIZE|RENAME {k} {k}|RENAMENX {k} {k}|TOUCH {k} {k}
 COPY {k} {k} REPLACE|COPY {k} {k}|SORT {l} ALPHA|EXPIRETIME {k}|PEXPIRETIME {k}|ECHO {text}|PUBLISH {channel} {text}
 PUBLISH {channel} {text}|SPUBLISH {channel} {text}|TIME|LASTSAVE|COMMAND COUNT|PUBSUB NUMSUB {channel}|WAIT 0 {small}
+OBJECT FREQ missing|MEMORY USAGE missing
 """)
 
 SINGLE_CANDIDATE = parse_templates("""
@@ -178,6 +192,8 @@ DOCUMENT_CREATIONS = parse_templates("JSON.SET {j} $ {document}")
 SKETCH_CREATIONS = parse_templates("TDIGEST.CREATE td|TDIGEST.ADD td {numbers}|TOPK.RESERVE topk 4|CMS.INITBYDIM cms 9 2")
 WATCHES = parse_templates("WATCH {k}|WATCH {k} {k}|WATCH {k} {k} {k}")
 LIMIT_CHANGES = parse_templates("CONFIG SET {limit} {count}|CONFIG SET {limit} 128")
+ACCESS_RECORDING = parse_templates("OBJECT IDLETIME missing")
+"""The first such request makes a node record key accesses, and the native engine serves the next."""
 EVENT_CHANGES = parse_templates("CONFIG SET notify-keyspace-events {events}")
 
 STATES = parse_templates("""
@@ -187,6 +203,7 @@ BLMOVE {l} {l} LEFT RIGHT {wait}|XREAD BLOCK {small} STREAMS {x} $|SUBSCRIBE {ch
 PUNSUBSCRIBE|RESET|ASKING|READONLY|READWRITE|CONFIG SET {limit} {small}|CONFIG SET {limit} 128
 CONFIG SET notify-keyspace-events {events}|CLIENT SETNAME {letter}|CLIENT GETNAME|CLIENT NO-TOUCH {onoff}|CLIENT ID
 FLUSHDB|SWAPDB 0 1|MOVE {k} {db}|OBJECT FREQ {k}|CONFIG SET slowlog-max-len {small}|QUIT|CLIENT PAUSE {small} WRITE
+RESTORE {k} {ttl_ms} {payload} REPLACE|RESTORE {k} 0 {payload}|RESTORE {k} {at_ms} {payload} ABSTTL REPLACE
 CLIENT UNPAUSE|CLIENT UNBLOCK {small}|CLIENT CACHING {yesno}|CLIENT TRACKING OFF|CLIENT SETINFO LIB-NAME {letter}
 CONFIG SET maxmemory {bit}|CONFIG SET min-replicas-to-write {bit}|AUTH limited secret|AUTH limited secret
 """)
@@ -249,6 +266,14 @@ def _random_fields(random: Random) -> Args:
     return [b"FIELDS", b"%d" % count, *random.choices(_MEMBERS, k=count)]
 
 
+def _random_payload(random: Random) -> Args:
+    """Return the DUMP payload of a string, a set or a sorted set."""
+    member = random.choice(_MEMBERS)
+    return [
+        dump(random.choice((member, 7, Set.from_listpack([member, b"1"]), ZSet.from_loaded({member: 0.5}, listpack=True))))
+    ]
+
+
 def _many(make: Callable[[Random, int], Args]) -> ArgGenerator:
     """Return a generator of many elements, sometimes enough for a large collection. `make` gets an element's number."""
 
@@ -306,6 +331,7 @@ GENERATORS: dict[str, ArgGenerator] = {
     "text": _random_text,
     "int": _random_int,
     "id": _random_id,
+    "payload": _random_payload,
     "json": lambda random: [generate_json(random)],
     "document": lambda random: [b'{"k0":[%d,2.5,"a",{"k0":3},true],"k1":0}' % random.randrange(9)],
     "point": _random_point,

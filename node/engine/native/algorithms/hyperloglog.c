@@ -308,8 +308,12 @@ int hll_collect_registers(const uint8_t *hll, size_t size, uint8_t *registers) {
 
 void hll_store_registers(uint8_t *hll, size_t *size, const uint8_t *registers, int make_dense, size_t sparse_max) {
     RunPosition from = {HLL_HEADER, 0};
-    for (unsigned index = 0; !make_dense && hll[HLL_ENCODING] == SPARSE && index < HLL_REGISTERS; index++)
-        if (registers[index]) raise_sparse(hll, size, &from, index, registers[index], sparse_max);
+    for (unsigned index = 0; !make_dense && hll[HLL_ENCODING] == SPARSE && index < HLL_REGISTERS; index += BLOCK) {
+        HalfVector block = (HalfVector)load_block(registers + index);
+        if (!(block[0] | block[1])) continue;
+        for (unsigned i = index; i < index + BLOCK && hll[HLL_ENCODING] == SPARSE; i++)
+            if (registers[i]) raise_sparse(hll, size, &from, i, registers[i], sparse_max);
+    }
     if (!make_dense && hll[HLL_ENCODING] == SPARSE) return;
     hll[HLL_ENCODING] = DENSE;
     *size = HLL_DENSE_SIZE;

@@ -62,6 +62,13 @@ def encode_vector(int kind, bytes vector not None, size_t size):
     return encoded, length
 
 
+def scale_int8_vector(bytes steps not None, double magnitude, double norm):
+    """Return the floats that the quantized `steps` stand for. Same as `scale_int8_vector` in node/types/vector_graph.py."""
+    cdef const signed char *step = <const signed char *>PyBytes_AS_STRING(steps)
+    cdef Py_ssize_t i
+    return [<float>(<float>(<float>(step[i] * magnitude) / 127.0) * norm) for i in range(PyBytes_GET_SIZE(steps))]
+
+
 def project_vector(bytes matrix not None, bytes vector not None):
     """Return the product of a row-major `matrix` and `vector`. Same as `project_vector` in node/types/vector_graph.py."""
     cdef Py_ssize_t rows = PyBytes_GET_SIZE(matrix) // PyBytes_GET_SIZE(vector)

@@ -16,6 +16,7 @@ cdef extern from "store/table.h" nogil:
     char *entry_value(const Entry *e)
     char *entry_expiry_ptr(const Entry *e)
     size_t entry_alloc_size(const Entry *e)
+    size_t entry_memory_usage(const Entry *e)
     int64_t entry_expiry(const Entry *e)
     Entry *entry_new(const char *key, size_t key_size, unsigned kind, size_t size, int64_t expire_at)
     uint32_t entry_clock(const Entry *e)
@@ -40,6 +41,7 @@ cdef extern from "store/table.h" nogil:
         uint64_t visited_bits
         uint32_t clock, lfu_factor, lfu_decay
         int touch_on_write
+        bint touch_on_lookup
     Entry *bucket_entry(uint64_t bucket)
     Table *table_leaf(Table *t, uint64_t *hash)
     Table *table_for_key(const SlotTables *s, const char *key, size_t size)
@@ -96,6 +98,7 @@ cdef extern from "commands/handler.h":
         int64_t hash_entries, hash_value, set_intset, set_entries, set_value, zset_entries, zset_value, list_size
         int64_t stream_entries, stream_bytes, bulk_max, hll_sparse_max
         int64_t lazy_user_del, lazy_expire, lazy_server_del
+        int64_t rdb_compression, idmp_duration, idmp_maxsize
     ctypedef struct KeySpec:
         int begin, last, step, limit, count_at, first_at
         char[12] keyword

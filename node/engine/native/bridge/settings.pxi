@@ -5,6 +5,7 @@ cdef tuple LIMIT_SETTINGS = (
     "set_max_listpack_value", "zset_max_listpack_entries", "zset_max_listpack_value", "list_max_listpack_size",
     "stream_node_max_entries", "stream_node_max_bytes", "proto_max_bulk_len", "hll_sparse_max_bytes",
     "lazyfree_lazy_user_del", "lazyfree_lazy_expire", "lazyfree_lazy_server_del",
+    "rdbcompression", "stream_idmp_duration", "stream_idmp_maxsize",
 )
 
 
@@ -14,6 +15,7 @@ cdef int load_limits(Limits *limits, config) except -1:
         limits.hash_entries, limits.hash_value, limits.set_intset, limits.set_entries, limits.set_value,
         limits.zset_entries, limits.zset_value, limits.list_size, limits.stream_entries, limits.stream_bytes,
         limits.bulk_max, limits.hll_sparse_max, limits.lazy_user_del, limits.lazy_expire, limits.lazy_server_del,
+        limits.rdb_compression, limits.idmp_duration, limits.idmp_maxsize,
     ) = [getattr(config, name) for name in LIMIT_SETTINGS]
     return 0
 

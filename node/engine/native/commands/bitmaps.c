@@ -188,7 +188,7 @@ static int bitop_command(Call *call, Request *r) {
         if (!open_string(call, r, i, 0, &source)) return DECLINED;
         if (source.text.size > size) size = source.text.size;
     }
-    if (!open_for_overwrite(call, r, 2, &target) || !reply_integer(call, (int64_t)size)) return DECLINED;
+    if (!reply_integer(call, (int64_t)size) || !open_for_overwrite(call, r, 2, &target)) return DECLINED;
     if (!size && !target.entry) return DONE;
     key_modified(call, target.name, size ? "set" : "del");
     return journal_end(size ? stage_object(&target, compute_bitop(r, operation, size)) : stage_deletion(&target));

@@ -103,7 +103,7 @@ static int geohash_command(Call *call, Request *r) { return reply_positions(call
 typedef struct {
     Zset set;
     GeoShape shape;
-    int has_center, has_size, with_distance, with_hash, with_point, any, order;
+    int has_center, has_size, with_distance, with_hash, with_point, any, order, stores, stores_distances;
     int64_t count;
 } GeoSearch;
 
@@ -142,6 +142,7 @@ static int parse_search_option(const Request *r, int index, GeoSearch *search) {
     else if (is_keyword(arg, "WITHHASH")) search->with_hash = 1;
     else if (is_keyword(arg, "WITHCOORD")) search->with_point = 1;
     else if (is_keyword(arg, "ANY")) search->any = 1;
+    else if (search->stores && is_keyword(arg, "STOREDIST")) search->stores_distances = 1;
     else return 0;
     return 1;
 }
@@ -214,7 +215,24 @@ static int reply_result(Call *call, const GeoSearch *search, const GeoResult *re
            && (!search->with_point || reply_point(call, geo_decode(result->score)));
 }
 
-/* Parse the options from argv[index] on, run the search, and reply. Declines for BYPOLYGON, STORE and STOREDIST. */
+/* Store `count` results as the sorted set of GEOSEARCHSTORE, and reply. */
+static int store_results(Call *call, Request *r, const GeoSearch *search, const GeoResult *results, int64_t count) {
+    SortItem *members = reserve_sort_items(count);
+    int64_t distinct = 0;
+    if (!members || search->with_distance || search->with_hash || search->with_point) return DECLINED;
+    for (int64_t i = 0; i < count; i++) {
+        double score = search->stores_distances ? results[i].distance_m / search->shape.unit_m : results[i].score;
+        members[i] = (SortItem){score, results[i].member, 0};
+    }
+    if (!sort_items(members, count, 1)) return DECLINED;
+    for (int64_t i = 0; i < count; i++) /* the cells of a very large shape can coincide, so that a member is found twice */
+        if (!distinct || members[i].text.data != members[distinct - 1].text.data) members[distinct++] = members[i];
+    if (!zset_store(call, r, members, distinct, "geosearchstore")) return DECLINED;
+    if (distinct) call->changes = distinct;
+    return DONE;
+}
+
+/* Parse the options from argv[index] on, run the search, and reply. Declines for BYPOLYGON, and if GEORADIUS stores. */
 static int run_search(Call *call, Request *r, int index, GeoSearch *search) {
     for (int size; index < r->argc; index += size)
         if (!(size = parse_search_option(r, index, search))) return DECLINED;
@@ -223,6 +241,7 @@ static int run_search(Call *call, Request *r, int index, GeoSearch *search) {
     int64_t count = collect_results(search), wanted = search->count && search->count < count ? search->count : count;
     GeoResult *results = (GeoResult *)(void *)found.data;
     if (search->order && count > 1) sort_results(results, count, wanted);
+    if (search->stores) return count >= 0 && store_results(call, r, search, results, wanted);
     int ok = count >= 0 && reply_array(call, wanted);
     for (int64_t i = 0; ok && i < wanted; i++) ok = reply_result(call, search, results + i);
     return ok;
@@ -232,6 +251,12 @@ static int run_search(Call *call, Request *r, int index, GeoSearch *search) {
 static int geosearch_command(Call *call, Request *r) {
     GeoSearch search = {0};
     return zset_open(call, r, 1, 0, &search.set) && run_search(call, r, 2, &search);
+}
+
+/* Fast path for GEOSEARCHSTORE. */
+static int geosearchstore_command(Call *call, Request *r) {
+    GeoSearch search = {.stores = 1};
+    return zset_open(call, r, 2, 0, &search.set) && run_search(call, r, 3, &search);
 }
 
 /* Fast path for GEORADIUS, GEORADIUSBYMEMBER and their read-only variants. */
@@ -251,6 +276,7 @@ static const HandlerSpec HANDLERS[] = {
     {"GEOPOS", geopos_command, CMD_READ},
     {"GEOHASH", geohash_command, CMD_READ},
     {"GEOSEARCH", geosearch_command, CMD_READ},
+    {"GEOSEARCHSTORE", geosearchstore_command, CMD_WRITE},
     {"GEORADIUS", georadius_command, CMD_WRITE},
     {"GEORADIUS_RO", georadius_command, CMD_READ},
     {"GEORADIUSBYMEMBER", georadiusbymember_command, CMD_WRITE},

@@ -225,8 +225,7 @@ int hash_persist(const HashRef *hash, const Slice *fields, int count, int step) 
     return DONE;
 }
 
-/* Return a new Hash that takes the reference to `store`, or NULL if out of memory. */
-static PyObject *new_hash_object(PyObject *store, int is_table) {
+PyObject *new_hash_object(PyObject *store, int is_table) {
     PyObject *attrs[HASH_ATTRS] = {[HASH_STORE] = store,
                                    [HASH_TABLE] = PyBool_FromLong(is_table),
                                    [HASH_EXPIRIES] = Py_NewRef(Py_None),

@@ -20,6 +20,9 @@ typedef struct {
  * not been chosen yet. */
 int open_hash(Call *call, Request *r, int writes, HashRef *hash);
 
+/* Return a new Hash that takes the reference to `store`, or NULL if out of memory. */
+PyObject *new_hash_object(PyObject *store, int is_table);
+
 /* Return whether an entry holds a hash that has had field expiry times. */
 int has_field_expiries(const Entry *e);
 

@@ -57,10 +57,10 @@ int stage_list_insertion(PyObject *list, Py_ssize_t index, PyObject *item);
 /* Remove `count` items of a Python list, from `index` on. */
 int stage_list_removal(PyObject *list, Py_ssize_t index, Py_ssize_t count);
 
-/* Set dict[key], where `key` is a bytes object. Steals only the reference to `key`. */
+/* Set dict[key], where `key` is a bytes object or an int. Steals only the reference to `key`. */
 int stage_dict_item(PyObject *dict, PyObject *key, PyObject *value);
 
-/* Remove a bytes object from the keys of `dict` in journal_end, if it is one of them. */
+/* Remove a bytes object or an int from the keys of `dict` in journal_end, if it is one of them. */
 int stage_dict_removal(PyObject *dict, PyObject *key);
 
 /* Return a new instance of a class, or NULL if out of memory. Its attributes are the `count` objects in `values`, in the

@@ -25,6 +25,20 @@ int is_object_cheap_to_free(const Entry *e) {
     return is_cheap;
 }
 
+/* Finish stage_lazy_free. If Python fails to queue the value, it is freed with its entry. */
+static void finish_lazy_free(const Change *change, int keep) {
+    if (!keep) return;
+    Py_XDECREF(PyObject_CallMethod(change->target, "free_later", "O", change->before));
+    PyErr_Clear();
+}
+
+int stage_lazy_free(const Call *call, const Entry *e) {
+    void *dispatcher = ((const Engine *)call)->dispatcher;
+    if (!dispatcher || !journal_reserve()) return 0;
+    journal_add((Change){finish_lazy_free, dispatcher, entry_object(e), NULL});
+    return 1;
+}
+
 /* Return the type name of a Python value. Python is asked once for each class. */
 static const char *get_object_type_name(PyObject *value) {
     static PyObject *function, *names;
@@ -47,6 +61,12 @@ const char *get_type_name(const Entry *e) {
     const char *name = entry_kind(e) == OBJECT ? get_object_type_name(entry_object(e)) : NAMES[entry_kind(e)];
     if (!name) PyErr_Clear();
     return name;
+}
+
+int holds_type(const Request *r, int index, const char *name) {
+    const uint64_t *bucket = table_find(r->table, key_hash_at(r, index), r->argv[index].data, r->argv[index].size);
+    const char *type = bucket ? get_type_name(bucket_entry(*bucket)) : NULL;
+    return type && !strcmp(type, name);
 }
 
 int may_expire_keys(const Call *call) { return ((const Engine *)call)->may_expire; }

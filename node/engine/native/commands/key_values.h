@@ -13,13 +13,23 @@ int is_object_cheap_to_free(const Entry *e);
 /* Return whether a value can be freed at once. Python frees the others incrementally (node/engine/lazy_free.py). */
 static inline int is_cheap_to_free(const Entry *e) { return entry_kind(e) != OBJECT || is_object_cheap_to_free(e); }
 
-/* Look up the key at argv[index] in order to replace its value, whatever the type, and its expiry time. Return false if
- * the handler must decline. */
-static inline int open_for_overwrite(Call *call, Request *r, int index, KeyRef *key) {
-    if (!open_key(call, r, index, 1, key)) return 0;
+/* Pass the value of an entry to Python in journal_end, to be freed incrementally. The caller then stages its removal. */
+int stage_lazy_free(const Call *call, const Entry *e);
+
+/* Prepare to replace the value of a key that was opened for writing, whatever its type and size, and its expiry time. This
+ * may use the journal. Return false if the handler must decline. */
+static inline int prepare_overwrite(const Call *call, KeyRef *key) {
     key->expire_at = -1;
-    return !key->entry || is_cheap_to_free(key->entry);
+    return !key->entry || is_cheap_to_free(key->entry) || stage_lazy_free(call, key->entry);
 }
+
+/* Look up the key at argv[index] and call prepare_overwrite. */
+static inline int open_for_overwrite(Call *call, Request *r, int index, KeyRef *key) {
+    return open_key(call, r, index, 1, key) && prepare_overwrite(call, key);
+}
+
+/* Return whether the key at argv[index] holds a value of the type `name`. This does not count as a lookup. */
+int holds_type(const Request *r, int index, const char *name);
 
 /* Return the name that TYPE reports for the value in an entry, or NULL if out of memory. */
 const char *get_type_name(const Entry *e);
@@ -62,6 +72,12 @@ int delete_and_propagate(Call *call, const KeyRef *key, int64_t is_lazy);
 static inline int delete_empty_collection(Call *call, const KeyRef *key) {
     notify_key_event(call, key->name, "del");
     return stage_deletion(key);
+}
+
+/* Delete the destination of a command whose result is empty with stage_deletion, if it exists, and report "del". */
+static inline int delete_destination(Call *call, const KeyRef *key) {
+    if (key->entry) key_modified(call, key->name, "del");
+    return !key->entry || stage_deletion(key);
 }
 
 /* Count `count` changes of a key and report their event once. Does nothing if `count` is 0. */

@@ -7,17 +7,25 @@ enum { HEADER_SIZE = 8, BLOCK_SEARCH_MAX = 200 };
 
 /* Lookup ---------------------------------------------------------------------------------------------------------------- */
 
-int open_list(Call *call, Request *r, int index, int writes, ListRef *list) {
-    if (!open_key(call, r, index, writes, &list->key)) return 0;
-    const Entry *e = list->key.entry;
-    list->setting = call->limits->list_size;
+void list_clear(const Limits *limits, ListRef *list) {
+    list->setting = limits->list_size;
     list->object = NULL;
     list->header = NULL;
     list->is_quicklist = 0;
-    if (!e || entry_kind(e) == LIST) {
-        list->count = e ? (int64_t)load4(entry_value(e)) : 0;
-        list->size = e ? (int64_t)load4(entry_value(e) + 4) : LISTPACK_OVERHEAD;
-        list->packed = e ? (Slice){entry_value(e) + HEADER_SIZE, entry_value_size(e) - HEADER_SIZE} : (Slice){"", 1};
+    list->count = 0;
+    list->size = LISTPACK_OVERHEAD;
+    list->packed = (Slice){"", 1};
+}
+
+int open_list(Call *call, Request *r, int index, int writes, ListRef *list) {
+    if (!open_key(call, r, index, writes, &list->key)) return 0;
+    const Entry *e = list->key.entry;
+    list_clear(call->limits, list);
+    if (!e) return 1;
+    if (entry_kind(e) == LIST) {
+        list->count = (int64_t)load4(entry_value(e));
+        list->size = (int64_t)load4(entry_value(e) + 4);
+        list->packed = (Slice){entry_value(e) + HEADER_SIZE, entry_value_size(e) - HEADER_SIZE};
         return 1;
     }
     PyObject *object = entry_instance(e, &LIST_CLASS);

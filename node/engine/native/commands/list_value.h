@@ -24,6 +24,9 @@ typedef struct {
 /* Look up the list at argv[index]. A write declines if its encoding has not been chosen since it was loaded. */
 int open_list(Call *call, Request *r, int index, int writes, ListRef *list);
 
+/* Start again with an empty list, which replaces the value of `list->key` when it is saved. */
+void list_clear(const Limits *limits, ListRef *list);
+
 /* Reading --------------------------------------------------------------------------------------------------------------- */
 
 /* The elements of one block. A packed list counts as a single sealed block without an object. */

@@ -2,7 +2,7 @@
 #include "commands/key_values.h"
 #include "commands/scan.h"
 
-enum { DEFAULT_COUNT = 10, PATTERN_MAX = 256 };
+enum { DEFAULT_COUNT = 10, GROUP_SLOTS = 128 };
 
 int parse_scan_options(const Request *r, const char *names_only, ScanOptions *options) {
     int64_t cursor;
@@ -13,7 +13,7 @@ int parse_scan_options(const Request *r, const char *names_only, ScanOptions *op
         const Slice *option = &r->argv[index], *value = option + 1;
         if (names_only && is_keyword(option, names_only)) options->names_only = 1;
         else if (++index == r->argc) return 0;
-        else if (is_keyword(option, "MATCH") && value->size <= PATTERN_MAX)
+        else if (is_keyword(option, "MATCH") && value->size <= NATIVE_PATTERN_MAX)
             options->pattern = value->size == 1 && *value->data == '*' ? NULL : value;
         else if (!r->first_key && is_keyword(option, "TYPE")) options->type = value;
         else if (!is_keyword(option, "COUNT") || !parse_int_arg(r, index, &options->count) || options->count < 1) return 0;
@@ -45,6 +45,33 @@ const Entry **scan_table(SlotTables *slots, ScanOptions *options, size_t *count)
 
 int reply_scan_begin(Call *call, uint64_t cursor, size_t *mark) {
     return reply_array(call, 2) && reply_bulk_integer(call, (int64_t)cursor) && reply_deferred_begin(call, mark);
+}
+
+/* Implement match_keys for the keys of an iterator. Return false if out of memory. */
+static bool append_matches(PyObject *found, TableIterator it, Slice pattern, int64_t cutoff_ms) {
+    int matches_all = pattern.size == 1 && *pattern.data == '*';
+    for (const uint64_t *bucket; (bucket = iterator_next(&it));) {
+        const Entry *e = bucket_entry(*bucket);
+        Slice key = {entry_key(e), entry_key_size(e)};
+        if (!matches_all && !glob_match(pattern.data, pattern.size, key.data, key.size)) continue;
+        if (e->meta & HAS_EXPIRY && entry_expiry(e) <= cutoff_ms) continue;
+        PyObject *name = slice_to_bytes(&key);
+        int failed = !name || PyList_Append(found, name);
+        Py_XDECREF(name);
+        if (failed) return false;
+    }
+    return true;
+}
+
+PyObject *match_keys(SlotTables *slots, uint32_t slot, uint32_t end, Slice pattern, int64_t cutoff_ms) {
+    PyObject *found = PyList_New(0);
+    for (uint32_t next; found && slot < end; slot = next) {
+        next = (slot / GROUP_SLOTS + 1) * GROUP_SLOTS;
+        if (slots->group_counts && !slots->group_counts[slot / GROUP_SLOTS]) continue;
+        if (!append_matches(found, iterator_at(slots, slot, next < end ? next : end, 0), pattern, cutoff_ms))
+            Py_CLEAR(found);
+    }
+    return found;
 }
 
 /* Return whether a type name equals the TYPE option, ignoring case. */

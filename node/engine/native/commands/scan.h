@@ -29,4 +29,8 @@ const Entry **scan_table(SlotTables *slots, ScanOptions *options, size_t *count)
 /* Start the reply with `cursor`, and set *mark for reply_deferred_end, which ends the array of results. */
 int reply_scan_begin(Call *call, uint64_t cursor, size_t *mark);
 
+/* Return a new list of the keys in the slots from `slot` up to `end` that match the pattern of KEYS and have not expired by
+ * `cutoff_ms`. Return NULL, with MemoryError set, if out of memory. */
+PyObject *match_keys(SlotTables *slots, uint32_t slot, uint32_t end, Slice pattern, int64_t cutoff_ms);
+
 #endif

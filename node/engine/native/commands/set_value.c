@@ -71,6 +71,14 @@ static int repack_set(Call *call, KeyRef *key, PyObject *store) {
     return DONE;
 }
 
+PyObject *new_set_object(PyObject *store, int is_table) {
+    PyObject *attrs[SET_ATTRS] = {[SET_STORE] = store,
+                                  [SET_TABLE] = PyBool_FromLong(is_table),
+                                  [SET_LOADED] = Py_NewRef(Py_False),
+                                  [SET_SAMPLING_INDEX] = Py_NewRef(Py_None)};
+    return new_instance_with(&SET_CLASS, attrs, SET_ATTRS);
+}
+
 void set_clear(SetRef *set, int is_intset) {
     set->form = is_intset ? AS_INTSET : AS_PACKED;
     set->packed = (Slice){is_intset ? "h" : "", 1};
@@ -192,11 +200,7 @@ int set_sample(const SetRef *set, int64_t count, Sample *sample) {
 static int convert_to_object(SetRef *set, enum SetForm form) {
     SetRef old = *set;
     PyObject *store = form == AS_TABLE ? new_field_table() : PyDict_New();
-    PyObject *attrs[SET_ATTRS] = {[SET_STORE] = store,
-                                  [SET_TABLE] = PyBool_FromLong(form == AS_TABLE),
-                                  [SET_LOADED] = Py_NewRef(Py_False),
-                                  [SET_SAMPLING_INDEX] = Py_NewRef(Py_None)};
-    if (!stage_object(&set->key, new_instance_with(&SET_CLASS, attrs, SET_ATTRS))) return 0;
+    if (!stage_object(&set->key, new_set_object(store, form == AS_TABLE))) return 0;
     set->form = form;
     set->dict = store;
     set->members = as_field_table(store);

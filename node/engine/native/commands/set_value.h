@@ -28,6 +28,9 @@ typedef struct {
 /* Look up the set at argv[index]. Return false if the handler must decline. */
 int open_set(Call *call, Request *r, int index, int writes, SetRef *set);
 
+/* Return a new Set that takes the reference to `store`, or NULL if out of memory. */
+PyObject *new_set_object(PyObject *store, int is_table);
+
 /* Return the number of members. */
 int64_t set_count(const SetRef *set);
 

@@ -86,11 +86,12 @@ static int resolve_lex_range(const Zset *set, const Slice *low_text, const Slice
     return 1;
 }
 
-/* Open the request's set and find the range from argv[2] to argv[3], or from argv[3] to argv[2] if `is_swapped`. Return
- * false if the handler must decline. */
-static int open_range(Call *call, Request *r, int writes, enum RangeKind by, int is_swapped, Zset *set, Ranks *ranks) {
-    const Slice *low = r->argv + 2 + is_swapped, *high = r->argv + 3 - is_swapped;
-    if (!zset_open(call, r, 1, writes, set)) return 0;
+/* Open the set at argv[index] and find the range between the next two arguments, of which the first is the high end if
+ * `is_swapped`. Return false if the handler must decline. */
+static int open_range(Call *call, Request *r, int index, int writes, enum RangeKind by, int is_swapped, Zset *set,
+                      Ranks *ranks) {
+    const Slice *low = r->argv + index + 1 + is_swapped, *high = r->argv + index + 2 - is_swapped;
+    if (!zset_open(call, r, index, writes, set)) return 0;
     if (by == BY_RANK && !resolve_indexes(set, low, high, ranks)) return 0;
     if (by == BY_LEX && !resolve_lex_range(set, low, high, ranks)) return 0;
     if (by == BY_SCORE && (!resolve_score(set, low, 0, &ranks->start) || !resolve_score(set, high, 1, &ranks->stop)))
@@ -108,9 +109,9 @@ typedef struct {
     int64_t offset, limit;
 } RangeOptions;
 
-/* Parse the options from argv[4] on. Only ZRANGE itself accepts REV, BYSCORE and BYLEX. Return false if one is invalid. */
-static int parse_range_options(const Request *r, int is_zrange, RangeOptions *options) {
-    for (int i = 4; i < r->argc; i++) {
+/* Parse the options from argv[first] on. REV, BYSCORE and BYLEX need `is_zrange`. Return false if one is invalid. */
+static int parse_range_options(const Request *r, int first, int is_zrange, RangeOptions *options) {
+    for (int i = first; i < r->argc; i++) {
         const Slice *option = r->argv + i;
         if (is_keyword(option, "WITHSCORES")) options->with_scores = 1;
         else if (is_keyword(option, "LIMIT")) {
@@ -125,21 +126,44 @@ static int parse_range_options(const Request *r, int is_zrange, RangeOptions *op
     return options->by == BY_RANK ? options->limit == -1 : !(options->by == BY_LEX && options->with_scores);
 }
 
+/* Parse the range and the options that follow the key at argv[index], open its set, and find the ranks that they select. */
+static int select_range(Call *call, Request *r, int index, int is_zrange, RangeOptions *options, Zset *set, Ranks *ranks) {
+    if (!parse_range_options(r, index + 3, is_zrange, options)) return DECLINED;
+    if (!open_range(call, r, index, 0, options->by, options->reverse && options->by != BY_RANK, set, ranks)) return DECLINED;
+    if (options->reverse && options->by == BY_RANK) *ranks = (Ranks){set->count - ranks->stop, set->count - ranks->start};
+    int64_t size = ranks->stop - ranks->start;
+    int64_t skipped = options->offset < 0 || options->offset > size ? size : options->offset, count = size - skipped;
+    if (options->limit >= 0 && options->limit < count) count = options->limit;
+    ranks->start = options->reverse ? ranks->stop - skipped - count : ranks->start + skipped;
+    ranks->stop = ranks->start + count;
+    return DONE;
+}
+
 /* Fast path for ZRANGE and its variants. `by` and `reverse` are what the command's name implies. */
 static int zrange_generic(Call *call, Request *r, int is_zrange, enum RangeKind by, int reverse) {
     Zset set;
     Ranks ranks;
     RangeOptions options = {.by = by, .reverse = reverse, .limit = -1};
-    if (!parse_range_options(r, is_zrange, &options)) return DECLINED;
-    if (!open_range(call, r, 0, options.by, options.reverse && options.by != BY_RANK, &set, &ranks)) return DECLINED;
-    if (options.reverse && options.by == BY_RANK) ranks = (Ranks){set.count - ranks.stop, set.count - ranks.start};
-    if (options.offset < 0 || options.offset >= ranks.stop - ranks.start) return reply_array(call, 0);
-    int64_t count = ranks.stop - ranks.start - options.offset;
-    if (options.limit >= 0 && options.limit < count) count = options.limit;
-    int64_t first = options.reverse ? ranks.stop - 1 - options.offset : ranks.start + options.offset;
+    if (!select_range(call, r, 1, is_zrange, &options, &set, &ranks)) return DECLINED;
+    int64_t count = ranks.stop - ranks.start, first = options.reverse ? ranks.stop - 1 : ranks.start;
     enum MemberFormat format = member_format(call, options.with_scores);
     return reply_members_header(call, count, format)
            && reply_members(call, &set, first, count, options.reverse ? -1 : 1, format);
+}
+
+/* Fast path for ZRANGESTORE. */
+static int zrangestore_command(Call *call, Request *r) {
+    Zset set;
+    Ranks ranks;
+    ZsetIterator it;
+    RangeOptions options = {.by = BY_RANK, .limit = -1};
+    if (!select_range(call, r, 2, 1, &options, &set, &ranks) || options.with_scores) return DECLINED;
+    int64_t count = ranks.stop - ranks.start;
+    SortItem *members = reserve_sort_items(count);
+    if (!members) return DECLINED;
+    if (count) zset_seek(&set, ranks.start, 1, &it);
+    for (int64_t i = 0; i < count; i++) members[i].score = zset_next(&it, &members[i].text);
+    return zset_store(call, r, members, count, "zrangestore");
 }
 
 static int zrange_command(Call *call, Request *r) { return zrange_generic(call, r, 1, BY_RANK, 0); }
@@ -160,7 +184,7 @@ static int zrevrangebylex_command(Call *call, Request *r) { return zrange_generi
 static int zcount_generic(Call *call, Request *r, enum RangeKind by) {
     Zset set;
     Ranks ranks;
-    return open_range(call, r, 0, by, 0, &set, &ranks) && reply_integer(call, ranks.stop - ranks.start);
+    return open_range(call, r, 1, 0, by, 0, &set, &ranks) && reply_integer(call, ranks.stop - ranks.start);
 }
 
 static int zcount_command(Call *call, Request *r) { return zcount_generic(call, r, BY_SCORE); }
@@ -171,7 +195,7 @@ static int zlexcount_command(Call *call, Request *r) { return zcount_generic(cal
 static int zremrange_generic(Call *call, Request *r, enum RangeKind by, const char *event) {
     Zset set;
     Ranks ranks;
-    return open_range(call, r, 1, by, 0, &set, &ranks) && reply_integer(call, ranks.stop - ranks.start)
+    return open_range(call, r, 1, 1, by, 0, &set, &ranks) && reply_integer(call, ranks.stop - ranks.start)
            && zset_remove_ranks(call, r, &set, ranks.start, ranks.stop - ranks.start, event);
 }
 
@@ -190,6 +214,7 @@ static const HandlerSpec HANDLERS[] = {
     {"ZREVRANGEBYSCORE", zrevrangebyscore_command, CMD_READ},
     {"ZRANGEBYLEX", zrangebylex_command, CMD_READ},
     {"ZREVRANGEBYLEX", zrevrangebylex_command, CMD_READ},
+    {"ZRANGESTORE", zrangestore_command, CMD_WRITE},
     {"ZCOUNT", zcount_command, CMD_READ},
     {"ZLEXCOUNT", zlexcount_command, CMD_READ},
     {"ZREMRANGEBYRANK", zremrangebyrank_command, CMD_WRITE},

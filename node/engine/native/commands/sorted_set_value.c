@@ -1,6 +1,6 @@
 /* Reads and modifies sorted sets in both of their forms. commands/sorted_set_value.h documents the public functions. */
 #include "commands/sorted_set_value.h"
-#include "bridge/pyclass.h"
+#include "commands/key_values.h"
 
 /* Opening and reading --------------------------------------------------------------------------------------------------- */
 
@@ -136,20 +136,32 @@ static char *replace_value(Call *call, Request *r, const Zset *set, unsigned kin
     return store_value(call, r->table, set->hash, set->key, set->bucket, kind, size, expire_at, old_entry);
 }
 
-/* Store `work`, which is not empty, as the value of a set's key. Return false if out of memory. */
-static int work_store(Call *call, Request *r, const Zset *set) {
+/* Return the bytes per score that `work` needs in an entry: 4 if all scores are exact as floats, otherwise 8. */
+static size_t work_score_size(void) {
     int64_t fit = 0;
     while (fit < work.count && (double)(float)work.scores[fit] == work.scores[fit]) fit++;
-    int use_floats = fit == work.count;
-    size_t scores_size = (size_t)work.count * (use_floats ? 4 : 8);
-    char *to = replace_value(call, r, set, ZSET, 4 + scores_size + work.size, NULL);
+    return fit == work.count ? 4 : 8;
+}
+
+static inline size_t work_packed_size(size_t score_size) { return 4 + (size_t)work.count * score_size + work.size; }
+
+/* Write `work` as the value of an entry. Return false if `to` is NULL, as after a failed allocation. */
+static int work_write(char *to, size_t score_size) {
     if (!to) return 0;
+    int use_floats = score_size == 4;
+    size_t scores_size = (size_t)work.count * score_size;
     memcpy(to, &(uint32_t){(uint32_t)work.count | (use_floats ? FLOAT_SCORES : 0)}, 4);
     to += 4;
     if (!use_floats) memcpy(to, work.scores, scores_size);
     for (int64_t i = 0; use_floats && i < work.count; i++) memcpy(to + 4 * i, &(float){(float)work.scores[i]}, 4);
     memcpy(to + scores_size, work.names, work.size);
     return 1;
+}
+
+/* Store `work`, which is not empty, as the value of a set's key. Return false if out of memory. */
+static int work_store(Call *call, Request *r, const Zset *set) {
+    size_t score_size = work_score_size();
+    return work_write(replace_value(call, r, set, ZSET, work_packed_size(score_size), NULL), score_size);
 }
 
 /* Remove `count` members from `rank` on from `work`. With their leading zero bytes, they take `size` bytes at `name`. */
@@ -276,23 +288,17 @@ static int add_to_table(Call *call, const Zset *set, Zadd *zadd) {
     return reply_to_zadd(call, zadd);
 }
 
-/* Return a new ZSet in the listpack encoding with an empty table, or NULL if out of memory. */
-static PyObject *new_large_object(void) {
-    PyObject *table = new_instance(&SCORE_TABLE_CLASS), *object = table ? new_instance(&ZSET_CLASS) : NULL;
-    if (!object) {
-        Py_XDECREF(table);
-        return NULL;
-    }
-    attr_set(object, &ZSET_CLASS, ZSET_PACKED, Py_NewRef(Py_None));
-    attr_set(object, &ZSET_CLASS, ZSET_COUNT, PyLong_FromLong(0)); /* small integers are preallocated */
-    attr_set(object, &ZSET_CLASS, ZSET_TABLE, table);
-    attr_set(object, &ZSET_CLASS, ZSET_SKIPLIST, Py_NewRef(Py_False));
-    return object;
+PyObject *new_zset_object(PyObject *table, int is_skiplist) {
+    PyObject *attrs[ZSET_ATTRS] = {[ZSET_PACKED] = Py_NewRef(Py_None),
+                                   [ZSET_COUNT] = PyLong_FromLong(0),
+                                   [ZSET_TABLE] = table,
+                                   [ZSET_SKIPLIST] = PyBool_FromLong(is_skiplist)};
+    return new_instance_with(&ZSET_CLASS, attrs, ZSET_ATTRS);
 }
 
 /* Execute ZADD on a packed or new set that needs a table, and reply. */
 static int convert_and_add(Call *call, Request *r, const Zset *set, Zadd *zadd) {
-    PyObject *object = new_large_object();
+    PyObject *object = new_zset_object(new_instance(&SCORE_TABLE_CLASS), 0);
     if (!object) return DECLINED;
     Zset large = {0};
     ZsetIterator it;
@@ -370,4 +376,48 @@ int zset_remove_ranks(Call *call, Request *r, Zset *set, int64_t rank, int64_t c
         work_remove(rank, count, from, (size_t)(elements_skip(from, count) - from));
     }
     return finish_removal(call, r, set, count, event);
+}
+
+/* Storing results ------------------------------------------------------------------------------------------------------- */
+
+/* Copy sorted members into `work`. Return false if they do not fit the packed form. */
+static int work_fill(const SortItem *members, int64_t count) {
+    if (count > ZSET_PACKED_MEMBERS_MAX) return 0;
+    work.names[0] = 0;
+    work.size = 1;
+    for (work.count = 0; work.count < count; work.count++) {
+        const SortItem *member = members + work.count;
+        size_t size = member->text.size;
+        if (work.size + size >= ZSET_PACKED_BYTES_MAX || memchr(member->text.data, 0, size)) return 0;
+        copy_bytes(work.names + work.size, member->text.data, size);
+        work.size += size;
+        work.names[work.size++] = 0;
+        work.scores[work.count] = member->score == 0 ? 0 : member->score;
+    }
+    return 1;
+}
+
+/* Give a key a sorted set of at least one member, in the form that `ZSet.from_scores` chooses. */
+static int stage_sorted_members(const Limits *limits, KeyRef *key, const SortItem *members, int64_t count) {
+    int is_skiplist = 0;
+    for (int64_t i = 0; i < count && !is_skiplist; i++) is_skiplist = outgrows_listpack(limits, i, &members[i].text);
+    if (!is_skiplist && work_fill(members, count)) {
+        size_t score_size = work_score_size();
+        return work_write(stage_value(key, ZSET, work_packed_size(score_size)), score_size);
+    }
+    PyObject *table = new_instance(&SCORE_TABLE_CLASS);
+    if (!stage_object(key, new_zset_object(table, is_skiplist))) return DECLINED;
+    for (const SortItem *member = members; member < members + count; member++) {
+        double score = !is_skiplist && member->score == 0 ? 0 : member->score;
+        if (!zset_table_stage_put(object_zset_table(table), &member->text, score, 0)) return DECLINED;
+    }
+    return DONE;
+}
+
+int zset_store(Call *call, Request *r, const SortItem *members, int64_t count, const char *event) {
+    KeyRef key;
+    if (!reply_integer(call, count) || !open_for_overwrite(call, r, 1, &key)) return DECLINED;
+    if (!count) return journal_end(delete_destination(call, &key));
+    key_modified(call, key.name, event);
+    return journal_end(stage_sorted_members(call->limits, &key, members, count));
 }

@@ -5,6 +5,7 @@
  * object. A large one is a ZSet object with a table (store/zset_table.h). */
 #ifndef HASHSLOT_COMMANDS_SORTED_SET_VALUE_H
 #define HASHSLOT_COMMANDS_SORTED_SET_VALUE_H
+#include "algorithms/sort.h"
 #include "commands/doubles.h"
 #include "store/packed_sequence.h"
 #include "store/zset_table.h"
@@ -25,6 +26,9 @@ typedef struct {
 
 /* Open the sorted set at argv[index]. Return false if the handler must decline. */
 int zset_open(Call *call, Request *r, int index, int writes, Zset *set);
+
+/* Return a new ZSet that takes the reference to `table`, a NativeScoreTable, or NULL if out of memory. */
+PyObject *new_zset_object(PyObject *table, int is_skiplist);
 
 /* Reading --------------------------------------------------------------------------------------------------------------- */
 
@@ -127,5 +131,9 @@ int zset_remove_members(Call *call, Request *r, Zset *set, const Slice *members,
 /* Remove `count` members from `rank` on, report `event`, and delete the key if no member remains. Write the reply first:
  * nothing may fail afterwards. Return DONE, or DECLINED if out of memory (nothing is changed). */
 int zset_remove_ranks(Call *call, Request *r, Zset *set, int64_t rank, int64_t count, const char *event);
+
+/* Replace the key at argv[1] with a sorted set of `count` distinct members in ascending order, like `store_result`. Report
+ * `event`, and reply with the count. The members may be parts of the old value. */
+int zset_store(Call *call, Request *r, const SortItem *members, int64_t count, const char *event);
 
 #endif

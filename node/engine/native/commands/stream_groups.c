@@ -1,5 +1,6 @@
 /* Reads and modifies consumer groups. commands/stream_groups.h documents the public functions. */
 #include "commands/stream_groups.h"
+#include "commands/key_changes.h"
 
 #define SMALL_DICT_MAX 4 /* up to this size, scanning a dict is faster than creating a key */
 
@@ -60,9 +61,32 @@ int consumer_open(const StreamGroup *group, const Slice *name, StreamConsumer *c
     return !consumer->object || open_consumer_object(consumer->object, consumer);
 }
 
-int consumer_open_for_request(const Call *call, const StreamGroup *group, const Slice *name, StreamConsumer *consumer) {
-    return group->object && consumer_open(group, name, consumer) && consumer->object
-           && stage_int_attr(consumer->object, &CONSUMER_CLASS, CONSUMER_SEEN_MS, call->now_ms);
+/* Return a new Consumer that has never received an entry, or NULL if out of memory. */
+static PyObject *new_consumer(const Slice *name, int64_t seen_ms) {
+    PyObject *attrs[CONSUMER_ATTRS] = {[CONSUMER_NAME] = slice_to_bytes(name),
+                                       [CONSUMER_PENDING] = new_instance(&PENDING_CLASS),
+                                       [CONSUMER_SEEN_MS] = PyLong_FromLongLong(seen_ms),
+                                       [CONSUMER_ACTIVE_MS] = PyLong_FromLong(NEVER_ACTIVE)};
+    return new_instance_with(&CONSUMER_CLASS, attrs, CONSUMER_ATTRS);
+}
+
+int consumer_open_for_request(Call *call, const StreamGroup *group, const Slice *name, StreamConsumer *consumer) {
+    if (!group->object || !consumer_open(group, name, consumer)) return 0;
+    consumer->is_new = !consumer->object;
+    if (consumer->object) return stage_int_attr(consumer->object, &CONSUMER_CLASS, CONSUMER_SEEN_MS, call->now_ms);
+    PyObject *consumers = attr_get(group->object, &GROUP_CLASS, GROUP_CONSUMERS), *object = new_consumer(name, call->now_ms);
+    int ok = object && stage_dict_item(consumers, Py_NewRef(attr_get(object, &CONSUMER_CLASS, CONSUMER_NAME)), object)
+             && open_consumer_object(object, consumer);
+    Py_XDECREF(object);
+    key_modified(call, group->key, "xgroup-createconsumer");
+    return ok;
+}
+
+int64_t estimate_entries_read(const StreamCounters *stream, StreamId id) {
+    if (id == stream->last_id) return stream->added;
+    if (id > stream->last_id || (id && id < stream->max_deleted_id) || id > stream->first_id) return ENTRIES_READ_UNKNOWN;
+    if (stream->max_deleted_id && stream->max_deleted_id >= stream->first_id) return ENTRIES_READ_UNKNOWN;
+    return stream->added - stream->length + (id == stream->first_id);
 }
 
 /* Open the consumer that owns an entry of a group's list. */
@@ -143,6 +167,20 @@ int is_entry_referenced(const Stream *stream, StreamId id, int or_unread) {
 
 /* Changes --------------------------------------------------------------------------------------------------------------- */
 
+int stage_group(const Stream *stream, const Slice *name, StreamId last_id, int64_t entries_read) {
+    PyObject *attrs[GROUP_ATTRS] = {[GROUP_LAST_ID] = id_to_python(last_id),
+                                    [GROUP_ENTRIES_READ] = PyLong_FromLongLong(entries_read),
+                                    [GROUP_PENDING] = new_instance(&PENDING_CLASS),
+                                    [GROUP_CONSUMERS] = PyDict_New(),
+                                    [GROUP_NACK_CONSUMER] = new_consumer(&(Slice){"", 0}, 0),
+                                    [GROUP_NACK_COUNT] = PyLong_FromLong(0),
+                                    [GROUP_IDLE_HEAP] = Py_NewRef(Py_None)};
+    PyObject *group = new_instance_with(&GROUP_CLASS, attrs, GROUP_ATTRS);
+    int ok = group && stage_dict_item(stream_groups(stream), slice_to_bytes(name), group);
+    Py_XDECREF(group);
+    return ok;
+}
+
 int stage_assignment(const StreamGroup *group, const StreamConsumer *consumer, StreamId id, int64_t time_ms, int64_t count) {
     uint64_t parts[2];
     Slice member = id_to_member(id, parts);
@@ -216,5 +254,10 @@ bool propagate_group_position(Call *call, const StreamGroup *group) {
     Slice args[] = {LITERAL("SETID"),       *group->key,
                     *group->name,           format_stream_id(id, group->last_id),
                     LITERAL("ENTRIESREAD"), format_number(count, group->entries_read)};
+    return propagate_command(call, "XGROUP", args, sizeof args / sizeof *args);
+}
+
+bool propagate_new_consumer(Call *call, const StreamGroup *group, const StreamConsumer *consumer) {
+    Slice args[] = {LITERAL("CREATECONSUMER"), *group->key, *group->name, consumer->name};
     return propagate_command(call, "XGROUP", args, sizeof args / sizeof *args);
 }

@@ -24,6 +24,7 @@ typedef struct {
     PyObject *object;
     Slice name;
     ZsetTable *pending;
+    int is_new; /* whether consumer_open_for_request has created it */
 } StreamConsumer;
 
 /* A pending entry, as in `Delivery`. */
@@ -41,8 +42,12 @@ int open_stream_and_group(Call *call, Request *r, Stream *stream, StreamGroup *g
 
 int consumer_open(const StreamGroup *group, const Slice *name, StreamConsumer *consumer);
 
-/* Open a consumer to which entries will be assigned, and stage its `seen-time`. Declines for a new consumer. */
-int consumer_open_for_request(const Call *call, const StreamGroup *group, const Slice *name, StreamConsumer *consumer);
+/* Open a consumer to which entries will be assigned, and stage its `seen-time`. A new consumer is staged, and counts as
+ * one change. */
+int consumer_open_for_request(Call *call, const StreamGroup *group, const Slice *name, StreamConsumer *consumer);
+
+/* Like `Stream.estimate_entries_read`, for a stream that is not empty. */
+int64_t estimate_entries_read(const StreamCounters *stream, StreamId id);
 
 /* Pending entries ------------------------------------------------------------------------------------------------------- */
 
@@ -78,6 +83,9 @@ int is_entry_referenced(const Stream *stream, StreamId id, int or_unread);
 
 /* Changes: each returns false if the handler must decline --------------------------------------------------------------- */
 
+/* Add a group without consumers, whose name is new, to a stream that is not packed. */
+int stage_group(const Stream *stream, const Slice *name, StreamId last_id, int64_t entries_read);
+
 /* Make an entry pending for a consumer, like `ConsumerGroup.assign`. Declines if XREADGROUP's CLAIM option has made the
  * group keep a heap of idle times. */
 int stage_assignment(const StreamGroup *group, const StreamConsumer *consumer, StreamId id, int64_t time_ms, int64_t count);
@@ -98,5 +106,6 @@ int stage_group_position(const StreamGroup *group);
 /* Each returns false if out of memory. If `id_text` is NULL, `id` is formatted. */
 bool propagate_delivery(Call *call, const StreamGroup *group, StreamId id, const Slice *id_text, Delivery delivery);
 bool propagate_group_position(Call *call, const StreamGroup *group);
+bool propagate_new_consumer(Call *call, const StreamGroup *group, const StreamConsumer *consumer);
 
 #endif

@@ -155,6 +155,16 @@ static int begin_claim(Call *call, Request *r, Claim *claim) {
            && consumer_open_for_request(call, &claim->group, r->argv + 3, &claim->consumer);
 }
 
+/* Return the number of pending entries that have been claimed or dropped so far. */
+static inline int64_t count_changed_entries(const Call *call, const Claim *claim) {
+    return call->changes - claim->consumer.is_new;
+}
+
+/* Propagate a new consumer that no propagated claim has created. Return false if out of memory. */
+static bool end_claim(Call *call, const Claim *claim) {
+    return !claim->consumer.is_new || claim->claimed || propagate_new_consumer(call, &claim->group, &claim->consumer);
+}
+
 enum ClaimResult { CLAIM_FAILED, CLAIM_HANDLED, CLAIM_FOUND_DELETED };
 
 /* Claim one entry and append it to the reply if it is idle enough, or drop it from the pending entries if it has been
@@ -214,14 +224,15 @@ static int run_xclaim(Call *call, Request *r) {
     for (int i = 5; i < end; i++)
         if (!parse_stream_id(r->argv + i, 0, &id) || claim_entry(call, &claim, id, r->argv + i) == CLAIM_FAILED)
             return DECLINED;
-    if (moves_group && !call->changes) {
-        call->changes = 1;
+    if (!end_claim(call, &claim)) return DECLINED;
+    if (moves_group && !count_changed_entries(call, &claim)) {
+        call->changes++;
         if (!propagate_group_position(call, &claim.group)) return DECLINED;
     }
     return reply_deferred_end(call, mark, reply_array, claim.claimed);
 }
 
-/* Fast path for XCLAIM. Declines for a new consumer. */
+/* Fast path for XCLAIM. */
 static int xclaim_command(Call *call, Request *r) { return journal_end(run_xclaim(call, r)); }
 
 /* Insert an ID into the reply at offset `mark`. */
@@ -252,14 +263,14 @@ static int run_xautoclaim(Call *call, Request *r) {
     if (!reply_array(call, 3) || !reply_deferred_begin(call, &mark)) return DECLINED;
     deleted.size = 0;
     int more = pending_find(pending, id) || pending_next_id(pending, id, &id);
-    for (int64_t attempts = 10 * count; more && attempts && call->changes < count; attempts--) {
+    for (int64_t attempts = 10 * count; more && attempts && count_changed_entries(call, &claim) < count; attempts--) {
         enum ClaimResult result = claim_entry(call, &claim, id, NULL);
         if (result == CLAIM_FAILED || (result == CLAIM_FOUND_DELETED && !buffer_append(&deleted, (char *)&id, sizeof id)))
             return DECLINED;
         more = pending_next_id(pending, id, &id);
     }
-    int ok = reply_deferred_end(call, mark, reply_array, claim.claimed) && insert_reply_id(call, mark, more ? id : 0)
-             && reply_array(call, (int64_t)(deleted.size / sizeof id));
+    int ok = end_claim(call, &claim) && reply_deferred_end(call, mark, reply_array, claim.claimed)
+             && insert_reply_id(call, mark, more ? id : 0) && reply_array(call, (int64_t)(deleted.size / sizeof id));
     for (size_t pos = 0; ok && pos < deleted.size; pos += sizeof id) {
         memcpy(&id, deleted.data + pos, sizeof id);
         ok = reply_stream_id(call, id);
@@ -267,7 +278,7 @@ static int run_xautoclaim(Call *call, Request *r) {
     return ok;
 }
 
-/* Fast path for XAUTOCLAIM. Declines for a new consumer. */
+/* Fast path for XAUTOCLAIM. */
 static int xautoclaim_command(Call *call, Request *r) { return journal_end(run_xautoclaim(call, r)); }
 
 /* Fast path for XNACK. Declines for RETRYCOUNT and FORCE. */
@@ -291,29 +302,10 @@ static int xnack_command(Call *call, Request *r) {
     return journal_end(ok && reply_integer(call, call->changes));
 }
 
-/* Fast path for XGROUP SETID with an explicit ID, which a replica receives for every XREADGROUP. */
-static int xgroup_setid_command(Call *call, Request *r) {
-    Stream stream;
-    StreamGroup group;
-    if (!stream_open(call, r, 2, 1, &stream) || !group_open(&stream, r->argv + 3, &group) || !group.object) return DECLINED;
-    group.entries_read = ENTRIES_READ_UNKNOWN;
-    if (r->argc != 5
-        && (r->argc != 7 || !is_keyword(r->argv + 5, "ENTRIESREAD") || !parse_int_arg(r, 6, &group.entries_read)))
-        return DECLINED;
-    if (group.entries_read < ENTRIES_READ_UNKNOWN || group.entries_read > stream.now.added) return DECLINED;
-    key_modified(call, stream.key, "xgroup-setid");
-    return journal_end(parse_stream_id(r->argv + 4, 0, &group.last_id) && stage_group_position(&group) && reply_ok(call));
-}
-
 static const HandlerSpec HANDLERS[] = {
-    {"XPENDING", xpending_command, CMD_READ},
-    {"XACK", xack_command, CMD_WRITE},
-    {"XDELEX", xdelex_command, CMD_WRITE},
-    {"XACKDEL", xackdel_command, CMD_WRITE},
-    {"XCLAIM", xclaim_command, CMD_WRITE},
-    {"XAUTOCLAIM", xautoclaim_command, CMD_WRITE},
-    {"XNACK", xnack_command, CMD_WRITE},
-    {"XGROUP|SETID", xgroup_setid_command, CMD_WRITE},
-    {0},
+    {"XPENDING", xpending_command, CMD_READ}, {"XACK", xack_command, CMD_WRITE},
+    {"XDELEX", xdelex_command, CMD_WRITE},    {"XACKDEL", xackdel_command, CMD_WRITE},
+    {"XCLAIM", xclaim_command, CMD_WRITE},    {"XAUTOCLAIM", xautoclaim_command, CMD_WRITE},
+    {"XNACK", xnack_command, CMD_WRITE},      {0},
 };
 REGISTER_HANDLERS(HANDLERS)

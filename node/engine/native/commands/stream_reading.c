@@ -62,14 +62,6 @@ static int read_stream(Call *call, const Request *r, StreamRead *read, const Str
 
 /* XREADGROUP ------------------------------------------------------------------------------------------------------------ */
 
-/* Like `Stream.estimate_entries_read`, for a stream that is not empty. */
-static int64_t estimate_entries_read(const StreamCounters *stream, StreamId id) {
-    if (id == stream->last_id) return stream->added;
-    if (id > stream->last_id || (id && id < stream->max_deleted_id) || id > stream->first_id) return ENTRIES_READ_UNKNOWN;
-    if (stream->max_deleted_id && stream->max_deleted_id >= stream->first_id) return ENTRIES_READ_UNKNOWN;
-    return stream->added - stream->length + (id == stream->first_id);
-}
-
 /* Like `Stream.advance_group`. */
 static void advance_group(const StreamCounters *stream, StreamGroup *group, StreamId id) {
     int has_tombstones = stream->max_deleted_id && group->last_id <= stream->max_deleted_id;
@@ -85,7 +77,10 @@ static int deliver_new_entries(Call *call, StreamRead *read, const Stream *strea
     StreamCursor cursor;
     size_t mark;
     int64_t count = 0;
-    if (group->last_id == ID_MAX || !stream_seek(stream, group->last_id + 1, 1, &cursor)) return DONE;
+    int has_entries = group->last_id != ID_MAX && stream_seek(stream, group->last_id + 1, 1, &cursor);
+    if (consumer->is_new && (read->no_ack || !has_entries) && !propagate_new_consumer(call, group, consumer))
+        return DECLINED;
+    if (!has_entries) return DONE;
     if (!reply_stream_name(call, read, stream) || !reply_deferred_begin(call, &mark)) return DECLINED;
     do {
         advance_group(&stream->now, group, cursor.id);
@@ -126,6 +121,7 @@ static int read_for_group(Call *call, StreamRead *read, const Stream *stream, co
     if (!group_open(stream, read->group, &group) || !consumer_open_for_request(call, &group, read->consumer, &consumer))
         return DECLINED;
     if (after == ID_MAX) return deliver_new_entries(call, read, stream, &group, &consumer);
+    if (consumer.is_new && !propagate_new_consumer(call, &group, &consumer)) return DECLINED;
     return deliver_history(call, read, stream, &group, &consumer, after);
 }
 
@@ -152,7 +148,7 @@ static int read_streams(Call *call, Request *r, int is_group_read) {
 /* Fast path for XREAD. */
 static int xread_command(Call *call, Request *r) { return read_streams(call, r, 0); }
 
-/* Fast path for XREADGROUP. Declines for CLAIM and for a new consumer. */
+/* Fast path for XREADGROUP. Declines for CLAIM. */
 static int xreadgroup_command(Call *call, Request *r) { return journal_end(read_streams(call, r, 1)); }
 
 static const HandlerSpec HANDLERS[] = {

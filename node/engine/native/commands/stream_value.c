@@ -65,8 +65,7 @@ StreamId attr_get_id(PyObject *object, const ClassLayout *class, int attr) {
     return id;
 }
 
-/* Convert an ID to a new Python int. Return NULL if out of memory. */
-static PyObject *id_to_python(StreamId id) {
+PyObject *id_to_python(StreamId id) {
 #if PY_VERSION_HEX >= 0x030d0000
     return PyLong_FromUnsignedNativeBytes(&id, sizeof id, Py_ASNATIVEBYTES_LITTLE_ENDIAN);
 #else

@@ -26,6 +26,9 @@ Slice format_stream_id(char to[ID_TEXT_MAX], StreamId id);
 
 int reply_stream_id(Call *call, StreamId id);
 
+/* Convert an ID to a new Python int. Return NULL if out of memory. */
+PyObject *id_to_python(StreamId id);
+
 /* Return an attribute that holds an ID. */
 StreamId attr_get_id(PyObject *object, const ClassLayout *class, int attr);
 

@@ -53,6 +53,41 @@ static int mget_command(Call *call, Request *r) {
     return DONE;
 }
 
+/* Fast path for LCS of short strings, with Redis's table. Declines for IDX, and for longer strings, whose table Python
+ * computes with a bit per cell. */
+static int lcs_command(Call *call, Request *r) {
+    enum { CELLS_MAX = 1 << 17 }; /* so that a length fits in 16 bits */
+
+    static Buffer storage = SCRATCH_BUFFER;
+    StringRef first, second;
+    int only_length = r->argc == 4 && is_keyword(r->argv + 3, "LEN");
+    if (r->argc != 3 + only_length || !open_string(call, r, 1, 0, &first) || !open_string(call, r, 2, 0, &second))
+        return DECLINED;
+    const char *a = first.text.data, *b = second.text.data;
+    size_t i = first.text.size, j = second.text.size, width = j + 1;
+    if (i >= CELLS_MAX || j >= CELLS_MAX || (i + 1) * width > CELLS_MAX) return DECLINED;
+    uint16_t *row = (uint16_t *)(void *)buffer_reserve(&storage, (i + 1) * width * sizeof *row + j);
+    if (!row) return DECLINED;
+    memset(row, 0, width * sizeof *row);
+    for (size_t y = 0; y < i; y++, row += width) {
+        uint16_t *next = row + width, length = next[0] = 0;
+        for (size_t x = 0; x < j; x++) {
+            uint16_t other = a[y] == b[x] ? row[x] + 1 : row[x + 1];
+            next[x + 1] = length = other > length ? other : length;
+        }
+    }
+    if (only_length) return reply_integer(call, row[j]);
+    size_t size = row[j], remaining = size;
+    char *text = (char *)(row + width);
+    while (remaining) {
+        int is_match = a[i - 1] == b[j - 1], moves_up = is_match || (row - width)[j] > row[j - 1];
+        if (is_match) text[--remaining] = a[i - 1];
+        if (is_match || !moves_up) j--;
+        if (moves_up) i--, row -= width;
+    }
+    return reply_bulk(call, text, size);
+}
+
 /* Reply with the string of a key that was looked up for writing, or with nil, and count the lookup as a read. */
 static int reply_old_string(Call *call, const KeyRef *key) {
     char digits[INT64_DIGITS];
@@ -123,6 +158,11 @@ enum {
     OPT_IFEQ = 32,
     OPT_IFNE = 64,
     OPT_GET = 128,
+    OPT_BYINT = 256, /* this and the following are options of INCREX */
+    OPT_LBOUND = 512,
+    OPT_UBOUND = 1024,
+    OPT_SATURATE = 2048,
+    OPT_ENX = 4096,
     TTL_OPTIONS = OPT_EXPIRY | OPT_KEEPTTL | OPT_PERSIST,
     COMPARISONS = OPT_IFEQ | OPT_IFNE,
     CONDITIONS = OPT_NX | OPT_XX | COMPARISONS,
@@ -360,16 +400,22 @@ static int getex_command(Call *call, Request *r) {
 
 /* Counters -------------------------------------------------------------------------------------------------------------- */
 
-/* Run INCR, DECR, INCRBY or DECRBY. */
-static int increment(Call *call, Request *r, int64_t amount) {
+/* Look up the integer at argv[1] for writing. A missing key holds 0. */
+static inline int open_counter(Call *call, Request *r, KeyRef *key, int64_t *number) {
     char digits[INT64_DIGITS];
     Slice text;
+    if (!open_key(call, r, 1, 1, key)) return DECLINED;
+    if (key->entry && entry_kind(key->entry) != INTEGER)
+        return get_string(key->entry, digits, &text) && parse_int64(text.data, text.size, number);
+    *number = key->entry ? (int64_t)load8(entry_value(key->entry)) : 0;
+    return DONE;
+}
+
+/* Run INCR, DECR, INCRBY or DECRBY. */
+static int increment(Call *call, Request *r, int64_t amount) {
     KeyRef key;
-    int64_t number = 0;
-    if (!open_key(call, r, 1, 1, &key)) return DECLINED;
-    if (key.entry && entry_kind(key.entry) == INTEGER) number = (int64_t)load8(entry_value(key.entry));
-    else if (key.entry && !(get_string(key.entry, digits, &text) && parse_int64(text.data, text.size, &number)))
-        return DECLINED;
+    int64_t number;
+    if (!open_counter(call, r, &key, &number)) return DECLINED;
     if (__builtin_add_overflow(number, amount, &number) || !reply_integer(call, number)) return DECLINED;
     key_modified(call, key.name, "incrby");
     return journal_end(store_integer(&key, number, LAST_STEP));
@@ -400,6 +446,56 @@ static int incrbyfloat_command(Call *call, Request *r) {
     if (!propagate_set(call, &r->argv[1], &sum, &(SetOptions){.flags = OPT_KEEPTTL})) return DECLINED;
     key_modified(call, &r->argv[1], "incrbyfloat");
     return journal_end(store_inline(&string.key, STRING, &sum, LAST_STEP));
+}
+
+/* The options of INCREX. `set` has the flags of all of them. */
+typedef struct {
+    SetOptions set;
+    int64_t amount, low, high;
+} IncrexOptions;
+
+/* Parse the options of INCREX. Return false for BYFLOAT, and if they are invalid or conflict. */
+static int parse_increx_options(const Call *call, const Request *r, IncrexOptions *options) {
+    int flags = 0;
+    for (int i = 2, flag; i < r->argc; i++, flags |= flag) {
+        const Slice *option = r->argv + i;
+        if (is_keyword(option, "BYINT")) flag = parse_int_arg(r, ++i, &options->amount) ? OPT_BYINT : 0;
+        else if (is_keyword(option, "LBOUND")) flag = parse_int_arg(r, ++i, &options->low) ? OPT_LBOUND : 0;
+        else if (is_keyword(option, "UBOUND")) flag = parse_int_arg(r, ++i, &options->high) ? OPT_UBOUND : 0;
+        else if (is_keyword(option, "SATURATE")) flag = OPT_SATURATE;
+        else if (is_keyword(option, "ENX")) flag = OPT_ENX;
+        else flag = parse_set_option(call, r, &i, &options->set) & (OPT_EXPIRY | OPT_PERSIST);
+        if (!flag || flags & flag) return 0;
+    }
+    options->set.flags = flags;
+    return options->low <= options->high && !(flags & (flags & OPT_EXPIRY ? OPT_PERSIST : OPT_ENX));
+}
+
+/* Fast path for INCREX with integers. Propagated as SET. Declines if the expiry time has passed. */
+static int increx_command(Call *call, Request *r) {
+    IncrexOptions options = {.amount = 1, .low = INT64_MIN, .high = INT64_MAX};
+    SetOptions *set = &options.set;
+    KeyRef key;
+    int64_t before, applied;
+    char digits[INT64_DIGITS];
+    if (is_replicated(call) || !parse_increx_options(call, r, &options) || !open_counter(call, r, &key, &before))
+        return DECLINED;
+    __int128 sum = (__int128)before + options.amount;
+    int64_t after = sum > options.high ? options.high : sum < options.low ? options.low : (int64_t)sum;
+    if (!reply_array(call, 2)) return DECLINED;
+    if (after != sum && !(set->flags & OPT_SATURATE)) return reply_integer(call, before) && reply_integer(call, 0);
+    if (set->flags & OPT_ENX && key.expire_at >= 0) set->flags &= ~OPT_EXPIRY;
+    if (!(set->flags & TTL_OPTIONS)) set->flags |= OPT_KEEPTTL;
+    if (__builtin_sub_overflow(after, before, &applied) || (set->flags & OPT_EXPIRY && set->expire_at <= call->now_ms))
+        return DECLINED;
+    Slice text = {digits, (size_t)format_int64(digits, after)};
+    if (!reply_integer(call, after) || !reply_integer(call, applied) || !propagate_set(call, key.name, &text, set))
+        return DECLINED;
+    key_modified(call, key.name, "incrby");
+    if (set->flags & OPT_EXPIRY) notify_key_event(call, key.name, "expire");
+    else if (set->flags & OPT_PERSIST && key.expire_at >= 0) notify_key_event(call, key.name, "persist");
+    if (!(set->flags & OPT_KEEPTTL)) key.expire_at = set->flags & OPT_EXPIRY ? set->expire_at : -1;
+    return journal_end(store_integer(&key, after, LAST_STEP));
 }
 
 /* Modifying in place ---------------------------------------------------------------------------------------------------- */
@@ -449,6 +545,7 @@ static const HandlerSpec HANDLERS[] = {
     {"STRLEN", strlen_command, CMD_READ},
     {"GETRANGE", getrange_command, CMD_READ},
     {"SUBSTR", getrange_command, CMD_READ},
+    {"LCS", lcs_command, CMD_READ},
     {"SET", set_command, CMD_WRITE},
     {"SETNX", setnx_command, CMD_WRITE},
     {"SETEX", setex_command, CMD_WRITE},
@@ -466,6 +563,7 @@ static const HandlerSpec HANDLERS[] = {
     {"INCRBY", incrby_command, CMD_WRITE},
     {"DECRBY", decrby_command, CMD_WRITE},
     {"INCRBYFLOAT", incrbyfloat_command, CMD_WRITE},
+    {"INCREX", increx_command, CMD_WRITE},
     {"APPEND", append_command, CMD_WRITE},
     {"SETRANGE", setrange_command, CMD_WRITE},
     {0},

@@ -60,6 +60,12 @@ cdef class Dispatcher:
         to.encoders[0], to.encoders[1] = <PyObject *>encode2, <PyObject *>encode3
         return 0
 
+    def free_later(self, value):
+        """Free a large value that a handler has replaced incrementally. commands/key_values.c calls this."""
+        self.node.io.free_later([value])
+        self.node.stats.lazyfreed_objects += 1
+        self.service.needs_event_loop = True
+
     # Observers -------------------------------------------------------------------------------------------------------------
 
     cdef bint can_notify_observers(self) except -1:

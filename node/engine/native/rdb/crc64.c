@@ -23,7 +23,9 @@ uint64_t crc64(uint64_t crc, const char *data, size_t size) {
     const uint8_t *p = (const uint8_t *)data;
     for (; size >= STEP; size -= STEP, p += STEP) {
         uint64_t sum = 0;
+#pragma GCC unroll 8
         for (int i = 0; i < 8; i++) sum ^= tables[STEP - 1 - i][(p[i] ^ crc >> 8 * i) & 255];
+#pragma GCC unroll 8
         for (int i = 8; i < STEP; i++) sum ^= tables[STEP - 1 - i][p[i]];
         crc = sum;
     }

@@ -145,3 +145,39 @@ int listpack_next_string(ListpackReader *reader, Slice *element) {
         reader->is_integer ? (Slice){reader->digits, (size_t)format_int64(reader->digits, reader->number)} : reader->text;
     return 1;
 }
+
+/* Python lists ---------------------------------------------------------------------------------------------------------- */
+
+PyObject *listpack_to_list(Slice listpack) {
+    ListpackReader reader;
+    if (!listpack_open(&reader, &listpack)) Py_RETURN_NONE;
+    PyObject *items = PyList_New(0);
+    for (Slice text; items && listpack_next_string(&reader, &text);) {
+        PyObject *item = PyBytes_FromStringAndSize(text.data, (Py_ssize_t)text.size);
+        if (!item || PyList_Append(items, item)) Py_CLEAR(items);
+        Py_XDECREF(item);
+    }
+    if (!items || listpack_is_complete(&reader)) return items;
+    Py_DECREF(items);
+    Py_RETURN_NONE;
+}
+
+PyObject *listpack_from_list(PyObject *items) {
+    PyObject **first = PySequence_Fast_ITEMS(items), **end = first + PyList_GET_SIZE(items);
+    size_t size = LISTPACK_OVERHEAD;
+    for (PyObject **item = first; item < end; item++) {
+        if (!PyBytes_Check(*item)) return PyErr_Format(PyExc_TypeError, "a listpack holds only bytes");
+        size += listpack_string_size(PyBytes_AS_STRING(*item), (size_t)PyBytes_GET_SIZE(*item));
+    }
+    if (size > UINT32_MAX) return PyErr_Format(PyExc_OverflowError, "a listpack holds at most 4 GB");
+    PyObject *listpack = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size);
+    if (!listpack) return NULL;
+    char *to = PyBytes_AS_STRING(listpack);
+    memcpy(to, &(uint32_t){(uint32_t)size}, 4);
+    memcpy(to + 4, &(uint16_t){(uint16_t)(end - first < 0xffff ? end - first : 0xffff)}, 2);
+    to += 6;
+    for (PyObject **item = first; item < end; item++)
+        to = listpack_write_string(to, PyBytes_AS_STRING(*item), (size_t)PyBytes_GET_SIZE(*item));
+    *to = (char)0xff;
+    return listpack;
+}

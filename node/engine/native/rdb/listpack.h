@@ -43,6 +43,13 @@ int listpack_next_string(ListpackReader *reader, Slice *element);
 /* Return whether the listpack has been read to its end, is not empty and has as many elements as its header says. */
 int listpack_is_complete(const ListpackReader *reader);
 
+/* Return a new Python list of the elements of a listpack as bytes, or None if it is empty or invalid. Return NULL, with
+ * MemoryError set, if out of memory. */
+PyObject *listpack_to_list(Slice listpack);
+
+/* Return a new bytes object with the listpack of a Python list of bytes. Return NULL, with an exception set, on failure. */
+PyObject *listpack_from_list(PyObject *items);
+
 /* Convert a value of list-max-listpack-size to the maximum bytes and elements of a list node. */
 void listpack_limits(int64_t setting, int64_t *size, int64_t *count);
 

@@ -101,7 +101,7 @@ int rdb_read_string(RdbInput *in, Slice *text, Buffer *scratch) {
     if (!input_has(in, 1)) return 0;
     scratch->size = 0;
     if (*in->pos < 0xc0) {
-        if (!rdb_read_length(in, &size) || !input_has(in, size)) return 0;
+        if (!rdb_read_length(in, &size) || size > INLINE_STRING_MAX || !input_has(in, size)) return 0;
         *text = (Slice){(const char *)in->pos, size};
         in->pos += size;
         return 1;
@@ -112,7 +112,7 @@ int rdb_read_string(RdbInput *in, Slice *text, Buffer *scratch) {
         return 1;
     }
     if (*in->pos++ != RDB_LZF || !rdb_read_length(in, &compressed_size) || !rdb_read_length(in, &size)
-        || !input_has(in, compressed_size))
+        || size > INLINE_STRING_MAX || !input_has(in, compressed_size))
         return 0;
     /* Beyond LZF's maximum ratio: corrupt. */
     if (!size || size / 88 > compressed_size || !buffer_reserve(scratch, size)) return 0;

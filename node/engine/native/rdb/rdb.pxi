@@ -1,4 +1,4 @@
-# The Python interface of the native RDB code: checksums, compression and loading keys.
+# The Python interface of the native RDB code: checksums, compression, listpacks, and loading keys and large values.
 
 cdef extern from "rdb/rdb.h":
     ctypedef struct RdbOptions:
@@ -13,9 +13,20 @@ cdef extern from "rdb/rdb.h":
     bint early_writes_enable(SlotTables *slots, uint64_t snapshot_bit, const RdbOptions *options)
     EarlyWrites *early_writes_get(const SlotTables *slots, uint64_t snapshot_bit)
     void early_writes_free(SlotTables *slots, uint64_t snapshot_bit)
-    const char *rdb_load_keys(
-        SlotTables *slots, const Limits *limits, const char *ptr, const char *end, int64_t now_ms, int64_t *key_count
-    )
+    enum: RDB_ZSET_TABLE
+    ctypedef struct RdbInput:
+        const unsigned char *pos
+        const unsigned char *end
+        bint is_valkey, is_truncated
+    ctypedef struct ElementSummary:
+        size_t longest
+        bint has_text
+    int64_t rdb_load_keys(SlotTables *slots, const Limits *limits, RdbInput *source, int64_t now_ms)
+    uint64_t rdb_read_elements(RdbInput *source, unsigned tag, PyObject *table, uint64_t count, ElementSummary *summary)
+
+cdef extern from "rdb/listpack.h":
+    object listpack_to_list(Slice listpack)
+    object listpack_from_list(object items)
 
 cdef extern from "rdb/crc64.h":
     uint64_t c_crc64 "crc64"(uint64_t crc, const char *data, size_t size)
@@ -49,17 +60,48 @@ def lzf_decompress(bytes data not None, Py_ssize_t size):
     return text if lzf_expand(PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), PyBytes_AS_STRING(text), size) else None
 
 
-def load_rdb_keys(Keyspace keyspace not None, bytes data not None, Py_ssize_t start, Py_ssize_t end, now_ms):
-    """Load the RDB records in `data[start:end]` into `keyspace`. Return the offset reached and the number of keys loaded.
+def decode_listpack(bytes data not None):
+    """Return the items of a listpack, or None if it is empty or invalid."""
+    return listpack_to_list(slice_from_bytes(data))
+
+
+def encode_listpack(items):
+    """Return the listpack of `items`. Same as `encode` in node/persistence/listpack.py."""
+    return listpack_from_list(list(items))
+
+
+cdef RdbInput open_rdb_input(bytes data, Py_ssize_t start, Py_ssize_t end, bint is_valkey) except *:
+    """Return the input that reads `data[start:end]`."""
+    cdef const unsigned char *begin = <const unsigned char *>PyBytes_AS_STRING(data)
+    if not 0 <= start <= end <= PyBytes_GET_SIZE(data):
+        raise IndexError(end)
+    return RdbInput(begin + start, begin + end, is_valkey, False)
+
+
+def load_rdb_keys(
+    Keyspace keyspace not None, bytes data not None, Py_ssize_t start, Py_ssize_t end, now_ms, bint is_valkey=False
+):
+    """Load the RDB records in `data[start:end]` into `keyspace`.
 
     Stops at the first record that is incomplete, unsupported, a duplicate or expired. If `now_ms` is None, no key counts
-    as expired.
+    as expired. Return the offset of that record, the number of keys loaded, and whether the record is incomplete.
     """
     cdef Limits limits
-    cdef int64_t key_count = 0, now = -1 if now_ms is None else now_ms
+    cdef RdbInput source = open_rdb_input(data, start, end, is_valkey)
     if keyspace.limits is None:
-        return start, 0
+        return start, 0, False
     load_limits(&limits, keyspace.limits)
-    cdef const char *begin = PyBytes_AS_STRING(data)
-    cdef const char *stopped = rdb_load_keys(&keyspace.slots, &limits, begin + start, begin + end, now, &key_count)
-    return stopped - begin, key_count
+    key_count = rdb_load_keys(&keyspace.slots, &limits, &source, -1 if now_ms is None else now_ms)
+    return end - (source.end - source.pos), key_count, source.is_truncated
+
+
+def load_rdb_elements(table, unsigned tag, bytes data not None, Py_ssize_t start, Py_ssize_t end, uint64_t count):
+    """Load up to `count` elements of a value of the RDB type `tag` from `data[start:end]` into `table`, if that is native.
+
+    Return the offset of the first element that is left to Python: see `rdb_read_elements`.
+    """
+    cdef RdbInput source = open_rdb_input(data, start, end, False)
+    cdef ElementSummary summary = ElementSummary(0, True)
+    if isinstance(table, ZsetTable) if tag == RDB_ZSET_TABLE else type(table) is FieldTable:
+        rdb_read_elements(&source, tag, <PyObject *>table, count, &summary)
+    return end - (source.end - source.pos)

@@ -198,13 +198,13 @@ static int load_value(unsigned tag, RdbInput *in, const Limits *limits, Slice *d
     value.size = 0;
     if (tag == RDB_STRING) {
         int is_number = rdb_read_integer(in, &number);
-        if (!is_number && (!rdb_read_string(in, data, &scratch) || data->size > INLINE_STRING_MAX)) return -1;
+        if (!is_number && !rdb_read_string(in, data, &scratch)) return -1;
         if (!is_number && !parse_int64(data->data, data->size, &number)) return STRING;
         *data = (Slice){(const char *)&number, sizeof number};
         return INTEGER;
     }
-    if (tag == RDB_STREAM) {
-        if (!rdb_read_stream(in, &value)) return -1;
+    if (tag == RDB_STREAM || tag == RDB_STREAM_7_2 || (!in->is_valkey && (tag == RDB_STREAM_8_6 || tag == RDB_STREAM_8_8))) {
+        if (!rdb_read_stream(in, tag, &value)) return -1;
         *data = (Slice){value.data, value.size};
         return STREAM;
     }
@@ -222,16 +222,29 @@ static int load_value(unsigned tag, RdbInput *in, const Limits *limits, Slice *d
     return kind;
 }
 
+Entry *rdb_read_value(RdbInput *in, unsigned tag, const Limits *limits, const Slice *key, int64_t expire_at) {
+    PyObject *table = NULL;
+    Slice data = {(const char *)&table, sizeof table};
+    int is_table = tag == RDB_SET_TABLE || tag == RDB_HASH_TABLE || tag == RDB_ZSET_TABLE;
+    int kind = !is_table ? load_value(tag, in, limits, &data) : (table = rdb_read_table(in, tag, limits)) ? OBJECT : -1;
+    Entry *e = kind < 0 ? NULL : entry_new(key->data, key->size, (unsigned)kind, data.size, expire_at);
+    if (e) memcpy(entry_value(e), data.data, data.size);
+    else Py_XDECREF(table);
+    return e;
+}
+
 /* Read the opcodes before a key: its expiry time, and its idle time or frequency if the current policy uses that. Return
  * whether the key itself follows. */
 static int read_key_metadata(RdbInput *in, const SlotTables *slots, int64_t *expire_at, uint32_t *clock) {
-    for (; input_has(in, 10);) {
+    while (input_has(in, 1)) {
         uint64_t idle;
         if (*in->pos == RDB_EXPIRES) {
+            if (!input_has(in, 9)) return 0;
             memcpy(expire_at, in->pos + 1, 8);
             if (*expire_at < 0) return 0;
             in->pos += 9;
         } else if (*in->pos == RDB_FREQUENCY) {
+            if (!input_has(in, 2)) return 0;
             if (slots->lfu_factor) *clock = (slots->clock & 0xffff00) | in->pos[1];
             in->pos += 2;
         } else if (*in->pos == RDB_IDLE) {
@@ -242,34 +255,54 @@ static int read_key_metadata(RdbInput *in, const SlotTables *slots, int64_t *exp
             if (!*clock) *clock = 1;
         } else return 1;
     }
-    return input_has(in, 1);
+    return 0;
 }
 
-const char *rdb_load_keys(SlotTables *slots, const Limits *limits, const char *ptr, const char *end, int64_t now_ms,
-                          int64_t *key_count) {
+/* A key that has been read from `start` on, and is not in its table yet. */
+typedef struct {
+    const uint8_t *start;
+    Entry *entry;
+    Table *table;
+    uint64_t hash;
+} LoadedKey;
+
+/* Read a key into *key, and prefetch its bucket. Return false if Python must read it; only `start` is set then. */
+static int read_key(SlotTables *slots, const Limits *limits, RdbInput *in, int64_t now_ms, LoadedKey *key) {
     static Buffer scratch = SCRATCH_BUFFER;
-    RdbInput in = {(const uint8_t *)ptr, (const uint8_t *)end};
-    for (;; ++*key_count) {
-        const char *start = (const char *)in.pos;
-        int64_t expire_at = -1;
-        uint32_t clock = 0;
-        Slice key, data;
-        if (!read_key_metadata(&in, slots, &expire_at, &clock) || (expire_at >= 0 && now_ms >= 0 && expire_at <= now_ms))
-            return start;
-        unsigned tag = *in.pos++;
-        if (tag > RDB_SET || !rdb_read_string(&in, &key, &scratch)) return start;
-        int kind = load_value(tag, &in, limits, &data);
-        if (kind < 0) return start;
-        Table *table = table_for_key(slots, key.data, key.size);
-        uint64_t hash = hash_bytes(key.data, key.size);
-        if (table_find(table, hash, key.data, key.size)) return start;
-        Entry *e = entry_new(key.data, key.size, (unsigned)kind, data.size, expire_at);
-        if (!e) return start;
-        memcpy(entry_value(e), data.data, data.size);
-        entry_set_clock(e, clock);
-        if (!table_insert(slots, table, hash, e)) {
-            entry_free_memory(e);
-            return start;
-        }
+    int64_t expire_at = -1;
+    uint32_t clock = 0;
+    Slice name;
+    key->start = in->pos;
+    if (!read_key_metadata(in, slots, &expire_at, &clock) || (expire_at >= 0 && expire_at <= now_ms)) return 0;
+    unsigned tag = *in->pos++;
+    if (tag > RDB_STREAM_8_8 || !rdb_read_string(in, &name, &scratch)) return 0;
+    if (!(key->entry = rdb_read_value(in, tag, limits, &name, expire_at))) return 0;
+    entry_set_clock(key->entry, clock);
+    key->table = table_for_key(slots, name.data, name.size);
+    key->hash = hash_bytes(name.data, name.size);
+    table_prefetch_bucket(key->table, key->hash);
+    return 1;
+}
+
+/* Add a key to its table. Return false if it exists, or if out of memory. */
+static bool insert_key(SlotTables *slots, const LoadedKey *key) {
+    return !table_find(key->table, key->hash, entry_key(key->entry), entry_key_size(key->entry))
+           && table_insert(slots, key->table, key->hash, key->entry);
+}
+
+/* The bucket of each key is a cache miss. Reading a group of keys before inserting them overlaps the misses. */
+int64_t rdb_load_keys(SlotTables *slots, const Limits *limits, RdbInput *in, int64_t now_ms) {
+    enum { GROUP = 8 };
+
+    for (int64_t total = 0;; total += GROUP) {
+        LoadedKey keys[GROUP];
+        int count = 0, inserted = 0;
+        while (count < GROUP && read_key(slots, limits, in, now_ms, keys + count)) count++;
+        while (inserted < count && insert_key(slots, keys + inserted)) inserted++;
+        if (inserted == GROUP) continue;
+        for (int i = inserted; i < count; i++) entry_free(keys[i].entry);
+        in->pos = keys[inserted].start;
+        in->is_truncated &= inserted == count;
+        return total + inserted;
     }
 }

@@ -118,7 +118,16 @@ static int read_node(const Slice *listpack, PackedStream *p, const uint8_t **hea
     return listpack_is_complete(&reader) && p->count && count == p->count && deleted == p->deleted;
 }
 
-int rdb_read_stream(RdbInput *in, Buffer *packed) {
+/* Read the record of idempotent producers. Return false unless it has the default limits and has never been used. */
+static int read_unused_producers(RdbInput *in) {
+    static const uint64_t UNUSED[] = {IDMP_DURATION_S, IDMP_MESSAGES_MAX, 0, 0, 0};
+    uint64_t number;
+    for (size_t i = 0; i < sizeof UNUSED / sizeof *UNUSED; i++)
+        if (!rdb_read_length(in, &number) || number != UNUSED[i]) return 0;
+    return 1;
+}
+
+int rdb_read_stream(RdbInput *in, unsigned tag, Buffer *packed) {
     static Buffer scratch = SCRATCH_BUFFER, key_scratch = SCRATCH_BUFFER;
     static uint32_t offsets[STREAM_PACKED_MAX / 4];
     uint64_t nodes, length, groups, last_stored[2] = {0, 0};
@@ -134,6 +143,7 @@ int rdb_read_stream(RdbInput *in, Buffer *packed) {
     if (!rdb_read_length(in, &length) || length != p.count || !read_id(in, p.last) || !read_id(in, p.first)) return 0;
     if (is_id_greater(last_stored, p.last)) return 0;
     if (!read_id(in, p.deleted_max) || !rdb_read_length(in, &p.added) || !rdb_read_length(in, &groups) || groups) return 0;
+    if (tag >= RDB_STREAM_8_6 && !read_unused_producers(in)) return 0;
     size_t elements = (size_t)p.head + p.body, total = sizeof p + elements + 4 * (size_t)p.entries;
     packed->size = 0;
     if (total > STREAM_PACKED_MAX || !buffer_reserve(packed, total)) return 0;

@@ -1,5 +1,6 @@
 /* Writes entries as RDB records. rdb/rdb.h documents the public functions. */
 #include "rdb/rdb.h"
+#include "bridge/pyvalue.h"
 #include "commands/doubles.h"
 #include <stdlib.h>
 #include "rdb/listpack.h"
@@ -169,13 +170,31 @@ static bool write_access_info(Buffer *out, const Entry *e, const SlotTables *slo
     return buffer_append(out, mark, 1) && rdb_write_length(out, clock ? (slots->clock - clock) & 0xffffff : 0);
 }
 
-int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
+/* Return the RDB type of a value that is stored in its entry, or -1 for any other. */
+static int choose_type(const Entry *e, const RdbOptions *options) {
     static const char tags[] = {
         [STRING] = RDB_STRING, [INTEGER] = RDB_STRING, [HASH] = RDB_HASH, [SET] = RDB_SET,
         [INTSET] = RDB_INTSET, [LIST] = RDB_LIST,      [ZSET] = RDB_ZSET, [STREAM] = RDB_STREAM,
     };
     unsigned kind = entry_kind(e);
-    if (kind == OBJECT || kind == JSON) return 0;
+    if (kind == OBJECT || kind == JSON) return -1;
+    return kind == SET && !has_set_listpacks(options) ? RDB_SET_TABLE : tags[kind];
+}
+
+int rdb_write_value(Buffer *out, const Entry *e, const RdbOptions *options) {
+    int tag = entry_kind(e) != OBJECT ? choose_type(e, options) : is_bytearray(e) ? RDB_STRING : rdb_choose_table_type(e);
+    if (tag < 0) return 0;
+    if (!buffer_append(out, &(char){(char)tag}, 1) || !begin_listpack()) return -1;
+    if (entry_kind(e) != OBJECT) return write_value(out, e, options);
+    if (tag != RDB_STRING) return write_status(rdb_write_table(out, e, (unsigned)tag, options->compress_max));
+    PyObject *text = entry_object(e);
+    return write_status(
+        rdb_write_string(out, PyByteArray_AS_STRING(text), (size_t)PyByteArray_GET_SIZE(text), options->compress_max));
+}
+
+int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
+    int tag = choose_type(e, options);
+    if (tag < 0) return 0;
     size_t start = out->size;
     if (options->access_source && !write_access_info(out, e, options->access_source)) return -1;
     char *to = buffer_reserve(out, 10), *from = to;
@@ -186,7 +205,7 @@ int rdb_write_key(Buffer *out, const Entry *e, const RdbOptions *options) {
         memcpy(to, &expire_at, 8);
         to += 8;
     }
-    *to++ = kind == SET && !has_set_listpacks(options) ? RDB_SET_TABLE : tags[kind];
+    *to++ = (char)tag;
     out->size += (size_t)(to - from);
     int result =
         !rdb_write_string(out, entry_key(e), entry_key_size(e), options->compress_max) ? -1 : write_value(out, e, options);

@@ -244,8 +244,16 @@ cdef class KeyTables:
 cdef enum:
     UNPACKED_MAX = 64  # this many small collections may stay unpacked as Python objects
     SNAPSHOT_BUCKETS_MAX = 1 << 15
-    BUCKET_BYTES = 10  # memory per key in a table, including its share of the gaps
     EXPIRE_BUCKETS_MAX = 1 << 15  # buckets examined per active expiry call: a few tenths of a millisecond
+
+
+cdef extern from "commands/scan.h":
+    list c_match_keys "match_keys"(SlotTables *slots, uint32_t slot, uint32_t end, Slice pattern, int64_t cutoff_ms)
+
+
+def match_keys(Keyspace keyspace not None, uint32_t slot, uint32_t end, bytes pattern not None, int64_t cutoff_ms):
+    """Return the keys of the slots from `slot` up to `end` that match `pattern` and have not expired by `cutoff_ms`."""
+    return c_match_keys(&keyspace.slots, slot, min(end, keyspace.slots.count), slice_from_bytes(pattern), cutoff_ms)
 
 
 cdef class Keyspace(KeyTables):
@@ -265,7 +273,6 @@ cdef class Keyspace(KeyTables):
     cdef uint32_t expire_slot  # where active expiry resumes, together with `expire_hash`
     cdef uint64_t expire_hash
     cdef readonly object limits
-    cdef public bint touch_on_lookup  # whether each value that Python looks up counts as used (node/memory/key_access.py)
     cdef int unmarked_snapshots, marked_snapshots  # running snapshots without and with a bucket bit
     cdef uint64_t dirty_bits  # bits of aborted snapshots, which differ between buckets
 
@@ -280,7 +287,7 @@ cdef class Keyspace(KeyTables):
             self.configure_access_clock(
                 before.slots.clock, before.slots.lfu_factor, before.slots.lfu_decay, before.slots.touch_on_write
             )
-            self.touch_on_lookup = before.touch_on_lookup
+            self.slots.touch_on_lookup = before.slots.touch_on_lookup
         self.limits = limits
         if not packers:
             from hashslot.node.types.native_entries import register as register_packers
@@ -303,6 +310,15 @@ cdef class Keyspace(KeyTables):
     def snapshot_count(self, int count):
         self.unmarked_snapshots = count
         self.slots.snapshot_bits = self.slots.snapshot_bits & ~BUCKET_ADDRESS | (BUCKET_ADDRESS if count else 0)
+
+    @property
+    def touch_on_lookup(self):
+        """Whether each value that Python looks up counts as used."""
+        return self.slots.touch_on_lookup
+
+    @touch_on_lookup.setter
+    def touch_on_lookup(self, bint touches):
+        self.slots.touch_on_lookup = touches
 
     @property
     def by_slot(self):
@@ -527,7 +543,7 @@ cdef class Keyspace(KeyTables):
         if bucket == NULL:
             return 0, None
         cdef Entry *e = bucket_entry(bucket[0])
-        return heap_block_size(entry_alloc_size(e)) + BUCKET_BYTES, entry_to_object(e) if entry_kind(e) == OBJECT else None
+        return entry_memory_usage(e), entry_to_object(e) if entry_kind(e) == OBJECT else None
 
     def __sizeof__(self):
         """Return the size of the tables, not counting the entries."""

@@ -16,7 +16,7 @@ cdef class SlotKeys:
 
     cdef inline object get_value(self, uint64_t *bucket, bytes key):
         """Return the value in `bucket`, unpacking a small collection so that the caller can modify it."""
-        if self.keyspace.touch_on_lookup:
+        if self.keyspace.slots.touch_on_lookup:
             entry_set_clock(bucket_entry(bucket[0]), self.keyspace.slots.clock)
         if entry_kind(bucket_entry(bucket[0])) > OBJECT:
             return self.keyspace.unpack_value(bucket, key)

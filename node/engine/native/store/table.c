@@ -21,6 +21,12 @@ Entry *entry_new(const char *key, size_t key_size, unsigned kind, size_t size, i
     return e;
 }
 
+size_t entry_memory_usage(const Entry *e) {
+    enum { BUCKET_BYTES = 10 }; /* including its share of the gaps */
+
+    return heap_block_size(entry_alloc_size(e)) + BUCKET_BYTES;
+}
+
 void entry_free_memory(Entry *e) { heap_free(e, entry_alloc_size(e)); }
 
 void entry_free(Entry *e) {

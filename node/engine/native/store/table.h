@@ -79,6 +79,9 @@ static inline int64_t entry_expiry(const Entry *e) {
 /* Allocate an entry with space for a value of `size` bytes, which the caller fills in. Return NULL if out of memory. */
 Entry *entry_new(const char *key, size_t key_size, unsigned kind, size_t size, int64_t expire_at);
 
+/* Return the bytes that an entry takes in the heap and in its table, without those of a Python object that it holds. */
+size_t entry_memory_usage(const Entry *e);
+
 /* Free an entry that is in no table, and release its reference to a Python object if it has one. */
 void entry_free(Entry *e);
 
@@ -139,6 +142,7 @@ typedef struct SlotTables {
     uint32_t lfu_factor;                 /* lfu-log-factor + 1 under an LFU policy, otherwise 0 */
     uint32_t lfu_decay;                  /* lfu-decay-time */
     int touch_on_write;                  /* under an LRM policy, only a modification counts as an access */
+    int touch_on_lookup;                 /* whether each lookup by Python is an access (node/memory/key_access.py) */
     uint32_t *group_counts; /* keys per group of 128 slots, to find the n-th key quickly; NULL if there is one slot */
     struct SlotTables *next, *prev;     /* links in the list of all instances (store/defrag.c) */
     int registered;                     /* whether it is in that list; false once it is being freed */

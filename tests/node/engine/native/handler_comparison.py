@@ -27,6 +27,8 @@ LIMITS = {
     "stream-node-max-entries": "stream_entries",
     "stream-node-max-bytes": "stream_bytes",
     "hll-sparse-max-bytes": "hll_sparse_max",
+    "stream-idmp-duration": "idmp_duration",
+    "stream-idmp-maxsize": "idmp_maxsize",
 }
 """Maps settings to their names in the native engine's `Limits`."""
 

@@ -13,7 +13,7 @@ from tests.support.engines.connections import ServedNode
     ("queued", "uses"),
     [
         (["GET k", "EXEC"], 1),
-        (["SORT_RO k", "EXEC"], 1),
+        (["DIGEST k", "EXEC"], 1),
         (["GET k", "SELECT 0", "EXEC"], 1),
         (["SELECT 1", "GET k", "SELECT 0", "EXEC"], 0),
         (["GET k", "DISCARD"], 0),

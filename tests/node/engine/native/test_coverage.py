@@ -27,23 +27,15 @@ _CORE_GROUPS = {
     "transactions",
 }
 _EXCEPTIONS = {
-    "its cost grows with the data that it reads or stores, not with its reply": """
-        keys sort sort_ro copy restore lcs geosearchstore
-        zunion zinter zdiff zintercard zunionstore zinterstore zdiffstore zrangestore
-    """,
+    "its work is done in bulk, and costs far more than the call": "keys",
     "it waits for other servers or for the disk": "migrate wait waitaof",
     "it works on two databases, and a handler sees one": "move swapdb",
     "it serves administration, monitoring or debugging, so it is rare": """
-        dump object|encoding object|freq object|idletime object|refcount pfdebug pfselftest lastsave lolwut role
-        xgroup|create xgroup|destroy xgroup|createconsumer xgroup|delconsumer xcfgset
-        xinfo|stream xinfo|groups xinfo|consumers bf.debug bf.scandump cf.debug cf.scandump
+        pfdebug pfselftest lastsave lolwut role xcfgset bf.debug bf.scandump cf.debug cf.scandump
     """,
     "only a primary sends it, and idempotent producers are kept in Python": "xidmprecord",
     "it changes the state of a connection, which Python owns": "auth quit reset asking",
-    "no native handler yet: it is new in Redis 8": "digest increx",
-    "no native handler yet: the native engine does not read arrays": """
-        arset armset arget armget ardel arlen arcount arinsert arnext arseek
-    """,
+    "its hash function comes from a Python package": "digest",
     "no native handler yet: it belongs to a module type, not to a core type": """
         vsetattr vcard vdim vemb vgetattr vinfo vlinks
     """,

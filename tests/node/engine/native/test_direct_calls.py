@@ -88,7 +88,7 @@ def test_wait_holds_back_later_replies_until_it_ends():
 def test_write_wakes_a_blocked_client_before_the_next_request(served):
     blocked, writer = served.connect(), served.connect()
     blocked.execute("BLPOP sorted 0")
-    assert writer.execute("RPUSH l b a", "SORT l ALPHA STORE sorted", "LLEN sorted") == b":2\r\n:2\r\n:1\r\n"
+    assert writer.execute("RPUSH l a b", "SORT l BY a BY b STORE sorted", "LLEN sorted") == b":2\r\n:2\r\n:1\r\n"
     assert blocked.take() == b"*2\r\n$6\r\nsorted\r\n$1\r\na\r\n"
 
 

@@ -24,7 +24,7 @@ TRANSACTIONS = {
     "in one chunk": ("", "a: MULTI; INCR n; EXPIRE n 60; GET n; TIME; ECHO x; UNWATCH; EXEC; MULTI; EXEC; GET n"),
     "one at a time": ("", "a: MULTI\na: SET k 1\nb: GET k\na: INCR k\na: EXEC\na: MULTI\na: DEL k\na: DISCARD; GET k"),
     "longer than a batch": ("", f"a: {_LONG_TRANSACTION}\na: " + "; ".join(["MULTI; INCR n; INCR m; EXEC"] * 30)),
-    "one command without a handler": ("sort", "a: MULTI; RPUSH l b a; SORT l ALPHA STORE d; LPOP d; EXEC; LLEN d"),
+    "one command that Python runs": ("sort", "a: MULTI; RPUSH l b a; SORT l BY a BY b STORE d; LPOP d; EXEC; LLEN d"),
     "a command that fails": ("incr", "a: MULTI; SET k x; INCR k; SET j 1; EXEC"),
     "a request that is not queued": ("exec", "a: MULTI; SET k 1; GET; EXEC; GET k\na: MULTI; NOSUCH; EXEC"),
     "misplaced commands": ("multi exec discard watch", "a: EXEC; DISCARD; MULTI; MULTI; WATCH k; PING; EXEC"),
@@ -71,8 +71,8 @@ BLOCKING = {
     "much input behind the blocked one": ("blpop set", f"a: BLPOP q 0\na: SET k {'x' * 70_000}\nb: RPUSH q x"),
     "a tracked key changed by a woken client": ("client|tracking", "a: BRPOPLPUSH q r 0\n"
         "b: HELLO 3; CLIENT TRACKING ON NOLOOP; LLEN r; RPUSH q x; PING"),
-    "woken by Python": ("blpop sort", "a: BLPOP q 0\nb: RPUSH l x; SORT l ALPHA STORE q\na: PING"),
-    "woken by Python inside EXEC": ("sort", "a: BLPOP q 0\nb: MULTI; RPUSH l x; SORT l ALPHA STORE q; EXEC"),
+    "woken by Python": ("blpop sort", "a: BLPOP q 0\nb: RPUSH l x; SORT l BY a BY b STORE q\na: PING"),
+    "woken by Python inside EXEC": ("sort", "a: BLPOP q 0\nb: MULTI; RPUSH l x; SORT l BY a BY b STORE q; EXEC"),
     "unblocked": ("blpop client|unblock", "a: BLPOP q 0\nb: CLIENT UNBLOCK 2 ERROR; RPUSH q x\na: LLEN q"),
 }  # fmt: skip
 
@@ -87,7 +87,7 @@ PUSH_MESSAGES = {
     "keyspace notifications": (
         "config|set psubscribe sort",
         "a: CONFIG SET notify-keyspace-events KEA; PSUBSCRIBE __key*\nc: BLPOP l 0\nb: SET k 1 PX 5; RPUSH l x\n+9\n"
-        "b: GET k; MULTI; RPUSH l y; SORT l ALPHA STORE m; DEL l m; EXEC",
+        "b: GET k; MULTI; RPUSH l y; SORT l BY a BY b STORE m; DEL l m; EXEC",
     ),
     "new, overwritten and missing keys": ("config|set rename", "a: CONFIG SET notify-keyspace-events EAnocm; "
         "PSUBSCRIBE __key*\nb: SET k 1; SET k 2; RPUSH l x y; MSET l 1 j 1 j 2; GET none; MGET k none; SET e 1 PX 1\n+2\n"
@@ -223,12 +223,12 @@ def test_cluster(name: str) -> None:
 
 def test_info_slowpath_counts_only_calls_that_python_completed() -> None:
     client = ServedNode(native=True).connect()
-    client.execute("CONFIG RESETSTAT", "SET k x", "INCR k", "INCR n", "MULTI", "SORT l", "GET k", "EXEC")
+    client.execute("CONFIG RESETSTAT", "SET k x", "INCR k", "INCR n", "MULTI", "DIGEST a", "GET k", "EXEC")
     lines = client.execute("INFO slowpath").decode().split()
     assert sorted(lines[3:]) == [
         "slowpath_config|resetstat:calls=1",
+        "slowpath_digest:calls=1",
         "slowpath_incr:calls=1,request=1",
-        "slowpath_sort:calls=1",
     ]
     assert b"slowpath" not in client.execute("INFO")
 

@@ -20,6 +20,7 @@ GEOSEARCH KEY FROMLONLAT POINT BYRADIUS LENGTH UNIT OPTIONS
 GEOSEARCH KEY BYBOX LENGTH LENGTH UNIT FROMLONLAT POINT OPTIONS
 GEOSEARCH KEY FROMMEMBER EXISTING BYRADIUS LENGTH UNIT OPTIONS
 GEOSEARCH KEY FROMMEMBER EXISTING BYBOX LENGTH LENGTH UNIT OPTIONS
+GEOSEARCHSTORE out KEY FROMLONLAT POINT BYRADIUS LENGTH UNIT STORE_OPTIONS
 GEORADIUS KEY POINT LENGTH UNIT OPTIONS
 GEORADIUS_RO KEY POINT LENGTH UNIT OPTIONS
 GEORADIUSBYMEMBER KEY EXISTING LENGTH UNIT OPTIONS
@@ -52,6 +53,7 @@ def test_random_requests_match_the_python_handlers(longitude: float, latitude: f
         "UNIT": one_of(b"m", b"KM", b"km", b"mi", b"ft"),
         "LENGTH": lambda random: [b"%g" % (degrees * random.choice((0, 10, 100, 100_000)) * random.random())],
         "OPTIONS": lambda random: b" ".join(random.sample(_OPTIONS, random.randrange(4))).split(),
+        "STORE_OPTIONS": lambda random: b" ".join(random.sample((*_OPTIONS[:5], b"STOREDIST"), 2)).split(),
     }
     engines = OrderedValueComparison(random)
     for member in members:
@@ -59,6 +61,7 @@ def test_random_requests_match_the_python_handlers(longitude: float, latitude: f
     for _ in range(300):
         request = random_request(random, _TABLE, generators)
         assert engines.run(*request, protocol=random.choice((2, 3))), request
+        engines.compare(b"out", request)
     engines.compare(b"k")
 
 

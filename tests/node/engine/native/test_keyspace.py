@@ -16,6 +16,7 @@ from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.settings.config import Config
+from hashslot.node.text.glob import compile_glob
 from hashslot.node.text.numbers import INT_MAX
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List
@@ -238,3 +239,36 @@ def test_lfu_counter_works_with_any_log_factor(factor: int) -> None:
         redis.run("RESTORE", "k", 0, redis.run("DUMP", "k"), "REPLACE", "FREQ", frequency)
         assert run_handler(redis.node.databases[0].data, [b"GET", b"k"], redis.node.now_ms)
         assert redis.run("OBJECT", "FREQ", "k") in (frequency, min(frequency + 1, 255))
+
+
+@pytest.mark.parametrize("clustered", [False, True])
+def test_native_key_search_agrees_with_the_python_matcher(clustered: bool) -> None:
+    database = Database(0, clustered)
+    keys = [
+        b"",
+        b"{a}",
+        b"{a}*",
+        b"x{a}1",
+        b"{}{a}",
+        *[b"%s%d" % (tag, n) for tag in (b"k", b"{a}", b"{b}") for n in range(900)],
+    ]
+    for number, key in enumerate(keys):
+        database.store(key, b"value", (None, 10, 11)[number % 3])
+    for hidden in (set(), {database.get_slot(b"b")}):
+        database.hidden = hidden
+        visible = [key for key in keys if database.get_slot(key) not in hidden and not database.is_expired(key, 10)]
+        for pattern in (
+            b"*",
+            b"**",
+            b"",
+            b"k1",
+            b"k?",
+            b"{a}*",
+            b"x{a}*",
+            b"*{a}*",
+            b"{[ab]}1*",
+            b"{b}*",
+            b"{a}" + b"*" * 300,
+        ):
+            expected = visible if pattern == b"*" else filter(compile_glob(pattern), visible)
+            assert sorted(database.find_keys(pattern, 10)) == sorted(expected), pattern

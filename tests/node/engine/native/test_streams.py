@@ -86,6 +86,12 @@ _GROUP_TABLE = """
 XGROUP CREATE KEY NAME 0 MKSTREAM
 XGROUP SETID KEY NAME ID
 XGROUP SETID KEY NAME ID ENTRIESREAD NUMBER
+XGROUP CREATE KEY NAME AFTER ENTRIESREAD NUMBER
+XGROUP CREATECONSUMER KEY NAME CONSUMER
+XGROUP DELCONSUMER KEY NAME CONSUMER
+XINFO STREAM KEY
+XINFO GROUPS KEY
+XINFO CONSUMERS KEY NAME
 XREADGROUP GROUP NAME CONSUMER LIMITED STREAMS KEY >
 XREADGROUP GROUP NAME CONSUMER COUNT 2 BLOCK 5 STREAMS KEY KEY > >
 XREADGROUP GROUP NAME CONSUMER COUNT 1 NOACK STREAMS KEY >
@@ -162,7 +168,7 @@ def test_reads_trims_and_groups_match_the_python_handlers(entries: int, table: s
 def test_comparison_does_not_block_if_the_first_read_is_declined() -> None:
     engines = OrderedValueComparison(seeded_random("declined read"))
     engines.serve(*b"XGROUP CREATE a g 0 MKSTREAM".split())
-    engines.serve(*b"XREADGROUP GROUP g new BLOCK 5 STREAMS a >".split())
+    engines.serve(*b"XREADGROUP GROUP g new CLAIM 9 BLOCK 5 STREAMS a >".split())
     assert engines.declined[b"XREADGROUP"] == 1 and not engines.served
     assert b"new" in engines.python_value(b"a").groups[b"g"].consumers
     engines.compare(b"a")
@@ -215,3 +221,20 @@ def test_radix_node_count_follows_native_appends_and_trims() -> None:
             stream = engines.keyspace.by_slot[0][b"k"]
             assert stream.count_radix_nodes() == len(RadixNodeCounter([node.first for node in stream.nodes()]))
     assert engines.declined.total() <= 1
+
+
+def test_groups_and_consumers_are_created_described_and_removed_natively() -> None:
+    engines = OrderedValueComparison(seeded_random("groups"), {"stream-node-max-entries": 2, "stream-idmp-duration": 7})
+    engines.serve_natively("XADD k * a b")
+    engines.keyspace.pack_all()
+    engines.serve_natively("XINFO STREAM k")
+    for request in ("XGROUP CREATE k g 0", *["XADD k * a b"] * 9):
+        engines.serve(*request.encode().split(), compare_value=False)
+    requests = """XGROUP CREATE k f $ MKSTREAM ENTRIESREAD 3|XREADGROUP GROUP g c COUNT 2 STREAMS k >
+        XREADGROUP GROUP g b COUNT 1 NOACK STREAMS k >|XREADGROUP GROUP f c STREAMS k >|XREADGROUP GROUP g d STREAMS k 0
+        XAUTOCLAIM k g e 0 - COUNT 1|XAUTOCLAIM k g h 999 -|XCLAIM k g i 0 1-1 LASTID 9999999999999-1|XINFO CONSUMERS k g
+        XINFO GROUPS k|XINFO STREAM k|XTRIM k MAXLEN 5|XINFO STREAM k|XGROUP CREATECONSUMER k f a|XGROUP DELCONSUMER k g c
+        XGROUP SETID k g $|XINFO GROUPS k|XGROUP DESTROY k g|XTRIM k MAXLEN 0|XINFO STREAM k"""
+    for request in requests.replace("\n", "|").split("|"):
+        engines.plain.advance(5)
+        engines.serve_natively(request)

@@ -36,7 +36,14 @@ SADD k 1 2 -> SADD k MANY
 SADD k a\0b -> SADD k new newer
 SADD k MANY; SADD other a b c d -> SMOVE k other e1
 SADD k MANY; SADD other a -> SUNIONSTORE k k other
+RPUSH k MANY; SET other text -> SORT k ALPHA GET # GET other STORE other
+SADD k MANY a\0b; ZADD other 1 a -> ZUNIONSTORE other 2 k other
+XGROUP CREATE k g 0 MKSTREAM -> XGROUP CREATE k new $
+XADD k 1 a b; XGROUP CREATE k g 0 -> XREADGROUP GROUP g new STREAMS k >
+XADD k 1 a b; XGROUP CREATE k g 0; XREADGROUP GROUP g old STREAMS k > -> XGROUP DELCONSUMER k g old
 SET k text -> SETBIT k 999 1
+ARSET k 300 MANY -> ARSET k 320 MANY
+ARSET k 300 MANY -> ARDELRANGE k 305 310
 PFADD k a -> PFADD k MANY
 """
 
