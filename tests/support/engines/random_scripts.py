@@ -103,9 +103,10 @@ class RequestGenerator:
     def generate_tracking(self) -> list[Args]:
         """Return the next requests of a client with client-side caching."""
         random = self._random
-        caching = [b"CLIENT", b"CACHING", random.choice((b"yes", b"no"))]
-        start = [[b"HELLO", b"3"], self._fill(templates.BROADCAST_TRACKING if self.may_broadcast else templates.TRACKING)]
-        return [*start, *[caching] * random.randrange(2), *self.generate_ordinary()]
+        tracking = self._fill(templates.BROADCAST_TRACKING if self.may_broadcast else templates.TRACKING)
+        valid, invalid = (b"no", b"yes") if b"OPTOUT" in tracking else (b"yes", b"no")
+        caching = [b"CLIENT", b"CACHING", random.choice((valid, valid, invalid))]
+        return [[b"HELLO", b"3"], tracking, *[caching] * random.randrange(3), *self.generate_ordinary()]
 
     def _generate_transaction(self) -> list[Args]:
         random, tag = self._random, self._pick_tag()

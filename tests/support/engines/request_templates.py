@@ -144,6 +144,7 @@ GENERIC = parse_templates("""
 EXISTS {k}|EXISTS {k} {k} {k}|TYPE {k}|TTL {k}|PTTL {k}|DEL {k}|DEL {k} {k}|UNLINK {k}|EXPIRE {k} {ttl}|PERSIST {k}
 EXPIRE {k} {ttl} {expopt}|PEXPIRE {k} {ttl_ms} {expopt}|EXPIREAT {k} {at} {expopt}|PEXPIREAT {k} {at_ms}|PING|PING {text}
 OBJECT ENCODING {k}|OBJECT ENCODING {k}|OBJECT REFCOUNT {k}|DUMP {k}|DBSIZE|RENAME {k} {k}|RENAMENX {k} {k}|TOUCH {k} {k}
+READONLY|READWRITE
 COPY {k} {k} REPLACE|COPY {k} {k}|SORT {l} ALPHA|EXPIRETIME {k}|PEXPIRETIME {k}|ECHO {text}|PUBLISH {channel} {text}
 PUBLISH {channel} {text}|SPUBLISH {channel} {text}|TIME|LASTSAVE|COMMAND COUNT|PUBSUB NUMSUB {channel}|WAIT 0 {small}
 OBJECT FREQ missing|MEMORY USAGE missing
