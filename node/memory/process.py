@@ -9,6 +9,8 @@ import sys
 from contextlib import suppress
 from functools import cache
 
+from hashslot.node.persistence.files import open_descriptor
+
 try:
     import resource
 except ImportError:  # Windows
@@ -33,7 +35,7 @@ def read_resident_bytes() -> int:
 @cache
 def _open_statm(pid: int) -> int:
     """Return a descriptor of the memory statistics of this process, whose ID is `pid`. Opening costs more than reading."""
-    return os.open("/proc/self/statm", os.O_RDONLY)
+    return open_descriptor("/proc/self/statm", os.O_RDONLY)
 
 
 def _read_resident_bytes_on_macos() -> int:
