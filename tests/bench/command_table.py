@@ -18,7 +18,7 @@ from tests.bench.tables import Cell, ResultTable, rate_against_target
 DEPTH = 16
 CPU = "CPU time"
 MEAN_TARGET, WORST_TARGET, MODULE_TARGET = 0.8, 2.0, 1.5
-_SLOWEST_SHOWN = 20
+_SLOWEST_SHOWN = 30
 _SLOT_RANGES = ((0, 5460), (5461, 10922), (10923, 16383))
 
 
