@@ -162,7 +162,9 @@ def test_message_behind_a_dropped_reply_is_delivered(served):
 @pytest.mark.parametrize(("end_wait", "sent"), [(commit, [b"atomic", b"behind"]), (give_up, [b"behind"])])
 def test_plain_message_for_other_nodes_keeps_its_place_and_is_never_dropped(served, monkeypatch, end_wait, sent):
     node, messages = served.node, []
-    monkeypatch.setattr(type(node.cluster), "publish", lambda self, channel, text, sharded: messages.append(text) or [])
+    monkeypatch.setattr(
+        type(node.cluster), "publish", lambda self, batch, sharded: messages.extend(m[1] for m in batch) or []
+    )
     for text in (b"first", b"atomic", b"behind"):
         node.broadcaster.broadcast(b"news", text, False, is_atomic=text == b"atomic")
     for callback in served.harness.io.pending_callbacks:
