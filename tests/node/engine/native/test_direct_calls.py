@@ -53,12 +53,16 @@ def test_every_kind_of_reply_is_encoded_as_python_encodes_it(served, monkeypatch
         assert client.execute("LASTSAVE") == (resp.encode3 if protocol == 3 else resp.encode2)(value)
 
 
+def fail_to_allocate(ctx, args):
+    raise MemoryError
+
+
 @pytest.mark.parametrize(
     ("handler", "start"),
     [
         (lambda ctx, args: 1 // 0, b"-ERR internal error"),
         (lambda ctx, args: [1, object()], b"-ERR internal error"),
-        (lambda ctx, args: bytes(1 << 62), b"-OOM "),
+        (fail_to_allocate, b"-OOM "),
     ],
 )
 def test_handler_that_fails_unexpectedly_gives_one_error_reply(served, monkeypatch, handler, start):
