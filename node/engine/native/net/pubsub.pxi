@@ -225,6 +225,8 @@ cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
     cdef Dispatcher dispatcher = get_dispatcher(call)
     cdef bint is_atomic = dispatcher.engine.atomic_depth > 0
     cdef int reveals = REVEALS_WRITE if is_atomic else REVEALS_NOTHING
+    if dispatcher.engine.tracking.changed.size:  # a subscriber may read its cache as soon as it has the message
+        dispatcher.service.flush_invalidations()
     cdef int64_t count = dispatcher.pubsub.publish(&r.argv[1], &r.argv[2], sharded, reveals)
     if dispatcher.pubsub.cluster_nodes is None:
         call.rewritten_count = 1

@@ -147,3 +147,11 @@ def test_flush_invalidates_everything_and_empties_the_tracking_table(serve: Call
     other.execute("FLUSHALL", "SET k 1")
     run_deferred_calls(served)
     assert wire.take() == ALL and prefixes.take() == ALL + invalidation_message("k")
+
+
+def test_invalidation_precedes_a_message_that_was_published_after_the_write(serve: Callable[..., ServedNode]) -> None:
+    served = serve()
+    reader = connect_tracking_client(served)
+    reader.execute("GET k", "SUBSCRIBE news")
+    served.connect().execute("SET k 1", "PUBLISH news changed")
+    assert reader.execute("PING").startswith(invalidation_message("k") + b">3\r\n$7\r\nmessage\r\n")
