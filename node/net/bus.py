@@ -208,6 +208,7 @@ class ClusterBus:
         self._encoded: tuple[Message, bytes] | None = None
         self._unsynced_ms: int | None = None
         """Since when nodes.conf has had changes that are not fsynced."""
+        self._is_closed = False
         self._failed: OSError | None = None
         """The error that prevented saving nodes.conf. Once it is set, nothing more is sent."""
         self.on_tick_needed: Callable[[], None] = lambda: None
@@ -253,7 +254,8 @@ class ClusterBus:
         self.tick()
 
     def close(self) -> None:
-        """Close all links and listeners."""
+        """Close all links and listeners, and open no more links."""
+        self._is_closed = True
         self._resolver.close()
         for listener in self._listeners:
             listener.close()
@@ -458,6 +460,8 @@ class ClusterBus:
 
         If a test has made that address unreachable, report the connection as lost instead.
         """
+        if self._is_closed:
+            return
         link = _BusConnection(self, effect.link, outgoing=True)
         self._links[link.id] = link
         if self._node.fault_injection.is_partitioned_from(effect.ip, effect.bus_port):

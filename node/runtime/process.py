@@ -384,6 +384,16 @@ async def _serve(server: NodeServer, parent_alive: int | None) -> None:
     if exits_on_stdin_eof:
         Thread(target=_shut_down_on_stdin_eof, args=(server,), daemon=True).start()
     await server.run()
+    await _cancel_other_tasks()
+
+
+async def _cancel_other_tasks() -> None:
+    """Cancel the loop's other tasks and let them finish. A connection attempt that outlived the loop would log an error."""
+    while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
+        for task in tasks:
+            task.cancel()
+        if (await asyncio.wait(tasks, timeout=1))[1]:
+            return
 
 
 def _shut_down_on_stdin_eof(server: NodeServer) -> None:

@@ -12,6 +12,7 @@ import signal
 import socket
 import stat
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -416,3 +417,22 @@ def test_sixteen_databases(running: tuple[ServerRun, int]) -> None:
             client.execute_command("SELECT", 16)
         with pytest.raises(redis.ResponseError, match="cluster support disabled"):
             client.execute_command("CLUSTER", "INFO")
+
+
+_CONNECT_BEFORE_SHUTDOWN = """
+import asyncio, sys
+from hashslot.node.net.server import NodeServer
+from hashslot.node.runtime.process import read_config, run_node
+
+async def run(server):
+    server.loop.create_task(server.loop.create_connection(asyncio.Protocol, "127.0.0.1", server.config.port))
+
+NodeServer.run = run
+sys.exit(run_node(read_config(sys.argv[1:])))
+"""
+
+
+def test_connection_attempt_at_shutdown_logs_no_error(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", _CONNECT_BEFORE_SHUTDOWN, "--port", str(free_port()), "--dir", str(tmp_path)]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=True)
+    assert READY in result.stdout and result.stderr == "" and "Traceback" not in result.stdout
