@@ -113,16 +113,22 @@ def test_requests_after_quit_are_not_executed() -> None:
 
 @pytest.mark.parametrize("number", range(3))
 def test_serving_requests_leaks_no_memory(number: int) -> None:
-    """This would detect one leaked reference per hundred requests."""
+    """This would detect one leaked reference per hundred requests.
+
+    A leak grows in every round. A table of the interpreter that is resized grows in one, so such a round is repeated.
+    """
     script = generate_script(f"{FUZZ_SEED} {number}")
     with engine_pair() as engines:
-        before = _measure_memory(engines, script, 10)
         after = _measure_memory(engines, script, 10)
+        for _ in range(3):
+            before, after = after, _measure_memory(engines, script, 10)
+            (plain, plain_size), (native, native_size) = [
+                (blocks_after - blocks, size_after - size)
+                for (blocks, size), (blocks_after, size_after) in zip(before, after, strict=True)
+            ]
+            if max(plain_size, native_size) < BYTES_MAX:
+                break
     story = f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {before}, {after}"
-    (plain, plain_size), (native, native_size) = [
-        (blocks_after - blocks, size_after - size)
-        for (blocks, size), (blocks_after, size_after) in zip(before, after, strict=True)
-    ]
     assert plain < 4 * BLOCKS_MAX and native < plain + BLOCKS_MAX, story
     assert max(plain_size, native_size) < BYTES_MAX, story
 
