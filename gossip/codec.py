@@ -17,6 +17,7 @@ from hashslot.gossip.fields import CodecError, decode_id, decode_ip, encode_id, 
 from hashslot.gossip.ids import ID_LENGTH
 from hashslot.gossip.messages import (
     NO_EXTENSIONS,
+    PUBLISH_TYPES,
     SLOT_BITMAP_BYTES,
     BusHeader,
     ChannelMessage,
@@ -60,10 +61,9 @@ _LIGHT_PUBLISH = Struct(">4sIH2xH2xII")
 _MODULE = Struct(">QIB")
 
 _NO_ID = bytes(ID_LENGTH)
-_PUBLISH_TYPES = (MessageType.PUBLISH, MessageType.PUBLISHSHARD)
-_LIGHT_KINDS = tuple(int(kind) | LIGHT_TYPE_FLAG for kind in _PUBLISH_TYPES)
+_LIGHT_KINDS = tuple(int(kind) | LIGHT_TYPE_FLAG for kind in PUBLISH_TYPES)
 _SHARDED_TYPE_BYTE = bytes([MessageType.PUBLISHSHARD])
-_BULK_TYPES = frozenset((*_PUBLISH_TYPES, MessageType.MODULE))
+_BULK_TYPES = frozenset((*PUBLISH_TYPES, MessageType.MODULE))
 _PING_TYPES = {int(kind): kind for kind in (MessageType.PING, MessageType.PONG, MessageType.MEET)}
 _HAS_EXTENSIONS = int(MessageFlag.EXTENSIONS)
 
@@ -252,7 +252,7 @@ def _decode_light(frame: bytes, kind: int) -> Message:
 
     Raises: CodecError unless its type `kind` is PUBLISH or PUBLISHSHARD and its lengths are valid.
     """
-    if kind not in _PUBLISH_TYPES:
+    if kind not in PUBLISH_TYPES:
         raise CodecError(f"message type {kind} with a light header")
     channel, message = _decode_publish_payload(frame, LIGHT_HEADER_BYTES)
     return LightPublish(channel, message, kind == MessageType.PUBLISHSHARD)

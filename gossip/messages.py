@@ -183,6 +183,8 @@ class Publish(Struct, frozen=True):
     sharded: bool = False
 
 
+PUBLISH_TYPES = (MessageType.PUBLISH, MessageType.PUBLISHSHARD)
+"""The type of a pub/sub message, indexed by whether it is sharded."""
 ChannelMessage = tuple[bytes, bytes]
 """A channel, and a message that was published on it."""
 

@@ -7,6 +7,7 @@ from typing import Generic, TypeVar
 
 from hashslot.gossip.events import CloseLink, GossipEffect, Level, LinkId, Log, Persist, SendMessage
 from hashslot.gossip.messages import (
+    PUBLISH_TYPES,
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
@@ -28,8 +29,6 @@ _TYPES: dict[type, MessageType] = {
     MfStart: MessageType.MFSTART,
     ModuleMessage: MessageType.MODULE,
 }
-
-_PUBLISH_TYPES = (MessageType.PUBLISH, MessageType.PUBLISHSHARD)
 
 ExtraEffectT = TypeVar("ExtraEffectT")
 
@@ -103,7 +102,7 @@ class Outbox(Generic[ExtraEffectT]):
     def count_published(self, count: int, size: int, sharded: bool, *, received: bool = False) -> None:
         """Count `count` pub/sub messages of `size` bytes in all as sent, or as `received`."""
         counts, sizes = (self.received, self.bytes_received) if received else (self.sent, self.bytes_sent)
-        kind = _PUBLISH_TYPES[sharded]
+        kind = PUBLISH_TYPES[sharded]
         counts[kind], sizes[kind] = counts.get(kind, 0) + count, sizes.get(kind, 0) + size
 
     def defer(self, effects: list[GossipEffect | ExtraEffectT]) -> list[GossipEffect | ExtraEffectT]:

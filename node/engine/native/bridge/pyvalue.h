@@ -13,6 +13,17 @@ static inline PyObject *entry_object(const Entry *e) {
 /* Return whether an entry holds a string in the form of a bytearray. */
 static inline int is_bytearray(const Entry *e) { return entry_kind(e) == OBJECT && PyByteArray_CheckExact(entry_object(e)); }
 
+/* Return a new list of `count` bytes objects, or NULL with an exception set. */
+static inline PyObject *slices_to_list(const Slice *slices, int count) {
+    PyObject *list = PyList_New(count);
+    for (int i = 0; list && i < count; i++) {
+        PyObject *item = PyBytes_FromStringAndSize(slices[i].data, (Py_ssize_t)slices[i].size);
+        if (item) PyList_SET_ITEM(list, i, item);
+        else Py_CLEAR(list);
+    }
+    return list;
+}
+
 /* After a request whose input chunk has become a value, trim the chunk to that value. */
 void trim_adopted_chunk(Call *call);
 

@@ -1,5 +1,6 @@
 /* The functions of the `redis` library that scripts call often: call, pcall, setresp and sha1hex. */
 #include "lua/sandbox.h"
+#include "bridge/pyvalue.h"
 #include "commands/doubles.h"
 
 enum { WORK_PER_CALL = 30 };

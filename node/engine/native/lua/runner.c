@@ -1,5 +1,6 @@
 /* Runs scripts. lua/runner.h documents the public functions, and node/scripts/runner.py defines the behaviour. */
 #include "lua/runner.h"
+#include "bridge/pyvalue.h"
 #include "net/command_table.h"
 #include "store/heap.h"
 
@@ -119,16 +120,6 @@ PyObject *run_script_for_python(Sandbox *sandbox, int index, int resp, int key_c
 }
 
 /* Calling Python from scripts that a handler starts --------------------------------------------------------------------- */
-
-PyObject *slices_to_list(const Slice *slices, int count) {
-    PyObject *list = PyList_New(count);
-    for (int i = 0; list && i < count; i++) {
-        PyObject *item = PyBytes_FromStringAndSize(slices[i].data, (Py_ssize_t)slices[i].size);
-        if (item) PyList_SET_ITEM(list, i, item);
-        else Py_CLEAR(list);
-    }
-    return list;
-}
 
 bool announce_script(Sandbox *sandbox) {
     RunningScript *running = &sandbox->running;

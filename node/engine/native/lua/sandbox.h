@@ -216,9 +216,6 @@ static inline void push_array(lua_State *L, int64_t count) {
 /* The Lua function that sets KEYS and ARGV, calls the running script and writes its reply to `output`. */
 int run_script_body(lua_State *L);
 
-/* Return a new list of `count` bytes objects, or NULL with an exception set. */
-PyObject *slices_to_list(const Slice *slices, int count);
-
 /* Prepare for running Python code on behalf of the script. Return false with an exception set if that fails. Call
  * end_python_call afterwards in either case. */
 bool begin_python_call(Sandbox *sandbox);

@@ -2,19 +2,10 @@
 #include "net/direct_call.h"
 #include "bridge/pyclass.h"
 #include "bridge/python_reply.h"
+#include "bridge/pyvalue.h"
 #include "net/borrowed_values.h"
 
 enum { REFUSAL_MAX = 1024 }; /* more than any refusal takes, so that one that has been counted can be sent */
-
-PyObject *new_argument_list(const Slice *argv, int argc) {
-    PyObject *args = PyList_New(argc);
-    for (int i = 0; args && i < argc; i++) {
-        PyObject *arg = PyBytes_FromStringAndSize(argv[i].data, (Py_ssize_t)argv[i].size);
-        if (arg) PyList_SET_ITEM(args, i, arg);
-        else Py_CLEAR(args);
-    }
-    return args;
-}
 
 static inline void set_context(const Engine *engine, int attr, PyObject *value) {
     attr_set(engine->python.context, &CONTEXT_CLASS, attr, Py_NewRef(value));
@@ -129,7 +120,7 @@ int call_directly(Engine *engine, const Request *r) {
     int reads_statistics = r->command->traits & (IS_STATEFUL_IN_PYTHON | READS_STATISTICS);
     if (reads_statistics || engine->stream.size || engine->tracking.changed.size)
         engine->hooks.before_direct_call(engine, reads_statistics);
-    PyObject *args = new_argument_list(r->argv, r->argc);
+    PyObject *args = slices_to_list(r->argv, r->argc);
     if (!args || !bind_context(engine, r)) {
         Py_XDECREF(args);
         PyErr_Clear();
@@ -158,7 +149,7 @@ bool refuse_directly(Engine *engine, const Request *r) {
     if (command != &UNKNOWN_COMMAND && is_served && r->argc >= command->args_min && r->argc <= command->args_max)
         return false;
     copy_borrowed_values();
-    PyObject *arguments[] = {engine->call.client, new_argument_list(r->argv, r->argc)};
+    PyObject *arguments[] = {engine->call.client, slices_to_list(r->argv, r->argc)};
     PyObject *reply = arguments[1] ? PyObject_Vectorcall(engine->python.refuse, arguments, 2, NULL) : NULL;
     Py_XDECREF(arguments[1]);
     size_t reply_start = engine->call.out->size;

@@ -24,7 +24,4 @@ int call_directly(Engine *engine, const Request *request);
  * redirected. Return false, without any effect, if the executor must see it. */
 bool refuse_directly(Engine *engine, const Request *request);
 
-/* Return the arguments of a request as a new list of bytes, or NULL with an exception set. */
-PyObject *new_argument_list(const Slice *argv, int argc);
-
 #endif

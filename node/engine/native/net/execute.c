@@ -321,7 +321,7 @@ static int may_call_natively(const Engine *engine, const ScriptState *script, co
 
 /* Run a script's command with its `python_call`, and append the reply to `out`. Return false on failure. */
 static bool call_in_python(Call *call, const ScriptState *script, int argc, const Slice *argv, Buffer *out) {
-    PyObject *args = new_argument_list(argv, argc), *reply = NULL;
+    PyObject *args = slices_to_list(argv, argc), *reply = NULL;
     if (args) {
         enter_python(call);
         reply = PyObject_CallOneArg(script->python_call, args);

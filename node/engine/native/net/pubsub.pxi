@@ -3,7 +3,9 @@
 
 cdef enum:
     CACHED_EVENTS = 61
-    NATIVE_PATTERN_MAX = 256  # `glob_match` can take quadratic time, so Python matches longer patterns
+
+cdef extern from "generated/constants.h":
+    enum: NATIVE_PATTERN_MAX  # `glob_match` can take quadratic time, so Python matches longer patterns
 
 
 @cython.final
