@@ -1,4 +1,4 @@
-"""Which Python handlers the native dispatcher may call itself (`native/net/direct_call.h`). No I/O.
+"""The Python handlers that the native dispatcher may call itself (`native/net/direct_call.h`). No I/O.
 
 A direct call skips the connection and the executor, which cost many times as much as a short handler. The dispatcher has
 admitted the request by its own checks, and only synchronizes the state that the handler's kind can read or change.
@@ -12,7 +12,7 @@ from hashslot.node.engine.registry import Command, Flag
 
 
 class DirectCall(Enum):
-    """What the dispatcher must do around a handler."""
+    """The state that the dispatcher must synchronize around a handler."""
 
     NEVER = "never"
     """It may block, close or take over a connection, or change the node's state, so the executor runs it."""

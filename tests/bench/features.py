@@ -1,4 +1,4 @@
-"""What slot statistics and the rarer notification classes add to a node's CPU time, and the cost of PUBLISH in a cluster."""
+"""The CPU cost of slot statistics, of the rarer notification classes, and of PUBLISH in a cluster."""
 
 from __future__ import annotations
 

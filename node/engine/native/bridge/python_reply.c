@@ -5,7 +5,7 @@
 
 enum { DEPTH_MAX = 32 };
 
-/* What encode_known_type returns besides true, and false for out of memory or an exception. */
+/* The third result of encode_known_type, besides true, and false for out of memory or an exception. */
 enum { IS_RARE = -1 };
 
 static bool encode_value(Call *call, PyObject *value, PyObject *encode, int depth);

@@ -1,4 +1,4 @@
-/* What the handlers of the filters and sketches share. Their values are Python objects, which they change through the
+/* Helpers for the handlers of filters and sketches. Their values are Python objects, which they change through the
  * journal. Legacy values, which have other hash functions, are left to Python. */
 #ifndef HASHSLOT_COMMANDS_MODULE_VALUE_H
 #define HASHSLOT_COMMANDS_MODULE_VALUE_H

@@ -66,7 +66,7 @@ typedef struct {
     void (*after_direct_call)(Engine *engine, int is_stateful);
 } EngineHooks;
 
-/* What direct calls of Python handlers need (net/direct_call.h). The Dispatcher owns the references. */
+/* The objects for direct calls of Python handlers (net/direct_call.h). The Dispatcher owns the references. */
 typedef struct {
     PyObject *context, *flags;                        /* the node's `Context` and `NodeFlags` */
     PyObject *finish_write, *encode_failure, *refuse; /* methods of its `Executor` */

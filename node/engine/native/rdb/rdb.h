@@ -83,7 +83,7 @@ int64_t rdb_load_keys(SlotTables *slots, const Limits *limits, RdbInput *in, int
  * must be empty. */
 Entry *rdb_read_value(RdbInput *in, unsigned tag, const Limits *limits, const Slice *key, int64_t expire_at);
 
-/* What decides the encoding of a collection, apart from its number of elements. */
+/* The properties that decide the encoding of a collection, apart from its number of elements. */
 typedef struct {
     size_t longest;
     int has_text; /* whether any member is not an integer */
