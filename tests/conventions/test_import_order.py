@@ -18,6 +18,8 @@ IMPORT_ORDER = (
     "runtime.node runtime.shutdown",  # the node, composed of everything below
     "commands",
     "stats",
+    "search",
+    "queries",
     "memory",
     "scripts",
     "migration",

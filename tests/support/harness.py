@@ -41,6 +41,8 @@ class RecordingIO:
     def __init__(self) -> None:
         self.calls: list[tuple[Any, ...]] = []
         self.pending_callbacks: list[Callable[[], None]] = []
+        self.timers: list[Callable[[], None]] = []
+        """The actions of `call_later`, which run only if a test asks for it."""
         self.ticks = 0
         self.clock: Callable[[], int] = lambda: START_MS
 
@@ -98,6 +100,7 @@ class RecordingIO:
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
         self.calls.append(("call_later", delay_ms))
+        self.timers.append(action)
 
     def continue_loading(self, step: Callable[[], None]) -> None:
         self.call_later(0, step)
@@ -181,6 +184,28 @@ class Harness:
         reply = self.node.executor.execute(self.client, [encode_argument(arg) for arg in args])
         reply = self._resolve_deferred(reply)
         return decode_reply(reply) if isinstance(reply, (resp.FlatMap, resp.TemplateArray)) else reply
+
+    def query(self, *args: object) -> resp.Reply:
+        """Run a command that may work in slices until it ends, and return its reply as a client would decode it.
+
+        Raises: CommandError for an error reply.
+        """
+        return self.finish(self.run(*args))
+
+    def finish(self, reply: resp.Reply) -> resp.Reply:
+        """Run the timers until `reply` is ready, and return it as a client would decode it.
+
+        Raises: CommandError for an error reply.
+        """
+        if isinstance(reply, Deferred):
+            while not reply.ready:
+                self.io.timers.pop(0)()
+            reply = reply.value
+        if isinstance(reply, CommandError):
+            raise reply
+        reader = hiredis.Reader()
+        reader.feed(self.client.encode_reply(reply))
+        return reader.gets()
 
     def error(self, *args: object) -> str:
         """Run a command that must fail, and return the error text."""

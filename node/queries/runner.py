@@ -1,0 +1,95 @@
+"""Run a query in slices of a millisecond, so that other clients are served meanwhile. No I/O."""
+
+from __future__ import annotations
+
+import logging
+
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.deferred import Deferred
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.resp import Reply
+from hashslot.node.queries.tasks import Steps
+
+log = logging.getLogger("hashslot")
+
+SLICE_NS = 1_000_000
+TIMED_OUT = "Timeout limit was reached"
+CANNOT_WAIT = "ERR This command needs other shards, so it cannot run in a transaction or script"
+
+
+def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0) -> Reply:
+    """Return the result of `steps`, or a `Deferred` for it if they take more than one slice. A handler returns that.
+
+    After `timeout_ms`, unless that is 0, the reply is an error. In a transaction or script nothing is suspended.
+
+    Raises: CommandError from the first slice, or if the steps must wait where that is not allowed.
+    """
+    read_clock_ns, may_block = ctx.node.io.ticks_ns, ctx.may_block and not ctx.client.is_primary
+    began_ns = read_clock_ns()
+    deadline_ns = began_ns + timeout_ms * 1_000_000 if timeout_ms else None
+    try:
+        while (awaited := next(steps)) is None:
+            now_ns = read_clock_ns()
+            if may_block and now_ns - began_ns >= SLICE_NS:
+                break
+            if deadline_ns is not None and now_ns >= deadline_ns:
+                steps.close()
+                raise CommandError(TIMED_OUT)
+    except StopIteration as end:
+        return end.value
+    if not may_block:
+        steps.close()
+        raise CommandError(CANNOT_WAIT)
+    return _SuspendedQuery(ctx, steps, deadline_ns).start(awaited)
+
+
+class _SuspendedQuery:
+    """A query that continues between other requests. Its client is blocked until it ends."""
+
+    def __init__(self, ctx: Context, steps: Steps[Reply], deadline_ns: int | None) -> None:
+        """Take over the `steps` of the request that `ctx` is bound to. `deadline_ns` is a time of `NodeIO.ticks_ns`."""
+        node = ctx.node
+        self._io, self._stats, self._clients, self._client_id = node.io, node.stats, node.clients, ctx.client.id
+        self._steps, self._deadline_ns = steps, deadline_ns
+        self._reply = Deferred(blocks_client=True)
+
+    def start(self, awaited: Deferred | None) -> Deferred:
+        """Continue once `awaited` is ready, or soon if it is None. Return the reply."""
+        if awaited is None:
+            self._schedule_slice()
+        else:
+            awaited.when_ready(self._schedule_slice)
+        return self._reply
+
+    def _schedule_slice(self) -> None:
+        """Run the next slice in the next event-loop iteration, or after the script that is running."""
+        self._io.call_later(0, self._run_slice)
+
+    def _run_slice(self) -> None:
+        """Run the steps for a millisecond, or until they wait or end. Abandon them if the client has gone."""
+        if self._reply.ready or self._client_id not in self._clients:
+            self._steps.close()
+            return
+        read_clock_ns = self._io.ticks_ns
+        began_ns = read_clock_ns()
+        self._io.clock_ms()
+        try:
+            if self._deadline_ns is not None and began_ns >= self._deadline_ns:
+                raise CommandError(TIMED_OUT)
+            while (awaited := next(self._steps)) is None and read_clock_ns() - began_ns < SLICE_NS:
+                continue
+        except StopIteration as end:
+            self._reply.resolve(end.value)
+        except CommandError as error:
+            self._fail(error)
+        except Exception:
+            log.exception("Internal error in a query")
+            self._fail(CommandError("ERR internal error, see the log of this node"))
+        else:
+            self.start(awaited)
+
+    def _fail(self, error: CommandError) -> None:
+        """End the query with `error`."""
+        self._steps.close()
+        self._stats.record_error(error.code)
+        self._reply.resolve(CommandError(error.text))
