@@ -65,6 +65,7 @@ from hashslot.node.scripts.debug_mode import ScriptDebugMode
 from hashslot.node.scripts.libraries import Libraries
 from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.scripts.script_cache import ScriptCache
+from hashslot.node.search.state import SearchState
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import DebugSwitches, ProcessIdentity
 from hashslot.node.settings.unsupported import watch_unsupported_settings
@@ -160,6 +161,7 @@ class Node:
         self.blocking = BlockedClients(cluster, context, databases, self.executor, io, observers, pubsub)
         self.tracking = ClientTracking(config, context, databases, io, observers, pubsub, self.clients)
         self.notifications = KeyspaceNotifier(config, context, observers, pubsub)
+        self.search = SearchState()
 
         self.key_access, self.memory = self._create_memory_managers()
         self.script_runner = ScriptRunner(self)
