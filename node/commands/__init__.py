@@ -26,6 +26,7 @@ from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdige
 from hashslot.node.commands.pubsub import commands as pubsub_commands
 from hashslot.node.commands.repeat_checks import add_repeat_checks
 from hashslot.node.commands.scripting import functions, scripts
+from hashslot.node.commands.search import suggestions
 from hashslot.node.commands.server import (
     acl,
     config,
@@ -93,6 +94,7 @@ GROUPS = [
     top_k.group,
     vector_set_commands.group,
     tdigest.group,
+    suggestions.group,
     array_commands.group,
     array_ranges.group,
     stream_commands.group,

@@ -31,6 +31,7 @@ from hashslot.node.types.set import Set
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.string import STRING_TYPES
 from hashslot.node.types.string_snapshot import LONG_STRING_BYTES
+from hashslot.node.types.suggestions import Suggestions
 from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet
 
@@ -62,7 +63,7 @@ def _is_large(value: Value) -> bool:
         return value.memory > LONG_STRING_BYTES and not value.legacy
     if kind is VectorSet:
         return len(value) > _LARGE_VECTORS
-    return kind in (Hash, List, Set, ZSet, Stream, Array) and len(value) >= _LARGE_ELEMENTS
+    return kind in (Hash, List, Set, ZSet, Stream, Suggestions, Array) and len(value) >= _LARGE_ELEMENTS
 
 
 class IncrementalSnapshot:

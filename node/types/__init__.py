@@ -21,6 +21,7 @@ from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import ListLimits
 from hashslot.node.types.set import Set, SetLimits
 from hashslot.node.types.stream import Stream, StreamLimits
+from hashslot.node.types.suggestions import Suggestions
 from hashslot.node.types.tdigest import TDigest
 from hashslot.node.types.top_k import TopK
 from hashslot.node.types.vector_set import VectorSet
@@ -57,6 +58,7 @@ JSON = ValueType("ReJSON-RL", Json.encoding, Json.copy, Json.count_values)
 LIST = ValueType("list", List.encoding, List.copy, len)
 SET = ValueType("set", Set.encoding, Set.copy, len)
 STREAM = ValueType("stream", Stream.encoding, Stream.copy, Stream.count_allocations)
+SUGGESTIONS = ValueType("trietype0", lambda value, limits: "raw", Suggestions.copy, len)
 ZSET = ValueType("zset", ZSet.encoding, ZSet.copy, len)
 
 VALUE_TYPES: dict[type, ValueType] = {
@@ -72,6 +74,7 @@ VALUE_TYPES: dict[type, ValueType] = {
     List: LIST,
     Set: SET,
     Stream: STREAM,
+    Suggestions: SUGGESTIONS,
     TDigest: T_DIGEST,
     TopK: TOP_K,
     VectorSet: VECTOR_SET,

@@ -75,6 +75,7 @@ FIXTURES: dict[str, Callable[[str], list[str]]] = {
     "bloom": lambda key: [f"BF.RESERVE {key} 0.01 1000", f"BF.MADD {key} {_repeat('v#', 10)}"],
     "cuckoo": lambda key: [f"CF.RESERVE {key} 1000", f"CF.INSERT {key} ITEMS {_repeat('v#', 20)}"],
     "sketch": lambda key: [f"CMS.INITBYDIM {key} 500 5", f"CMS.INCRBY {key} {_repeat('v# 3', 10)}"],
+    "words": lambda key: [f"FT.SUGADD {key} v{n} {n + 1}" for n in range(20)],
     "topk": lambda key: [f"TOPK.RESERVE {key} 10 100 5 0.9", f"TOPK.INCRBY {key} {_repeat('v# 1#', 10)}"],
     "digest": lambda key: [f"TDIGEST.CREATE {key}", f"TDIGEST.ADD {key} {_repeat('#.5', 200)}"],
     "vectors": lambda key: [f"VADD {key} {_make_vector(n)} e{n} SETATTR " + f'{{"n":{n}}}' for n in range(20)],
@@ -425,6 +426,10 @@ CMS.INCRBY sketch:<k> v<n> 1
 CMS.QUERY sketch:<k> v<n> v1
 *320 CMS.MERGE sketch:<k> 1 sketch:<j>
 CMS.INFO sketch:<k>
+FT.SUGADD words:<k> v<n> 1 INCR
+FT.SUGGET words:<k> v1
+FT.SUGLEN words:<k>
+FT.SUGDEL words:<k> v<n>
 TOPK.RESERVE out:<i> 10
 TOPK.ADD topk:<k> v<n>
 ~TOPK.INCRBY topk:<k> v<n> 3

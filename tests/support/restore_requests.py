@@ -43,6 +43,7 @@ USES: dict[str, list[list[object]]] = {
     "MBbloom--": [["BF.ADD", "k", "x"], ["BF.EXISTS", "k", "y"], ["BF.INFO", "k"], ["BF.CARD", "k"]],
     "MBbloomCF": [["CF.ADD", "k", "x"], ["CF.EXISTS", "k", "y"], ["CF.INFO", "k"], ["CF.DEL", "k", "x"]],
     "CMSk-TYPE": [["CMS.INCRBY", "k", "x", 1], ["CMS.QUERY", "k", "y"], ["CMS.INFO", "k"]],
+    "trietype0": [["FT.SUGADD", "k", "x", 1, "INCR"], ["FT.SUGGET", "k", "a", "FUZZY"], ["FT.SUGDEL", "k", "ab"]],
     "TopK-TYPE": [["TOPK.ADD", "k", "x"], ["TOPK.LIST", "k"], ["TOPK.INFO", "k"]],
     "vectorset": [
         ["VSIM", "k", "VALUES", 2, 1, 1, "FILTER", ".a == 1"], ["VADD", "k", "VALUES", 2, 1, 3, "new"], ["VDIM", "k"],

@@ -137,6 +137,10 @@ _EXPLICIT_REQUESTS = """
     CF.INSERTNX cf ITEMS newer
     CMS.INITBYDIM cms.new 10 5
     CMS.INITBYPROB cms.newer 0.1 0.1
+    FT.SUGADD words new 1
+    FT.SUGGET words ne
+    FT.SUGLEN words
+    FT.SUGDEL words new
     TOPK.RESERVE topk.new 5
     TDIGEST.CREATE tdigest.new
     TDIGEST.RESET tdigest.new

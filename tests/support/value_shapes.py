@@ -59,6 +59,7 @@ SHAPES = {
     "Bloom filter": _shape("MBbloom--", "BF.RESERVE K 0.01 10000", "BF.ADD K a"),
     "cuckoo filter": _shape("MBbloomCF", "CF.RESERVE K 100000", "CF.ADD K a"),
     "count-min sketch": _shape("CMSk-TYPE", "CMS.INITBYDIM K 1000 5", "CMS.INCRBY K a 1"),
+    "suggestions": _shape("trietype0", *[f"FT.SUGADD K {n}{_TEXT} 1 PAYLOAD {_TEXT * 20}" for n in range(4)]),
     "top-k": _shape("TopK-TYPE", "TOPK.RESERVE K 10 500 4 0.9", "TOPK.ADD K a b c"),
     "t-digest": _shape("TDIS-TYPE", "TDIGEST.CREATE K", "TDIGEST.ADD K " + _repeat("{}.5", 400)),
     "vector set": _shape(

@@ -15,6 +15,7 @@ from hashslot.node.persistence.encodings import (
     sets,
     streams,
     strings,
+    suggestions,
     tdigest,
     top_k,
     vectors,
@@ -25,7 +26,15 @@ from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, is_legacy_
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, SaveOptions
 from hashslot.node.persistence.primitives import encode_length
 
-_MODULES = (*bloom.MODULES, *cuckoo.MODULES, *count_min.MODULES, *top_k.MODULES, *tdigest.MODULES, *vectors.MODULES)
+_MODULES = (
+    *bloom.MODULES,
+    *cuckoo.MODULES,
+    *count_min.MODULES,
+    *top_k.MODULES,
+    *tdigest.MODULES,
+    *vectors.MODULES,
+    *suggestions.MODULES,
+)
 
 MODULE_CLASSES = frozenset((*json.ENCODING.classes, *(module.value_class for module in _MODULES), *arrays.ENCODING.classes))
 """Classes of values that Redis and Valkey can read only with a module, or only in the newest versions."""

@@ -34,10 +34,11 @@ _MORE_TEMPLATES = {
         TDIGEST.ADD {d} {small}|TDIGEST.MIN {d}|TDIGEST.QUANTILE {d} 0 1|TDIGEST.BYRANK {d} 0|TDIGEST.CDF {d} inf""",
     "v": """VADD {v} VALUES 2 {small} {rank} {member}|VADD {v} VALUES 2 {small} 1 {member} SETATTR [1]|VREM {v} {member}
         VSETATTR {v} {member} [2]|VCARD {v}|VEMB {v} {member}""",
+    "u": "FT.SUGADD {u} {member} {small}|FT.SUGADD {u} {member} 1 INCR|FT.SUGDEL {u} {member}|FT.SUGGET {u} {member} FUZZY",
     "e": """ZADD {e} 0 {member} 0 {member}|ZREMRANGEBYLEX {e} {lex} {lex}|ZRANGEBYLEX {e} {lex} {lex} {window}
         ZLEXCOUNT {e} {lex} {lex}""",
 }
-"""The keys: array, Bloom and cuckoo filter, count-min sketch, top-k, t-digest, vector set, sorted set of equal scores."""
+"""Keys: array, Bloom and cuckoo filter, count-min sketch, top-k, t-digest, vector set, suggestions, lexical sorted set."""
 _HISTORY_DEPENDENT = {b"OBJECT", b"DUMP", b"HSCAN", b"SSCAN", b"~", b"ANY", b"-0", b"WEIGHTS"}
 """Reloading data may change encodings, the order of scans, approximate trimming, and the sign of a score of zero."""
 
