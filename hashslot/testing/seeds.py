@@ -9,6 +9,8 @@ from typing import Any
 from hashslot.client.replies import Request
 from hashslot.node.engine.adjustable_clock import ClockState
 
+_DATA_COMMANDS = (b"FUNCTION", b"FT._SETCATALOG")
+
 
 @dataclass(slots=True)
 class NodeChanges:
@@ -43,7 +45,7 @@ class NodeChanges:
         )
 
     def list_data_requests(self, keeps_expiry: bool) -> Iterator[Request]:
-        """Yield the requests that redo the changes to keys and functions. Unless `keeps_expiry`, TTLs start again."""
+        """Yield the requests that redo the changes to keys, functions and indexes. Unless `keeps_expiry`, TTLs restart."""
         selected = 0
         for database, key, payload, expiry_ms in self.keys:
             if database != selected:
@@ -56,11 +58,11 @@ class NodeChanges:
             )
         if selected:
             yield ["SELECT", 0]
-        yield from (command for command in self.commands if command[0] == b"FUNCTION")
+        yield from (command for command in self.commands if command[0] in _DATA_COMMANDS)
 
     def list_config_requests(self) -> list[Request]:
         """Return the requests that redo the changes that are neither replicated nor saved."""
-        return [command for command in self.commands if command[0] != b"FUNCTION"]
+        return [command for command in self.commands if command[0] not in _DATA_COMMANDS]
 
 
 @dataclass(slots=True, eq=False)

@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+from hashslot.cluster.catalog import Catalog
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import (
     CorruptAofError,
@@ -86,6 +87,7 @@ class AofLoader:
         self._file: BinaryIO | None = None
         self._rdb: RdbReader | None = None
         self._library_sources: list[bytes] = []
+        self._catalog = Catalog()
         self._parser = StreamParser()
         self._file_offset = self._valid_offset = 0
         """Offsets in the current file: after the last request, and after the last request outside a transaction."""
@@ -288,10 +290,13 @@ class AofLoader:
                 self._library_sources.append(record.code)
             elif type(record) is AuxField and record.name == USED_MEMORY:
                 self._used_memory = record.value
+            else:
+                self._catalog = self._node.catalog_loader.read(record) or self._catalog
         if not chunk:
             reader.close()
         if reader.finished:
             self._load_functions()
+            self._node.catalog_loader.restore(self._catalog)
             self._rdb = None
             self._file_offset = self._valid_offset = reader.offset
             if reader.leftover:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.catalog import Catalog
 from hashslot.node.aof.loader import AofLoader
 from hashslot.node.persistence.rdb_loader import LoadError
 
@@ -28,6 +29,7 @@ def reload_aof(node: Node, aof: AppendOnlyFile, drop_keys: Callable[[], object])
     drop_keys()
     node.blocking.serve_ready_keys()  # Blocked clients must not consume what the history only holds for a while.
     node.libraries.replace_all(node.libraries.compile_all(()))
+    node.search.install(Catalog())
     could_save = node.rdb_saver.can_save
     node.rdb_saver.allow_saving(False)
     try:
@@ -35,3 +37,4 @@ def reload_aof(node: Node, aof: AppendOnlyFile, drop_keys: Callable[[], object])
             AofLoader(node, aof.directory, lambda error: None).replay_blocking(paths)
     finally:
         node.rdb_saver.allow_saving(could_save)
+        node.search.rebuild()

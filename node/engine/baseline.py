@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
+from hashslot.cluster.catalog import Catalog
 from hashslot.node.engine.keyspace import Value
 
 BaselineKey = tuple[int, Value, int | None]
@@ -21,11 +22,13 @@ class BaselineData(Struct, frozen=True):
         functions: The source code of the function libraries.
         fixed_base_ms: The time from which the TTLs count, if they do not start again at each reset. Keys that were written
             under a mocked clock keep their expiry times.
+        catalog: The definitions of the search indexes.
     """
 
     keys: dict[int, dict[bytes, BaselineKey]] = field(default_factory=dict)
     functions: tuple[bytes, ...] = ()
     fixed_base_ms: int | None = None
+    catalog: Catalog = field(default_factory=Catalog)
 
     def get_base_ms(self, now_ms: int) -> int:
         """Return the time from which the TTLs count if this data is restored at `now_ms`."""

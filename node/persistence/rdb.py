@@ -15,6 +15,7 @@ from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.encodings import CHUNKED_SAVERS, LOADERS, SAVERS, VALKEY_LOADERS, describe_unsupported_type
 from hashslot.node.persistence.encodings.base import ValueChunks
 from hashslot.node.persistence.encodings.hashes import validate_template
+from hashslot.node.persistence.encodings.modules import encode_type_id, read_part
 from hashslot.node.persistence.errors import EmptyValue, NeedMoreData, RdbError
 from hashslot.node.persistence.options import DEFAULT_OPTIONS, RDB_VERSION_VALKEY, SaveOptions
 from hashslot.node.persistence.primitives import (
@@ -30,6 +31,7 @@ from hashslot.node.persistence.records import (
     EndOfFile,
     FunctionRecord,
     KeyRecord,
+    ModuleAux,
     RdbHeader,
     RdbRecord,
     ResizeDb,
@@ -61,6 +63,7 @@ _HEADER_SIZE = 9
 _NO_TAG = -1
 _JOB_NAME_LENGTH = 40
 _SLOTS = 16384
+_SEARCH_TYPE_IDS = range(encode_type_id("ft_index0", 0), encode_type_id("ft_index1", 0))
 
 _NATIVE_KEY_FIRST_BYTES = frozenset((*range(22), 26, 27, EXPIRE_MS, IDLE, FREQ))
 """The first bytes of the key records that `RdbReader.bulk_loader` may be able to load."""
@@ -140,6 +143,8 @@ class RdbReader:
         self._idle_s: int | None = None
         self._freq: int | None = None
         self._in_module = False
+        self._module_aux: ModuleAux | None = None
+        """The module data being read, unless it is skipped."""
 
     def feed(self, chunk: bytes) -> list[RdbRecord]:
         """Parse the next `chunk` of RDB input, and return the records (keys, aux fields and so on) that are now complete.
@@ -220,7 +225,7 @@ class RdbReader:
                 if pos >= end:
                     raise NeedMoreData(pos + 1)
                 if self._in_module:
-                    self._skip_module_aux_item(cursor)
+                    self._read_module_aux_item(cursor, records)
                     continue
                 has_key_prefix = self._expire_ms is not None or self._idle_s is not None or self._freq is not None
                 if self.bulk_loader is not None and not has_key_prefix and data[pos] in _NATIVE_KEY_FIRST_BYTES:
@@ -330,18 +335,25 @@ class RdbReader:
                 raise RdbError("a slot import has an invalid slot range")
             records.append(SlotImport(name, ranges))
         elif code == MODULE_AUX:
-            cursor.read_length()
+            type_id = cursor.read_length()
             if cursor.read_length() != 2:
                 raise RdbError("module aux data has an invalid `when` opcode")
             cursor.read_length()
             self._in_module = True
+            self._module_aux = ModuleAux(type_id - _SEARCH_TYPE_IDS.start, []) if type_id in _SEARCH_TYPE_IDS else None
         else:
             raise RdbError("unsupported function format from a Redis 7.0 release candidate (opcode 0xf6)")
         return False
 
-    def _skip_module_aux_item(self, cursor: RdbCursor) -> None:
-        """Skip one number or string of a module's auxiliary data in the RDB, and remember whether that data continues."""
-        self._in_module = skip_module_item(cursor)
+    def _read_module_aux_item(self, cursor: RdbCursor, records: list[RdbRecord]) -> None:
+        """Read one number or string of a module's auxiliary data. Only index definitions become one of the `records`."""
+        if self._module_aux is None:
+            self._in_module = skip_module_item(cursor)
+        elif opcode := cursor.read_length():
+            self._module_aux.parts.append(read_part(opcode, cursor))
+        else:
+            records.append(self._module_aux)
+            self._in_module, self._module_aux = False, None
         cursor.commit()
 
     def _verify_checksum(self, cursor: RdbCursor) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+from hashslot.cluster.catalog import Catalog
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
@@ -20,6 +21,7 @@ from hashslot.node.persistence.records import (
     AuxField,
     FunctionRecord,
     KeyRecord,
+    ModuleAux,
     RdbHeader,
     RdbRecord,
     ResizeDb,
@@ -42,7 +44,7 @@ _BULK_CHUNK_BYTES = 64 * 1024
 """The size of the chunks while the native engine loads all of their keys."""
 TIME_SLICE_NS = 2_000_000
 _PROGRESS_INTERVAL_MS = 2000
-_METADATA_RECORDS = (RdbHeader, AuxField, FunctionRecord, ResizeDb, SelectDb, SlotImport, SlotInfo)
+_METADATA_RECORDS = (RdbHeader, AuxField, FunctionRecord, ModuleAux, ResizeDb, SelectDb, SlotImport, SlotInfo)
 
 
 class LoadError(Exception):
@@ -82,19 +84,20 @@ class LoadProgressLogger:
             log.log(NOTICE, "Loading: %.0f %% of %d MB, %d keys", percent, total_bytes >> 20, keys)
 
 
-def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False, verify: bool = True) -> None:
+def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False, verify: bool = True) -> Catalog | None:
     """Add the keys of the RDB file at `path` to the existing data, blocking until done. `merge` overwrites existing keys.
 
-    Unless `verify` is set, the checksum is ignored.
+    Unless `verify` is set, the checksum is ignored. Returns the file's catalog of search indexes, if it has one.
 
     Raises: LoadError if the file cannot be read to its end, or has an existing key and `merge` is off.
     """
     reader, databases = RdbReader(), node.databases
-    reader.verifies_checksum = verify
+    reader.verifies_checksum, catalog = verify, None
     try:
         with path.open("rb") as file:
             while chunk := file.read(CHUNK_BYTES):
                 for record in reader.feed(chunk):
+                    catalog = node.catalog_loader.read(record) or catalog
                     if type(record) is not KeyRecord or (record.expire_ms is not None and record.expire_ms <= node.now_ms):
                         continue
                     if record.db >= len(databases):
@@ -108,6 +111,8 @@ def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False, verify: bo
         raise LoadError(f"{path} cannot be loaded: {error}") from error
     finally:
         node.expiry.update_next_field_expiry()
+        node.search.rebuild()
+    return catalog
 
 
 class RdbLoader:
@@ -128,6 +133,7 @@ class RdbLoader:
         self._chunk_bytes = CHUNK_BYTES
         self._aux_fields: dict[bytes, bytes] = {}
         self._library_sources: list[bytes] = []
+        self._catalog = Catalog()
         self._is_replica = False
         self.started_ms = node.now_ms
         self._progress_logger = LoadProgressLogger(node)
@@ -222,6 +228,7 @@ class RdbLoader:
         databases = self._node.databases
         for record in records:
             if type(record) is not KeyRecord:
+                self._catalog = self._node.catalog_loader.read(record) or self._catalog
                 if type(record) is AuxField:
                     self._aux_fields[record.name] = record.value
                 elif type(record) is FunctionRecord:
@@ -294,6 +301,7 @@ class RdbLoader:
             log.log(NOTICE, "%d empty keys in the RDB file were skipped", self._reader.empty_keys)
         node = self._node
         node.expiry.update_next_field_expiry()
+        node.catalog_loader.restore(self._catalog)
         node.rdb_saver.record_load(self.keys, self.expired)
         node.replication.set_offset_meaningful(not self.keys or self._aux_fields.get(b"repl-offset", b"").isdigit())
         node.replication.flush()

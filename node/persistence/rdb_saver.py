@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.persistence.catalog import build_catalog_fields
 from hashslot.node.persistence.options import (
     RDB_VERSION,
     RDB_VERSION_FIELD_EXPIRY,
@@ -305,6 +306,7 @@ def create_file_snapshot(node: Node, aux: Iterable[tuple[bytes, bytes | int]], v
         version = RDB_VERSION_FIELD_EXPIRY
     limits = EncodingLimits(config.hash_max_listpack_entries, config.hash_max_listpack_value)
     options = SaveOptions(limits=limits, compress=config.rdbcompression, version=version)
+    aux = [*aux, *build_catalog_fields(node.search.catalog)]
     library_sources, free, eviction_info = (
         node.libraries.list_sources(),
         node.io.free_later,

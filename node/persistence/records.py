@@ -53,6 +53,13 @@ class FunctionRecord(Struct):
     code: bytes
 
 
+class ModuleAux(Struct):
+    """The index definitions of Redis's search module: the version of their format, and their numbers and strings."""
+
+    version: int
+    parts: list[int | float | bytes | bytearray]
+
+
 class KeyRecord(Struct):
     """A key and its value.
 
@@ -75,4 +82,6 @@ class EndOfFile(Struct):
     checksum_verified: bool
 
 
-RdbRecord = RdbHeader | AuxField | SelectDb | ResizeDb | SlotInfo | SlotImport | FunctionRecord | KeyRecord | EndOfFile
+RdbRecord = (
+    RdbHeader | AuxField | SelectDb | ResizeDb | SlotInfo | SlotImport | FunctionRecord | ModuleAux | KeyRecord | EndOfFile
+)

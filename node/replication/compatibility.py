@@ -47,7 +47,7 @@ class FeatureLevel(IntEnum):
     MODULES = 4
     """Module types (JSON, filters, sketches), and arrays, which only Redis 8.8 has."""
     LEGACY_VALUES = 5
-    """Filters and sketches with legacy hash functions, which only hashslot supports."""
+    """What only hashslot supports: filters and sketches with legacy hash functions, and the catalog of search indexes."""
 
 
 _NEWER_COMMANDS = frozenset({b"hsetex", b"hgetex", b"hgetdel", b"delifeq", b"msetex"})
@@ -99,6 +99,8 @@ def _required_level_by_name(name: bytes) -> FeatureLevel | None:
     Returns None for RESTORE, where it depends on the payload.
     """
     name = name.lower()
+    if name == b"ft._setcatalog":
+        return FeatureLevel.LEGACY_VALUES
     if b"." in name:  # Only module commands have a dot in their name.
         return FeatureLevel.MODULES
     return None if name in _RESTORE_COMMANDS else _LEVEL_BY_COMMAND.get(name, FeatureLevel.BASIC)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.catalog import Catalog
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.persistence.errors import RdbError
@@ -39,6 +40,7 @@ class DiskLoad:
         self._database = 0
         self._on_done: Callable[[str, int], None] | None = None
         self._library_sources: list[bytes] = []
+        self._catalog = Catalog()
         self.imports: list[SlotImport] = []
         """Slots that the primary was importing. Their keys are in the payload, but must stay hidden."""
 
@@ -108,6 +110,7 @@ class DiskLoad:
             spool.close()
             self._spool = None
             node.flags.set(SlowPathFlags.LOADING, False)
+            node.catalog_loader.restore(self._catalog)
             node.expiry.update_next_field_expiry()
             node.rdb_saver.count_changes(sum(map(len, node.databases)))
         on_done(error, self._database)
@@ -126,3 +129,5 @@ class DiskLoad:
                 self.imports.append(record)
             elif type(record) is AuxField and record.name == b"repl-stream-db" and record.value.isdigit():
                 self._database = int(record.value)
+            else:
+                self._catalog = self._node.catalog_loader.read(record) or self._catalog

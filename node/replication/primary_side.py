@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.persistence.catalog import build_catalog_fields
 from hashslot.node.persistence.errors import UnsupportedValueError
 from hashslot.node.persistence.options import (
     EncodingLimits,
@@ -372,7 +373,8 @@ class PrimarySide:
         """Return the metadata (name, value) pairs for a full sync's RDB, including the current replication ID and offset."""
         replication = self._replication
         position = (replication.stream_database, replication.id, replication.offset)
-        return build_aux_fields(replication.server_version, self._node.now_ms // 1000, 0, False, position)
+        fields = build_aux_fields(replication.server_version, self._node.now_ms // 1000, 0, False, position)
+        return fields + build_catalog_fields(self._node.search.catalog)
 
     def _step_full_syncs(self) -> None:
         """Send the next part of the RDB for each running full sync, and schedule another call until all have ended.

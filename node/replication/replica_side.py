@@ -12,11 +12,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.catalog import Catalog
 from hashslot.cluster.failover_state import DataOrigin
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord, RdbRecord, SlotImport
 from hashslot.node.replication import sync_session
@@ -84,6 +86,7 @@ class ReplicaSide:
         self._read_rest: Callable[[], bytes] = bytes
         self._temp_databases: list[Database] = []
         self._library_sources: list[bytes] = []
+        self._catalog = Catalog()
         """The function libraries in the payload."""
         self._imports: list[SlotImport] = []
         self._sync: sync_session.FullResync | None = None
@@ -390,7 +393,7 @@ class ReplicaSide:
         self.state = advance_link(self.state, LinkEvent.FULL_SYNC)
         self._sync = offer
         self._sync_read = self._sync_size = 0
-        self._imports, self._library_sources = [], []
+        self._imports, self._library_sources, self._catalog = [], [], Catalog()
         self._temp_databases = [
             Database(database.index, database.clustered, node.config, database) for database in node.databases
         ]
@@ -420,8 +423,8 @@ class ReplicaSide:
     def _load_records(self, records: list[RdbRecord]) -> None:
         """Store `records` parsed from a full sync's RDB. Keys go into the temporary databases that will replace the data.
 
-        Function libraries and slot imports are kept until the RDB is complete. Disconnects if a key's database does not
-        exist.
+        Function libraries, slot imports and the catalog are kept until the RDB is complete. Disconnects if a key's database
+        does not exist, or the catalog is malformed.
         """
         temp_databases = self._temp_databases
         for record in records:
@@ -437,6 +440,12 @@ class ReplicaSide:
             elif type(record) is AuxField and record.name == b"repl-stream-db" and record.value.isdigit():
                 number = int(record.value)
                 self.database = self._node.databases[number if number < len(temp_databases) else 0]
+            else:
+                try:
+                    self._catalog = self._node.catalog_loader.read(record) or self._catalog
+                except RdbError as error:
+                    self._disconnect(f"the payload cannot be loaded: {error}")
+                    return
 
     def _swap_in_temp_databases(self) -> None:
         """Finish a full sync that was loaded in memory: replace the dataset and start applying the stream."""
@@ -451,6 +460,7 @@ class ReplicaSide:
         for database, temp_database in zip(node.databases, self._temp_databases, strict=True):
             database.swap(temp_database)
             node.memory.drop_database(temp_database)
+        node.catalog_loader.restore(self._catalog)
         node.tracking.invalidate_all()
         node.expiry.update_next_field_expiry()
         node.rdb_saver.count_changes(sum(map(len, node.databases)))

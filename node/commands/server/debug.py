@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.catalog import Catalog
 from hashslot.node.aof.reload import reload_aof
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options
@@ -266,12 +267,14 @@ def _debug_reload(ctx: Context, args: Args) -> Reply:
             node.rdb_saver.save_blocking()
         if b"NOFLUSH" not in options:
             node.flush_databases(node.databases)
-        load_rdb_blocking(
+        catalog = load_rdb_blocking(
             node, node.rdb_saver.path, merge=b"MERGE" in options, verify=not node.debug.skip_checksum_validation
         )
     except (OSError, LoadError) as error:
         log.warning("DEBUG RELOAD: %s", error)
         raise CommandError("ERR Error trying to load the RDB dump, check server logs.") from None
+    if catalog is not None or b"NOFLUSH" not in options:
+        node.search.install(catalog or Catalog())
     node.aof.on_full_sync_loaded()
     log.warning("DB reloaded by DEBUG RELOAD")
     return OK

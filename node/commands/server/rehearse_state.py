@@ -40,7 +40,7 @@ _REPLICA_TIMEOUT_MS = 5000
 
 
 def rehearse_keep(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE KEEP`: save an in-memory copy of all keys and function libraries for REHEARSE RESET to restore.
+    """Handle `REHEARSE KEEP`: copy all keys, functions and index definitions in memory, for REHEARSE RESET to restore.
 
     The command is propagated, so that each replica saves its own copy.
     """
@@ -104,6 +104,7 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
         and not ctx.client.is_primary
         and _is_data_unchanged(ctx)
         and tuple(node.libraries.list_sources()) == baselines.data.functions
+        and node.search.catalog == baselines.data.catalog
         and not baselines.data.has_expiring_keys
     ):
         return reply
@@ -140,6 +141,8 @@ def rehearse_changes(ctx: Context, args: Args) -> Reply:
             keys.append([database.index, key, None if value is None else dump(value, options), database.expires.get(key, 0)])
         if (functions := tuple(node.libraries.list_sources())) != baselines.data.functions:
             commands.append([b"FUNCTION", b"RESTORE", dump_functions(functions, options), b"FLUSH"])
+        if (catalog := node.search.catalog) != baselines.data.catalog:
+            commands.append([b"FT._SETCATALOG", b"%d" % catalog.version, catalog.data])
     return [ctx.now_ms, keys, commands, [client.id for client in node.clients.values() if _is_application(client)]]
 
 
@@ -172,6 +175,8 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
                 payload = dump(value, build_save_options(node))
                 node.propagator.propagate(database, [b"RESTORE", key, b"%d" % (expiry_ms or 0), payload, b"ABSTTL"])
     node.expiry.update_next_field_expiry()
+    if changed:
+        node.search.rebuild()
     node.rdb_saver.count_changes(len(changed))
     return len(changed)
 
@@ -193,7 +198,7 @@ def _adopt_current_data(ctx: Context, args: Args) -> None:
 
 
 def _copy_data(ctx: Context) -> BaselineData:
-    """Return a copy of all keys, with their TTLs from now, and of the function libraries."""
+    """Return a copy of all keys, with their TTLs from now, and of the function libraries and the catalog."""
     copies: dict[int, dict[bytes, BaselineKey]] = {}
     for database in ctx.node.databases:
         for key in list(database.keys()):
@@ -201,7 +206,8 @@ def _copy_data(ctx: Context) -> BaselineData:
             ttl_ms = None if expiry_ms is None else expiry_ms - ctx.now_ms
             copies.setdefault(database.index, {})[key] = slot, copy_value(database.slots[slot][key]), ttl_ms
     is_followed = ctx.node.fault_injection.clock.state.is_followed
-    return BaselineData(copies, tuple(ctx.node.libraries.list_sources()), ctx.now_ms if is_followed else None)
+    functions = tuple(ctx.node.libraries.list_sources())
+    return BaselineData(copies, functions, ctx.now_ms if is_followed else None, ctx.node.search.catalog)
 
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:
@@ -245,11 +251,11 @@ def _store_copy(database: Database, key: bytes, slot: int, value: Value, expiry_
 
 
 def _restore_data(ctx: Context, baseline: BaselineData) -> None:
-    """Make this node's keys and function libraries equal to `baseline`, without propagating anything.
+    """Make this node's keys, function libraries and catalog equal to `baseline`, without propagating anything.
 
     Only what differs is rewritten, since most tests change little.
     """
-    node, previous_position = ctx.node, (ctx.database, ctx.slot)
+    node, previous_position, has_stored_keys = ctx.node, (ctx.database, ctx.slot), False
     for database in node.databases:
         baseline_keys = baseline.keys.get(database.index, {})
         if len(database) > len(baseline_keys) + _FLUSH_THRESHOLD:
@@ -275,8 +281,13 @@ def _restore_data(ctx: Context, baseline: BaselineData) -> None:
                 if type(current) is type(value) and current == value:
                     continue
             _store_copy(database, key, slot, value, None if ttl_ms is None else baseline.get_base_ms(ctx.now_ms) + ttl_ms)
+            has_stored_keys = True
     node.expiry.update_next_field_expiry()
     ctx.select_slot(*previous_position)
+    if node.search.catalog != baseline.catalog:
+        node.search.install(baseline.catalog)
+    if has_stored_keys:
+        node.search.rebuild()
     if tuple(node.libraries.list_sources()) != baseline.functions:
         node.libraries.replace_all(node.libraries.compile_all(baseline.functions))
 

@@ -62,10 +62,15 @@ class ModuleType:
     @property
     def type_id(self) -> int:
         """The 64-bit ID that identifies this module type in an RDB: its `name` and `version`, packed as Redis does."""
-        number = 0
-        for letter in self.name:
-            number = number << 6 | _LETTERS.index(letter)
-        return number << _VERSION_BITS | self.version
+        return encode_type_id(self.name, self.version)
+
+
+def encode_type_id(name: str, version: int) -> int:
+    """Return the 64-bit ID of version `version` of the module type `name`."""
+    number = 0
+    for letter in name:
+        number = number << 6 | _LETTERS.index(letter)
+    return number << _VERSION_BITS | version
 
 
 def split_buffer(buffer: bytes | bytearray | memoryview) -> Iterator[bytes]:
@@ -165,7 +170,7 @@ def encode_part(part: ModulePart, compress: bool) -> bytes:
     return encode_length(_UNSIGNED) + encode_length(part)
 
 
-def _read_part(opcode: int, cursor: RdbCursor) -> ModulePart:
+def read_part(opcode: int, cursor: RdbCursor) -> ModulePart:
     """Read one integer, float or string of a module value from `cursor`; the `opcode` before it says which.
 
     Raises: RdbError if the opcode is unknown.
@@ -218,7 +223,7 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
             partial = cursor.partial_value = _PartialModuleValue(by_id[type_id])
             cursor.commit()
         while (opcode := cursor.read_length()) != _END:
-            partial.parts.append(_read_part(opcode, cursor))
+            partial.parts.append(read_part(opcode, cursor))
             if opcode == _UNSIGNED:
                 partial.parts += cursor.read_prefixed_lengths(_UNSIGNED)
             cursor.commit()

@@ -1,0 +1,143 @@
+"""The catalog of search indexes survives every way of saving and loading data, and Redis's definitions are read."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+
+import pytest
+
+from hashslot.cluster.catalog import Catalog
+from hashslot.node.persistence.catalog import CATALOG_AUX_FIELD
+from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import AuxField, ModuleAux
+from hashslot.node.replication.compatibility import FeatureLevel, required_level
+from hashslot.node.search.definitions import Definitions, IndexDefinition, decode_definitions, encode_definitions
+from tests.support import aof_nodes
+from tests.support.harness import Harness
+from tests.support.replication_world import World, follow
+
+CATALOG = Catalog(7, encode_definitions(Definitions({b"i": IndexDefinition((b"SCHEMA", b"n", b"NUMERIC"))})))
+
+REDIS_STACK_RDB = b64decode(
+    "UkVESVMwMDEy+glyZWRpcy12ZXIFNy40LjH6CnJlZGlzLWJpdHPAQPoFY3RpbWXCwNUwa/oIdXNlZC1tZW3C8GoaAPoIYW9mLWJhc2XAAPeBscdtype0"
+    "0AECAQD3gX7f4p3XsdAXAgECAwUCYwACgAAMBlMCAgUCcwACAAIgAgACgf//////////AgAFAnAAAgACAQIIAoH//////////wIABAAAAAAAAPA/BQVI"
+    "QVNIAAIBBQEAAgACAAIAAgAEAAAAAAAA8D8CAAKAAA9CQAIABQJiAAKAAAjAAAIDBQJ4AAIBBQQkLngAAggCIQIAAgYFAQAFAnYAAgEFByQudlsqXQAC"
+    "EAIAAoH//////////wIQAgACAQICAgACAQJEAAJEAAUEJC50AAIAAgECAAKB//////////8CAAQAAAAAAADwPwUFSlNPTgACAQUBAAIAAgACAAIABAAA"
+    "AAAAAPA/AgACgf////////wYAgAFAmEAAoAACMGbAgYFA3R0AAIBBQJ0AAIBAiMCAAIABAAAAAAAAABABQJuAAIAAgICJQIBBQJnAAIAAgQCAAKB////"
+    "//////8FAmsAAgACCAJDQAKB//////////8CBwUBOwUCdgACAAIQAgACgf//////////AhACAAIAAgQCAgIAAkQAAkQABQJoAAIAAhACAAKB////////"
+    "//8CBgICAgECAAIDAgMCAQIAAkQAAgcCIQILBQVIQVNIAAICBQNwOgAFA3E6AAIBBQVAbj4xAAIBBQNsZgACAQUDc2YAAgEFA3BmAAQAAAAAAADgPwIJ"
+    "AgIFA2JhcgUDZm9vAgMFBndhZ29uAAIBBQNnMgAFBWF1dG8AAgEFA2cxAAUEY2FyAAICBQNnMQAFA2cyAAKB/////////BgCAQUDYWwAAP4A+wEABwFz"
+    "gba4nrcqXtABAgIFBmhlbGxvAAQAAAAAAAAAQAUDcHBLBQVIZWxwAAQAAAAAAAD4PwUBAAD3gbHHbcqXtNABAgICAQUDZGQAAgIFAngABAAAAAAAAPA/"
+    "BQJ5AAQAAAAAAADwPwD/iwo8e6+gi5Y="
+)
+"""Saved by Redis Stack 7.4, with the indexes `c` (which has a PHONETIC field), `b` and `a`, a dictionary and suggestions."""
+
+
+@pytest.fixture(autouse=True)
+def close_nodes():
+    yield
+    aof_nodes.close_all_nodes()
+
+
+def read_catalog(record):
+    return Harness().node.catalog_loader.read(record)
+
+
+def read_redis_record(step=1000):
+    reader = RdbReader()
+    records = [
+        record
+        for start in range(0, len(REDIS_STACK_RDB), step)
+        for record in reader.feed(REDIS_STACK_RDB[start : start + step])
+    ]
+    return next(record for record in records if type(record) is ModuleAux)
+
+
+@pytest.mark.parametrize("catalog", [CATALOG, Catalog(8, b"")])
+@pytest.mark.parametrize("appendonly", ["no", "yes"])
+def test_catalog_is_loaded_from_the_rdb_file_and_from_the_aof_base_made_of_it(tmp_path, catalog, appendonly):
+    server = aof_nodes.start(tmp_path, appendonly="no")
+    server.node.search.install(catalog)
+    server.run("SAVE")
+    for _ in range(2):
+        aof_nodes.close_all_nodes()
+        assert aof_nodes.start(tmp_path, appendonly=appendonly).node.search.catalog == catalog
+
+
+@pytest.mark.parametrize("mode", ["disabled", "swapdb", "flush-before-load"])
+@pytest.mark.parametrize("catalog", [CATALOG, Catalog()])
+def test_full_sync_replaces_the_catalog(tmp_path, mode, catalog):
+    world = World()
+    primary, replica = world.node(7000), world.node(7001)
+    replica.node.config.load("dir", [str(tmp_path)])
+    replica.run("CONFIG", "SET", "repl-diskless-load", mode)
+    primary.node.search.install(catalog)
+    replica.node.search.install(Catalog(99, CATALOG.data))
+    follow(replica, 7000)
+    world.settle()
+    assert replica.node.search.catalog == catalog
+
+
+def test_debug_reload_takes_the_catalog_of_the_file(tmp_path):
+    redis = Harness(settings={"dir": str(tmp_path), "enable-debug-command": "yes"})
+    redis.run("SAVE")
+    redis.node.search.install(CATALOG)
+    redis.run("DEBUG", "RELOAD", "NOSAVE", "NOFLUSH")
+    assert redis.node.search.catalog == CATALOG
+    redis.run("DEBUG", "RELOAD", "NOSAVE")
+    assert redis.node.search.catalog == Catalog()
+    redis.node.search.install(CATALOG)
+    redis.run("DEBUG", "RELOAD")
+    assert redis.node.search.catalog == CATALOG
+
+
+def test_redis_replica_is_not_sent_the_catalog_even_if_it_has_modules():
+    assert required_level([b"FT._SETCATALOG", b"1", b""]) > FeatureLevel.MODULES
+
+
+@pytest.mark.parametrize("value", [b"", b"-1 ", b"1 \xc1"])
+def test_malformed_catalog_is_an_error(value):
+    with pytest.raises(RdbError):
+        read_catalog(AuxField(CATALOG_AUX_FIELD, value))
+
+
+@pytest.mark.parametrize("step", [1, 1000])
+def test_definitions_of_redis_become_arguments_of_ft_create(step):
+    definitions = decode_definitions(read_catalog(read_redis_record(step)).data)
+    assert b" ".join(definitions.indexes[b"a"].arguments) == (
+        b"ON HASH PREFIX 2 p: q: FILTER @n>1 LANGUAGE_FIELD lf SCORE_FIELD sf PAYLOAD_FIELD pf SCORE 0.5 LANGUAGE german "
+        b"STOPWORDS 2 bar foo NOHL MAXTEXTFIELDS SCHEMA t AS tt TEXT WEIGHT 2 NOSTEM SORTABLE UNF "
+        b"n NUMERIC SORTABLE NOINDEX g GEO k TAG CASESENSITIVE SEPARATOR ; WITHSUFFIXTRIE INDEXEMPTY INDEXMISSING "
+        b"v VECTOR FLAT 6 TYPE FLOAT32 DIM 4 DISTANCE_METRIC COSINE "
+        b"h VECTOR HNSW 12 TYPE FLOAT16 DIM 3 DISTANCE_METRIC IP M 7 EF_CONSTRUCTION 33 EF_RUNTIME 11"
+    )
+    assert b" ".join(definitions.indexes[b"b"].arguments) == (
+        b"ON JSON PREFIX 1  SCORE 1 NOFREQS NOFIELDS NOOFFSETS SCHEMA $.x AS x TAG SORTABLE UNF "
+        b"$.v[*] AS v VECTOR FLAT 6 TYPE FLOAT64 DIM 2 DISTANCE_METRIC L2 $.t TEXT WEIGHT 1"
+    )
+    assert definitions.indexes[b"a"].synonyms == {b"auto": (b"g1",), b"car": (b"g1", b"g2"), b"wagon": (b"g2",)}
+    assert definitions.aliases == {b"al": b"a"}
+
+
+def test_unknown_version_of_redis_definitions_is_logged(caplog):
+    assert read_catalog(ModuleAux(99, read_redis_record().parts)) == Catalog()
+    assert "The search index 'c' and the 2 after it were not loaded" in caplog.text
+
+
+def test_damaged_definitions_of_redis_do_not_stop_the_load():
+    parts, loader = read_redis_record().parts, Harness().node.catalog_loader
+    for position in range(len(parts)):
+        for replacement in ([], [0], [-1], [1 << 63], [b""], [float("nan")]):
+            assert loader.read(ModuleAux(23, [*parts[:position], *replacement, *parts[position + 1 :]])) is not None
+
+
+def test_reset_restores_the_kept_catalog():
+    redis = Harness(settings={"enable-rehearse-command": "yes"})
+    redis.node.search.install(CATALOG)
+    redis.run("REHEARSE", "KEEP")
+    redis.run("REHEARSE", "RESET")
+    redis.node.search.install(Catalog(8, b""))
+    assert redis.run("REHEARSE", "CHANGES")[2] == [[b"FT._SETCATALOG", b"8", b""]]
+    redis.run("REHEARSE", "RESET")
+    assert redis.node.search.catalog == CATALOG
