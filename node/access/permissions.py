@@ -108,12 +108,34 @@ class SelectorPermissions:
         keys = self._selector.keys
         return keys is None or bool(keys.get(b"*", 0) & READ)
 
+    def allows_prefix(self, prefix: bytes, access: int) -> bool:
+        """Return whether the selector grants `access` to every key that begins with `prefix`.
+
+        That needs a pattern which ends in a star, and so matches whatever follows a key that it matches.
+        """
+        keys = self._selector.keys
+        return keys is None or any(
+            access & granted == access and _ends_in_star(pattern) and (pattern == b"*" or compile_glob(pattern)(prefix))
+            for pattern, granted in keys.items()
+        )
+
     def allows_channel(self, channel: bytes, *, is_pattern: bool = False) -> bool:
         """Return whether this ACL selector allows the pub/sub `channel`.
 
         With `is_pattern`, `channel` is a PSUBSCRIBE pattern and must equal one of the allowed patterns exactly.
         """
         return allows_channel(self._channels, channel, is_pattern=is_pattern)
+
+
+def _ends_in_star(pattern: bytes) -> bool:
+    """Return whether the glob `pattern` certainly ends in a wildcard, which is neither escaped nor in a character class."""
+    return pattern.endswith(b"*") and not pattern.endswith(b"\\*") and (b"[" not in pattern or _is_class_closed(pattern))
+
+
+def _is_class_closed(pattern: bytes) -> bool:
+    """Return whether the last character class of the glob `pattern` certainly ends."""
+    last_class = pattern[pattern.rindex(b"[") :]
+    return b"]" in last_class and b"\\" not in last_class and b"-]" not in last_class
 
 
 def allows_channel(patterns: dict[bytes, None] | None, channel: bytes, *, is_pattern: bool = False) -> bool:

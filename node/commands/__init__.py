@@ -26,6 +26,7 @@ from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdige
 from hashslot.node.commands.pubsub import commands as pubsub_commands
 from hashslot.node.commands.repeat_checks import add_repeat_checks
 from hashslot.node.commands.scripting import functions, scripts
+from hashslot.node.commands.search import internal as search_internal
 from hashslot.node.commands.search import suggestions
 from hashslot.node.commands.server import (
     acl,
@@ -129,6 +130,7 @@ GROUPS = [
     slot_stats.group,
     trimslots.group,
     scan.group,
+    search_internal.group,
 ]
 add_repeat_checks(GROUPS)
 add_reply_changes(GROUPS)

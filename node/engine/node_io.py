@@ -3,9 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from enum import Enum
 from typing import Any, Protocol
 
 from hashslot.cluster.views import LinkView
+from hashslot.gossip.ids import NodeId
+from hashslot.node.engine.errors import CommandError
+
+
+class PeerFailure(Enum):
+    """Why a request to another node has no reply."""
+
+    NOT_SENT = "the node has not received the request"
+    NO_REPLY = "the node may have run the request"
+
+
+PeerReply = bytes | CommandError | PeerFailure
 
 
 class NodeIO(Protocol):
@@ -46,6 +59,12 @@ class NodeIO(Protocol):
 
     def send_migrate_batch(self, batch: Any) -> None:
         """Send the keys of one MIGRATE command (a `MigrateBatch`) to the target server."""
+
+    def send_to_peer(self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None]) -> Callable[[], None]:
+        """Send a request, whose reply is a string, to the client port of a cluster member. Call `done` later, once.
+
+        Return a function that cancels the request, so that `done` is not called.
+        """
 
     def apply_network_faults(self) -> None:
         """Update all connections after a test has changed the partition, the latency or the lag.

@@ -81,7 +81,7 @@ _IMPLIED_CATEGORIES = (
 """The ACL categories that follow from a command's flags."""
 
 _UNFLAGGED_READS = frozenset(
-    ("function|list", "function|dump", "function|stats", "cluster|countkeysinslot", "cluster|getkeysinslot")
+    ("function|list", "function|dump", "function|stats", "cluster|countkeysinslot", "cluster|getkeysinslot", "ft._gather")
 )
 """The commands that read the data, but have neither keys nor the `readonly` flag."""
 

@@ -173,6 +173,7 @@ class SlotMigrations:
         if self.network is None:
             self.step(job, migration.JobFailure("Unable to connect to target node: this node has no network"))
         else:
+            node.catalog_keeper.announce([target])
             self.network.connect_to_target(job)
         return job
 

@@ -17,16 +17,17 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.views import LinkView
-from hashslot.gossip.ids import RandomSource
+from hashslot.gossip.ids import NodeId, RandomSource
 from hashslot.node.aof.loader import AofLoader
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError, UnexpectedTlsError
 from hashslot.node.engine.gate import LeaseGuard
+from hashslot.node.engine.node_io import PeerReply
 from hashslot.node.memory.clients import evict_clients
 from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
@@ -52,6 +53,9 @@ from hashslot.node.runtime.node import Node
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.process import ProcessIdentity
+
+if TYPE_CHECKING:
+    from hashslot.node.net.peer_pool import PeerPool
 
 log = logging.getLogger("hashslot")
 
@@ -94,6 +98,7 @@ class NodeServer:
             self.bus = ClusterBus(self.node, transports, nodes_conf or Path("nodes.conf"), self.guard)
         self._migrate_pool = MigrateConnectionPool(self.node, transports)
         self._migration_links = MigrationLinks(self.node, transports, self.connections)
+        self._peer_pool: PeerPool | None = None
         self._debug_sessions = DebugSessions(self.node, self.connections)
         self.restart = False
         self.exit_status = 0
@@ -288,6 +293,8 @@ class NodeServer:
             self._link.close()
         self._migrate_pool.close()
         self._migration_links.close()
+        if self._peer_pool is not None:
+            self._peer_pool.close()
         self._debug_sessions.close()
         if self.bus is not None:
             self.bus.close()
@@ -373,6 +380,14 @@ class NodeServer:
     def send_migrate_batch(self, batch: MigrateBatch) -> None:
         """Send the keys of one MIGRATE command to its target."""
         self._migrate_pool.send_batch(batch)
+
+    def send_to_peer(self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None]) -> Callable[[], None]:
+        """Send a request to the client port of a cluster member. Return a function that cancels it."""
+        if self._peer_pool is None:
+            from hashslot.node.net.peer_pool import PeerPool
+
+            self._peer_pool = PeerPool(self.node, self.transports, self._migration_links.build_auth_request)
+        return self._peer_pool.send(node_id, args, done)
 
     def apply_network_faults(self) -> None:
         """Update all connections after a test has changed the partition, the latency or the lag."""

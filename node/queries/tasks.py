@@ -34,11 +34,15 @@ class KeyScope(Struct, frozen=True):
 
 ALL_KEYS = KeyScope()
 
+TASK_MODULES: dict[str, str] = {}
+"""The module of each class of `ShardTask`, by the class's name. Another node can have only these run."""
+
 
 class ShardTask(Protocol[Result_co]):
     """The part of a query that runs where the keys are. It is a `Struct`, so that it can be sent to another node.
 
-    It changes nothing, so it may be repeated. It must not depend on the client, which has been authorized already.
+    It may be repeated, so it must be idempotent. Its class must be listed in `TASK_MODULES`.
+    It must not depend on the client, which has been authorized already.
     """
 
     result_type: ClassVar[Any]

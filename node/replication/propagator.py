@@ -48,6 +48,10 @@ class Propagator:
         """
         if self._forward_write is not None:
             self._forward_write(self._context.slot, args)
+        self.propagate_within_shard(database, args)
+
+    def propagate_within_shard(self, database: Database, args: Args) -> None:
+        """Send the write command `args` to the replicas and the AOF, but not to the target of a slot migration."""
         if self._group is not None:
             self._group.append((database.index, args))
         elif self._replication.is_feeding:

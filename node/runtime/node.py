@@ -56,6 +56,8 @@ from hashslot.node.migration.key_migration import KeyMigrator
 from hashslot.node.migration.setslot_batch import SetslotBatch
 from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.queries.catalog_keeper import CatalogKeeper
+from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.replication.broadcaster import Broadcaster
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
@@ -153,6 +155,7 @@ class Node:
         self.propagator, self.broadcaster = Propagator(replication, context), Broadcaster(cluster, io, replication)
         self.aof = AppendOnlyFile(self)
         self.migrations, self.key_transit = SlotMigrations(self), KeyMigrator(self)
+        self.catalog_keeper, self.shard = CatalogKeeper(self), LocalShard(cluster, databases[0])
         self.setslot_batch = SetslotBatch(cluster, io)
         self.expiry = ActiveExpiry(config, self.debug, flags, context, clock, databases, self.migrations.paused_slots)
 
@@ -314,6 +317,7 @@ class Node:
                 subsystem.on_slots_lost(lambda slot: cluster.slot_owner(slot) is primary)
         self.slot_stats.reset_lost_slots(cluster.slotmap.bits(primary.id))
         self.blocking.on_slots_changed()
+        self.catalog_keeper.on_slots_changed()
         self.maint_notifications.poll()
         self.migrations.check_ownership()
 

@@ -16,7 +16,7 @@ COORDINATORS = {
     *("FaultInjector", "MaintenanceNotifier", "MemoryLimiter", "ShutdownController"),
     *("LoadProgressLogger", "RdbLoader", "RdbSaver", "AofLoader", "AofRewrite", "AppendOnlyFile"),
     *("Replication", "PrimarySide", "ReplicaSide", "DiskLoad", "SynchronousReplication"),
-    *("SlotMigrations", "SlotCleaner", "KeyMigrator"),
+    *("SlotMigrations", "SlotCleaner", "KeyMigrator", "CatalogKeeper"),
     *("ScriptRunner", "ScriptCalls", "BusyScript", "ScriptDebugMode"),
 }
 """The classes below `net/` that get the whole `Node`, because they use many subsystems, or ones created after them."""

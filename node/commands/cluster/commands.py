@@ -364,9 +364,9 @@ def reset(ctx: Context, args: Args) -> Reply:
     mode = args[2].lower() if len(args) == 3 else b"soft"
     if mode not in (b"hard", b"soft"):
         raise CommandError(SYNTAX)
-    return run_cluster_operation(
-        ctx, lambda: cluster.operations.reset(mode == b"hard", has_keys(ctx), ctx.node.io.monotonic_ms())
-    )
+    run_cluster_operation(ctx, lambda: cluster.operations.reset(mode == b"hard", has_keys(ctx), ctx.node.io.monotonic_ms()))
+    ctx.node.catalog_keeper.on_cluster_reset()
+    return OK
 
 
 @subcommand(

@@ -65,6 +65,7 @@ def dbsize(ctx: Context, args: Args) -> Reply:
 def flushall(ctx: Context, args: Args) -> Reply:
     _check_flush_options(args)
     removed = ctx.node.flush_databases(ctx.node.databases)
+    ctx.node.catalog_keeper.on_flush()
     is_saved = ctx.node.rdb_saver.on_flushall()
     return _finish_flush(ctx, args, 0 if is_saved else removed)
 
@@ -91,7 +92,10 @@ def flushall(ctx: Context, args: Args) -> Reply:
 )
 def flushdb(ctx: Context, args: Args) -> Reply:
     _check_flush_options(args)
-    return _finish_flush(ctx, args, ctx.node.flush_databases([ctx.database]))
+    removed = ctx.node.flush_databases([ctx.database])
+    if ctx.database.index == 0:
+        ctx.node.catalog_keeper.on_flush()
+    return _finish_flush(ctx, args, removed)
 
 
 def _check_flush_options(args: Args) -> None:

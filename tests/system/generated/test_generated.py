@@ -24,6 +24,7 @@ _WITHOUT_TEMPLATE = {
     "Operations.migrate_key_by_key": ("MIGRATE", "RESTORE-ASKING"),
     "Operations.import_atomically": ("TRIMSLOTS",),
     "Operations.delete_all_keys": ("FLUSHALL", "FLUSHDB", "CLUSTER FLUSHSLOT"),
+    "searches.create_indexes": ("FT._SETCATALOG 1 x",),
     "Operations.replace_functions": ("FUNCTION LOAD", "FUNCTION DELETE", "FUNCTION FLUSH", "FUNCTION RESTORE"),
 }
 """The write commands that a function generates, by that function."""

@@ -1,0 +1,128 @@
+"""The commands that nodes send to each other for search and for queries over many time series.
+
+They name no keys but reach all of them, so they are administrative commands that also need access to all keys.
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster.catalog import Catalog
+from hashslot.node.access.selectors import READ, WRITE
+from hashslot.node.commands.cluster.commands import require_cluster
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
+from hashslot.node.engine.registry import Args, CommandGroup, Flag
+from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.queries.catalog_keeper import CatalogRequest
+from hashslot.node.queries.runner import run_query
+from hashslot.node.text.numbers import parse_int
+
+group = CommandGroup("cluster")
+
+_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.SKIP_SLOWLOG
+_VERSION_LIMIT = 1 << 62
+
+
+def _require_all_keys(ctx: Context) -> None:
+    """Raise CommandError (NOPERM) unless the client may read and write every key."""
+    if not ctx.node.users.can_access_prefixes(ctx.client, [b""], READ | WRITE):
+        raise CommandError("NOPERM This internal command needs access to all keys")
+
+
+def _check_catalog(catalog: Catalog | None) -> None:
+    """Raise CommandError if `catalog` is malformed."""
+    from hashslot.node.search.definitions import decode_definitions
+
+    if catalog is not None and not 0 <= catalog.version < _VERSION_LIMIT:
+        raise CommandError(NOT_AN_INTEGER)
+    try:
+        decode_definitions(b"" if catalog is None else catalog.data)
+    except ValueError as error:
+        raise CommandError(f"ERR {error}") from None
+
+
+@group.command(
+    "FT._GATHER request",
+    arity=2,
+    flags=_FLAGS | Flag.NO_MULTI,
+    since="0.2.0",
+    is_always_accepted=True,
+    summary="Internal: runs a shard's part of a query over the whole cluster.",
+    complexity="Depends on the query.",
+)
+def gather(ctx: Context, args: Args) -> Reply:
+    """Handle FT._GATHER, whose argument and reply are defined in `node/queries/answering.py`."""
+    from hashslot.node.queries.answering import GatherRequest, serve_request
+    from hashslot.node.queries.peers import decode_request
+
+    require_cluster(ctx)
+    _require_all_keys(ctx)
+    request: GatherRequest = decode_request(args[1], GatherRequest)
+    if request.catalog is not None:
+        _check_catalog(request.catalog)
+    return run_query(ctx, serve_request(ctx.node, request))
+
+
+@group.command(
+    "FT._CATALOG request",
+    arity=2,
+    flags=_FLAGS | Flag.NO_MULTI | Flag.MAY_REPLICATE,
+    since="0.2.0",
+    is_always_accepted=True,
+    summary="Internal: compares or changes the definitions of the search indexes.",
+    complexity="O(N) for N indexes.",
+)
+def catalog(ctx: Context, args: Args) -> Reply:
+    """Handle FT._CATALOG, whose argument and reply are defined in `node/queries/catalog_exchange.py`."""
+    from hashslot.node.queries.catalog_exchange import serve_request
+    from hashslot.node.queries.peers import decode_request
+
+    require_cluster(ctx)
+    _require_all_keys(ctx)
+    request: CatalogRequest = decode_request(args[1], CatalogRequest)
+    _check_catalog(request.catalog)
+    return run_query(ctx, serve_request(ctx.node, request, _refuse_change))
+
+
+def _refuse_change(data: bytes, args: Args) -> bytes:
+    """Raise CommandError, because no command changes the catalog."""
+    raise CommandError(SYNTAX)
+
+
+@group.command(
+    "FT._SETCATALOG version data",
+    arity=3,
+    flags=_FLAGS | Flag.WRITE,
+    since="0.2.0",
+    is_always_accepted=True,
+    summary="Internal: replaces the definitions of all search indexes on a replica, or when the AOF is loaded.",
+    complexity="O(N) for N indexes.",
+)
+def setcatalog(ctx: Context, args: Args) -> Reply:
+    """Handle FT._SETCATALOG: install the catalog on this node alone, whichever version it has."""
+    _require_all_keys(ctx)
+    version = parse_int(args[1])
+    replacement = Catalog(-1 if version is None else version, args[2])
+    _check_catalog(replacement)
+    ctx.node.catalog_keeper.store(replacement)
+    return OK
+
+
+@group.command(
+    "FT._FORWARD protover command [arg [arg ...]]",
+    arity=-3,
+    flags=_FLAGS | Flag.NO_MULTI,
+    since="0.2.0",
+    is_always_accepted=True,
+    summary="Internal: runs FT.CURSOR for a client of another node.",
+    complexity="O(N) for N rows.",
+)
+def forward(ctx: Context, args: Args) -> Reply:
+    """Handle FT._FORWARD: reply with the command's encoded reply. The connection keeps the protocol version."""
+    from hashslot.node.queries.forwarding import serve_request
+
+    require_cluster(ctx)
+    _require_all_keys(ctx)
+    if args[1] not in (b"2", b"3") or args[2].upper() != b"FT.CURSOR":
+        raise CommandError(SYNTAX)
+    ctx.client.set_protocol(int(args[1]))
+    return run_query(ctx, serve_request(ctx, args[2:]))

@@ -1,0 +1,173 @@
+"""A shard's side of a query over the whole cluster: run a task on the slots that this node serves throughout. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Generic
+
+from msgspec import Raw, Struct, msgpack
+
+from hashslot.cluster.catalog import Catalog, Stamp
+from hashslot.cluster.scatter_gather import Role, ShardAnswer, ShardRequest, add_redirects, select_slots
+from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots, slots_to_bits
+from hashslot.cluster.slots import bits_to_ranges
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.queries.peers import decode_request
+from hashslot.node.queries.tasks import ALL_KEYS, TASK_MODULES, KeyScope, ShardTask, Steps, T
+
+if TYPE_CHECKING:
+    from hashslot.node.runtime.node import Node
+
+
+class GatherRequest(Struct, frozen=True, omit_defaults=True):
+    """The argument of FT._GATHER: a `ShardRequest`, the task, and the coordinator's catalog or only its stamp."""
+
+    node: NodeId
+    slots: bytes
+    role: Role
+    peer: NodeId | None
+    keys: frozenset[bytes]
+    task_name: str
+    task: Raw
+    stamp: Stamp
+    catalog: Catalog | None = None
+
+
+class GatherReply(Struct, Generic[T], frozen=True, omit_defaults=True):
+    """The reply to FT._GATHER: a `ShardAnswer`, or the task's `error`.
+
+    `catalog` is the shard's, if that is newer. With `needs_catalog` it is older, and the shard has done nothing.
+    """
+
+    served: bytes = b""
+    result: T | None = None
+    keys: frozenset[bytes] = frozenset()
+    interrupted: bytes = b""
+    migrating: dict[NodeId, bytes] = {}
+    moved: dict[NodeId, bytes] = {}
+    error: bytes = b""
+    catalog: Catalog | None = None
+    needs_catalog: bool = False
+
+
+def pack_slots(bits: int) -> bytes:
+    """Return the bitmask `bits` as bytes, because MessagePack has no large integers."""
+    return bits.to_bytes((bits.bit_length() + 7) // 8, "little")
+
+
+def unpack_slots(packed: bytes) -> int:
+    """Return the bitmask that `pack_slots` has packed."""
+    return int.from_bytes(packed, "little") & ALL_SLOTS
+
+
+def serve_request(node: Node, message: GatherRequest) -> Steps[bytes]:
+    """Return the encoded `GatherReply` to the `message` of another node.
+
+    Raises: CommandError if the request is malformed.
+    """
+    if message.task_name not in TASK_MODULES or (message.role is Role.OWNER) != (message.peer is None):
+        raise CommandError("ERR Invalid internal request: unknown task. Do all nodes run the same version?")
+    task = decode_request(bytes(message.task), getattr(import_module(TASK_MODULES[message.task_name]), message.task_name))
+    if message.catalog is not None:
+        node.catalog_keeper.adopt(message.catalog)
+    if message.stamp > node.search.catalog.stamp:
+        return msgpack.encode(GatherReply(needs_catalog=True))
+    request = ShardRequest(message.node, unpack_slots(message.slots), message.role, message.peer, message.keys)
+    error, answer = b"", ShardAnswer[Any]()
+    try:
+        answer = yield from answer_request(node, request, task)
+    except CommandError as failure:
+        error = failure.text.encode("utf-8", "surrogateescape")
+    catalog = node.search.catalog
+    reply = GatherReply(
+        pack_slots(answer.served),
+        answer.result,
+        answer.keys,
+        pack_slots(answer.interrupted),
+        {target: pack_slots(bits) for target, bits in answer.migrating.items()},
+        {owner: pack_slots(bits) for owner, bits in answer.moved.items()},
+        error,
+        catalog if catalog.stamp > message.stamp else None,
+    )
+    return msgpack.encode(reply)
+
+
+def answer_request(node: Node, request: ShardRequest, task: ShardTask[T]) -> Steps[ShardAnswer[T]]:
+    """Run `task` on the slots of `request` that this node serves, and name the nodes to ask for the others.
+
+    Raises: CommandError from the task.
+    """
+    assert node.cluster is not None
+    answer: ShardAnswer[T] = ShardAnswer()
+    if request.node != node.cluster.myself.id:  # Another node has had this address.
+        return answer
+    if slots := _select_served_slots(node, request):
+        if request.role is not Role.CONFIRM:
+            answer = yield from _run_task(node, request, slots, task)
+        elif request.keys.issuperset(_iterate_live_keys(node, slots)):
+            answer = ShardAnswer(slots)
+    return add_redirects(node.cluster.slotmap, request, answer)
+
+
+def _select_served_slots(node: Node, request: ShardRequest) -> int:
+    """Return the slots of `request` for which this node can answer now.
+
+    During the handover of a slot or a planned failover, its successor may already have accepted writes.
+    """
+    cluster = node.cluster
+    assert cluster is not None
+    is_up = cluster.ok or cluster.settings.allow_reads_when_down
+    if not (is_up and cluster.myself.is_primary) or node.pause.failover_until_ms > 0:
+        return 0
+    slots = select_slots(cluster.slotmap, request)
+    unavailable = slots & slots_to_bits((*node.migrations.paused_slots, *node.databases[0].hidden))
+    return 0 if unavailable and request.role is Role.TARGET else slots ^ unavailable
+
+
+def _run_task(node: Node, request: ShardRequest, slots: int, task: ShardTask[T]) -> Steps[ShardAnswer[T]]:
+    """Run `task` on `slots`. Give up if one of them stops being served, or keys leave one that is migrating."""
+    assert node.cluster is not None
+    slotmap, database = node.cluster.slotmap, node.databases[0]
+    is_open = request.role is not Role.OWNER
+    keys = frozenset(_iterate_live_keys(node, slots)) if is_open else frozenset()
+    is_whole = not is_open and node.shard.holds_only(slots)
+    scope = ALL_KEYS if is_whole else KeyScope(_build_slot_table(slots), request.keys)
+    version, data, has_paused = slotmap.version, database.data, False
+    with closing(task.run(node, scope)) as steps:
+        while True:
+            try:
+                awaited = next(steps)
+            except StopIteration as end:
+                result = end.value
+                break
+            yield awaited
+            has_paused = True
+            is_disturbed = slotmap.version != version or node.migrations.paused_slots or node.pause.failover_until_ms
+            if is_disturbed and slots & ~_select_served_slots(node, request):
+                return ShardAnswer(interrupted=slots)
+            if database.data is not data or (is_whole and node.shard.is_receiving_keys):
+                return ShardAnswer(interrupted=slots)
+            version = slotmap.version
+    if is_open and has_paused and not keys.issubset(_iterate_live_keys(node, slots)):
+        return ShardAnswer(interrupted=slots)
+    return ShardAnswer(slots, result, keys if request.role is Role.SOURCE else frozenset())
+
+
+def _iterate_live_keys(node: Node, slots: int) -> Iterator[bytes]:
+    """Yield this node's keys in `slots`. An expired key is left out, because a client may create it again on the target."""
+    database, until_ms = node.databases[0], node.context.expired_until_ms
+    for slot in bits_to_slots(slots):
+        keys = database.get_visible_keys(slot)
+        yield from (key for key in keys if not database.is_expired(key, until_ms)) if database.expires else keys
+
+
+def _build_slot_table(slots: int) -> bytes:
+    """Return the bitmask `slots` as one byte per slot."""
+    table = bytearray(SLOT_COUNT)
+    for first, last in bits_to_ranges(slots):
+        table[first : last + 1] = b"\x01" * (last + 1 - first)
+    return bytes(table)

@@ -1,0 +1,171 @@
+"""The requests with which the nodes of a cluster compare and change their catalogs (`cluster/catalog.py`). No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from msgspec import Struct, msgpack
+
+from hashslot.cluster.catalog import Catalog, CatalogRound
+from hashslot.cluster.routing import UNBOUND
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.node_io import PeerFailure
+from hashslot.node.queries.catalog_keeper import CatalogRequest
+from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, pause
+from hashslot.node.queries.tasks import Steps
+
+if TYPE_CHECKING:
+    from hashslot.gossip.ids import NodeId
+    from hashslot.node.runtime.node import Node
+
+Editor = Callable[[bytes, list[bytes]], bytes]
+"""Returns a catalog's data after a command such as FT.CREATE, or raises CommandError."""
+
+UNKNOWN_OUTCOME = "UNCOMMITTED Not every shard has confirmed the change of the index. It may or may not take effect"
+_NOT_NOW = "TRYAGAIN This node is not a primary that accepts writes"
+
+
+class CatalogReply(Struct, frozen=True, omit_defaults=True):
+    """The reply to FT._CATALOG. `catalog` is the receiver's, if that is newer. `error` ends an offer or a change."""
+
+    catalog: Catalog | None = None
+    error: bytes = b""
+
+
+def serve_request(node: Node, request: CatalogRequest, edit: Editor) -> Steps[bytes]:
+    """Return the encoded `CatalogReply` to another node's `request`.
+
+    Raises: CommandError (TRYAGAIN) if the sender should repeat it, perhaps to another node. Nothing has changed then.
+    """
+    assert node.cluster is not None
+    error, keeper = "", node.catalog_keeper
+    if not node.cluster.myself.is_primary or (request.catalog is not None and not keeper.can_write):
+        raise CommandError(_NOT_NOW)
+    if request.change:
+        try:
+            has_run = yield from _make_change(node, request.change, edit)
+        except CommandError as failure:
+            has_run, error = True, failure.text
+        if not has_run:
+            raise CommandError(_NOT_NOW)
+    elif request.catalog is not None:
+        if request.is_offer and not node.search.catalog.accepts_offer(request.catalog):
+            error = "another node has changed the indexes at the same time"
+        else:
+            keeper.adopt(request.catalog)
+    own = node.search.catalog
+    return msgpack.encode(CatalogReply(own if own.stamp > request.stamp else None, error.encode("utf-8", "surrogateescape")))
+
+
+def refresh_catalog(node: Node, *, asks_all: bool) -> Steps[None]:
+    """Bring this cluster node's catalog up to date, unless it is known to be. With `asks_all`, compare it in any case.
+
+    Raises: CommandError if a shard is unavailable.
+    """
+    cluster, keeper = node.cluster, node.catalog_keeper
+    assert cluster is not None
+    if keeper.is_current and cluster.myself.is_voter and not asks_all:
+        return
+    newest = yield from _ask_voters(node, CatalogRequest(node.search.catalog.stamp))
+    began_ms = node.io.monotonic_ms()
+    while not keeper.adopt(newest):
+        check_patience(cluster, node.io.monotonic_ms() - began_ms)
+        if cluster.myself.primary is not None:  # A replica takes the catalog only from its primary's stream.
+            keeper.announce([cluster.myself.primary.id], newest)
+        yield from pause(node.io, 5)
+    keeper.on_compared()
+
+
+def submit_change(node: Node, args: list[bytes], edit: Editor) -> Steps[None]:
+    """Have the owner of slot 0 apply the command `args` to the catalog of the whole cluster.
+
+    Raises: CommandError if the command is invalid, a shard is unavailable, or the outcome is unknown.
+    """
+    cluster, began_ms = node.cluster, node.io.monotonic_ms()
+    assert cluster is not None
+    while True:
+        check_patience(cluster, node.io.monotonic_ms() - began_ms, writes=True)
+        if (owner := cluster.slot_owner(0)) is None:
+            raise CommandError(UNBOUND.text)
+        if (yield from _make_change(node, args, edit) if owner is cluster.myself else _forward_change(node, owner.id, args)):
+            return
+        yield from pause(node.io)
+
+
+def _forward_change(node: Node, owner: NodeId, args: list[bytes]) -> Steps[bool]:
+    """Send the command `args` to `owner`. Return False if it has certainly not run, and may be repeated."""
+    assert node.cluster is not None
+    yield from pause(node.io, 0)  # In a transaction, this fails before anything is sent.
+    request = CatalogRequest(node.search.catalog.stamp, change=args)
+    with PeerCalls[None](node.io, node.cluster) as calls:
+        reply = yield from calls.call(None, owner, [b"FT._CATALOG", msgpack.encode(request)])
+    if reply is PeerFailure.NO_REPLY or (isinstance(reply, CommandError) and reply.code in ("UNCOMMITTED", "UNBLOCKED")):
+        raise CommandError(UNKNOWN_OUTCOME)
+    answer: CatalogReply | None = decode_reply(owner, reply, CatalogReply)
+    if answer is not None and answer.error:
+        raise CommandError(answer.error.decode("utf-8", "surrogateescape"))
+    return answer is not None
+
+
+def _make_change(node: Node, args: list[bytes], edit: Editor) -> Steps[bool]:
+    """Apply the command `args` as the owner of slot 0. Return False, without any change, if this node cannot do so now."""
+    cluster, keeper = node.cluster, node.catalog_keeper
+    assert cluster is not None
+    while keeper.is_changing:
+        yield from pause(node.io, 5)
+    keeper.set_changing(True)
+    try:
+        newest = yield from _ask_voters(node, CatalogRequest(node.search.catalog.stamp))
+        if not (cluster.ok and cluster.slot_owner(0) is cluster.myself and keeper.can_write):
+            return False
+        keeper.adopt(newest)
+        keeper.on_compared()
+        current = node.search.catalog
+        yield from _offer(node, current.build_next(edit(current.data, args)))
+        return True
+    finally:
+        keeper.set_changing(False)
+
+
+def _offer(node: Node, catalog: Catalog) -> Steps[None]:
+    """Store `catalog` here and on all other voters. The connection holds the reply until this shard has confirmed it."""
+    assert node.cluster is not None
+    node.catalog_keeper.store(catalog)
+    is_complete = False
+    try:
+        yield from _ask_voters(node, CatalogRequest(catalog.stamp, catalog, is_offer=True))
+        is_complete = True
+    except CommandError as error:
+        raise CommandError(f"{UNKNOWN_OUTCOME}: {error.text}") from None
+    finally:
+        if not is_complete:  # Also if the client has gone.
+            node.catalog_keeper.announce(node.cluster.slotmap.owners())
+
+
+def _ask_voters(node: Node, request: CatalogRequest) -> Steps[Catalog]:
+    """Send `request` to all other primaries with slots, and return the newest catalog that this node has then seen.
+
+    Raises: CommandError if one of them refuses, or does not answer in time.
+    """
+    cluster, read_clock_ms = node.cluster, node.io.monotonic_ms
+    assert cluster is not None
+    newest, current_round, began_ms = node.search.catalog, CatalogRound(), read_clock_ms()
+    args = [b"FT._CATALOG", msgpack.encode(request)]
+    with PeerCalls["NodeId"](node.io, cluster) as calls:
+        while current_round.list_missing(voters := [each for each in cluster.slotmap.owners() if each != cluster.myself.id]):
+            check_patience(cluster, read_clock_ms() - began_ms, writes=request.is_offer)
+            for node_id in current_round.choose_receivers(voters, read_clock_ms()):
+                calls.send(node_id, node_id, args)
+            yield from calls.wait()
+            for _, node_id, reply in calls.take_replies():
+                answer: CatalogReply | None = decode_reply(node_id, reply, CatalogReply)
+                if answer is None:
+                    current_round.on_failure(node_id, read_clock_ms())
+                    continue
+                if answer.error:
+                    raise CommandError(answer.error.decode("utf-8", "surrogateescape"))
+                current_round.on_answer(node_id)
+                if answer.catalog is not None and answer.catalog.is_newer_than(newest):
+                    newest = answer.catalog
+    return newest

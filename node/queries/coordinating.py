@@ -1,0 +1,109 @@
+"""The coordinator's side of a query over the whole cluster. `cluster/scatter_gather.py` decides whom to ask. No I/O."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from msgspec import Raw, msgpack
+
+from hashslot.cluster.routing import UNBOUND
+from hashslot.cluster.scatter_gather import Gathering, ShardAnswer, ShardRequest
+from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.queries.answering import GatherReply, GatherRequest, answer_request, pack_slots, unpack_slots
+from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, is_reachable, pause, wait_until_revealable
+from hashslot.node.queries.tasks import TASK_MODULES, ShardTask, Steps, T
+
+if TYPE_CHECKING:
+    from hashslot.cluster.machine import ClusterMachine
+    from hashslot.gossip.ids import NodeId
+    from hashslot.node.engine.node_io import PeerReply
+    from hashslot.node.runtime.node import Node
+
+
+def gather_from_shards(node: Node, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:
+    """Implement `gather` on a cluster node of any role."""
+    cluster, read_clock_ms = node.cluster, node.io.monotonic_ms
+    assert cluster is not None and type(task).__name__ in TASK_MODULES, "list the task's class in TASK_MODULES"
+    slots = ALL_SLOTS if only_slot is None else 1 << only_slot
+    gathering: Gathering[T] = Gathering(slots, read_clock_ms())
+    requests: list[ShardRequest] = []
+    outdated: set[NodeId] = set()
+    with PeerCalls[ShardRequest](node.io, cluster) as calls:
+        while gathering.missing:
+            check_patience(cluster, read_clock_ms() - gathering.progress_ms if gathering.is_retrying else 0)
+            if gathering.is_retrying:
+                requests += gathering.assign_slots(_find_owners(cluster, gathering.missing), read_clock_ms())
+            own = [request for request in requests if request.node == cluster.myself.id]
+            for request in requests:
+                if request not in own:
+                    calls.send(request, request.node, _encode_request(node, request, task, request.node in outdated))
+            if own and len(own) < len(requests):
+                yield from pause(node.io, 0)  # The requests leave first, so that the shards work in parallel.
+            requests = []
+            for request in own:
+                answer = yield from answer_request(node, request, task)
+                # A result that covers everything goes straight into the reply, which the client's connection holds.
+                if answer.served not in (0, slots) and not (yield from wait_until_revealable(node)):
+                    answer = ShardAnswer()
+                requests += gathering.on_answer(request, answer, read_clock_ms())
+            if gathering.missing and not requests:
+                yield from calls.wait()
+            for request, _, reply in calls.take_replies():
+                answer = _read_reply(node, request, task, reply, outdated)
+                requests += gathering.on_answer(request, answer, read_clock_ms())
+    return gathering.results
+
+
+def _find_owners(cluster: ClusterMachine, slots: int) -> dict[NodeId, int]:
+    """Return the slots of each primary that has not failed.
+
+    Raises: CommandError (CLUSTERDOWN) if one of `slots` has no owner.
+    """
+    owners = {node_id: cluster.slotmap.bits(node_id) for node_id in cluster.slotmap.owners()}
+    if slots & ~sum(owners.values()):
+        raise CommandError(UNBOUND.text)
+    return {node_id: bits for node_id, bits in owners.items() if is_reachable(cluster, node_id)}
+
+
+def _encode_request(node: Node, request: ShardRequest, task: ShardTask[Any], includes_catalog: bool) -> list[bytes]:
+    """Return the command that has another node run `task`."""
+    catalog = node.search.catalog
+    message = GatherRequest(
+        request.node,
+        pack_slots(request.slots),
+        request.role,
+        request.peer,
+        request.keys,
+        type(task).__name__,
+        Raw(msgpack.encode(task)),
+        catalog.stamp,
+        catalog if includes_catalog else None,
+    )
+    return [b"FT._GATHER", msgpack.encode(message)]
+
+
+def _read_reply(
+    node: Node, request: ShardRequest, task: ShardTask[T], reply: PeerReply, outdated: set[NodeId]
+) -> ShardAnswer[T]:
+    """Return the answer in another node's `reply`. Adopt its catalog, or add it to `outdated` if it needs this node's.
+
+    Raises: CommandError if the task has failed there, or the node refuses the request for good.
+    """
+    message: GatherReply[T] | None = decode_reply(request.node, reply, GatherReply[task.result_type])  # type: ignore[name-defined]
+    if message is None:
+        return ShardAnswer()
+    if message.needs_catalog:
+        outdated.add(request.node)
+    if message.catalog is not None:
+        node.catalog_keeper.adopt(message.catalog)
+    if message.error:
+        raise CommandError(message.error.decode("utf-8", "surrogateescape"))
+    return ShardAnswer(
+        unpack_slots(message.served),
+        message.result,
+        message.keys,
+        unpack_slots(message.interrupted),
+        {target: unpack_slots(packed) for target, packed in message.migrating.items()},
+        {owner: unpack_slots(packed) for owner, packed in message.moved.items()},
+    )
