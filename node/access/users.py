@@ -359,6 +359,12 @@ class Users:
         selectors = self.get_permissions(self.by_name[client.user])
         return all(any(selector.allows_prefix(prefix, access) for selector in selectors) for prefix in prefixes)
 
+    def find_selectors(self, client: Client, args: Args) -> list[SelectorPermissions]:
+        """Return the ACL selectors of the client's user that allow the request `args`, to check keys that it finds later."""
+        command, scope = self._node.commands.resolve(args), self._get_database_scope(client)
+        selectors = self.get_permissions(self.by_name[client.user])
+        return [selector for selector in selectors if selector.find_denial(command, args, scope) is None]
+
     def recheck_queued(self, client: Client, command: Command, args: Args) -> CommandError | None:
         """Check a queued request again at EXEC.
 

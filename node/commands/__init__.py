@@ -58,6 +58,8 @@ from hashslot.node.commands.streams import info as stream_info
 from hashslot.node.commands.streams import reading as stream_reading
 from hashslot.node.commands.strings import commands as string_commands
 from hashslot.node.commands.strings import conditional, counters, increx, substrings
+from hashslot.node.commands.time_series import commands as time_series_commands
+from hashslot.node.commands.time_series import queries as time_series_queries
 from hashslot.node.commands.transactions import commands as transaction_commands
 from hashslot.node.commands.vector_sets import commands as vector_set_commands
 from hashslot.node.engine.emulation import add_reply_changes
@@ -96,6 +98,8 @@ GROUPS = [
     vector_set_commands.group,
     tdigest.group,
     suggestions.group,
+    time_series_commands.group,
+    time_series_queries.group,
     array_commands.group,
     array_ranges.group,
     stream_commands.group,

@@ -9,6 +9,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Database, Value
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, EncodingLimits, SaveOptions
 from hashslot.node.types.hash import Hash
+from hashslot.node.types.time_series import TimeSeries
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -35,6 +36,8 @@ def build_save_options(node: Node) -> SaveOptions:
 
 def store_value(ctx: Context, key: bytes, value: Value, expiry_ms: int | None) -> None:
     """Store `value` at `key` in the context's current database and slot, with an optional absolute expiry time."""
+    if type(value) is TimeSeries:
+        value.adopt_key(key)
     ctx.set(key, value)
     if expiry_ms is not None:
         ctx.set_expiry(key, expiry_ms)

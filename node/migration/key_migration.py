@@ -312,6 +312,10 @@ class KeyMigrator:
         self.node.io.send_migrate_batch(batch)
         return batch.deferred
 
+    def is_in_transit(self, key: bytes) -> bool:
+        """Return whether a MIGRATE is still sending `key`, which therefore must not change."""
+        return key in self._keys_in_transit
+
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
         """Return whether the request of `client` must wait because it may modify a key that a MIGRATE is still sending.
 

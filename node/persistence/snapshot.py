@@ -32,6 +32,7 @@ from hashslot.node.types.stream import Stream
 from hashslot.node.types.string import STRING_TYPES
 from hashslot.node.types.string_snapshot import LONG_STRING_BYTES
 from hashslot.node.types.suggestions import Suggestions
+from hashslot.node.types.time_series import TimeSeries
 from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet
 
@@ -51,8 +52,8 @@ _COLLECTION_COST = 16
 def _is_large(value: Value) -> bool:
     """Return whether `value` is too large to encode in one call without stalling clients.
 
-    That means a long string or filter, a collection or JSON document with about 4096 elements or more, or a vector set
-    with more than 16 elements.
+    That means a long string or filter, a collection, time series or JSON document with about 4096 elements or more, or a
+    vector set with more than 16 elements.
     """
     kind = type(value)
     if kind is Json:
@@ -61,6 +62,8 @@ def _is_large(value: Value) -> bool:
         return len(value) > LONG_STRING_BYTES
     if kind is Bloom or kind is Cuckoo:
         return value.memory > LONG_STRING_BYTES and not value.legacy
+    if kind is TimeSeries:
+        return bool(value.count >= _LARGE_ELEMENTS)
     if kind is VectorSet:
         return len(value) > _LARGE_VECTORS
     return kind in (Hash, List, Set, ZSet, Stream, Suggestions, Array) and len(value) >= _LARGE_ELEMENTS

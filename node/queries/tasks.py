@@ -34,7 +34,9 @@ class KeyScope(Struct, frozen=True):
 
 ALL_KEYS = KeyScope()
 
-TASK_MODULES: dict[str, str] = {}
+TASK_MODULES: dict[str, str] = {
+    "FindSeries": "hashslot.node.commands.time_series.queries",
+}
 """The module of each class of `ShardTask`, by the class's name. Another node can have only these run."""
 
 

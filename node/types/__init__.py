@@ -23,6 +23,7 @@ from hashslot.node.types.set import Set, SetLimits
 from hashslot.node.types.stream import Stream, StreamLimits
 from hashslot.node.types.suggestions import Suggestions
 from hashslot.node.types.tdigest import TDigest
+from hashslot.node.types.time_series import TimeSeries
 from hashslot.node.types.top_k import TopK
 from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet, ZSetLimits
@@ -52,6 +53,7 @@ BLOOM = ValueType("MBbloom--", lambda value, limits: "raw", Bloom.copy, lambda v
 COUNT_MIN = ValueType("CMSk-TYPE", lambda value, limits: "raw", CountMin.copy, lambda value: 1)
 CUCKOO = ValueType("MBbloomCF", lambda value, limits: "raw", Cuckoo.copy, lambda value: 1)
 T_DIGEST = ValueType("TDIS-TYPE", lambda value, limits: "raw", TDigest.copy, lambda value: 1)
+TIME_SERIES = ValueType("TSDB-TYPE", lambda value, limits: "raw", TimeSeries.copy, lambda value: len(value.chunks) + 1)
 TOP_K = ValueType("TopK-TYPE", lambda value, limits: "raw", TopK.copy, lambda value: len(value.top) + 1)
 VECTOR_SET = ValueType("vectorset", lambda value, limits: "raw", VectorSet.copy, len)
 JSON = ValueType("ReJSON-RL", Json.encoding, Json.copy, Json.count_values)
@@ -76,6 +78,7 @@ VALUE_TYPES: dict[type, ValueType] = {
     Stream: STREAM,
     Suggestions: SUGGESTIONS,
     TDigest: T_DIGEST,
+    TimeSeries: TIME_SERIES,
     TopK: TOP_K,
     VectorSet: VECTOR_SET,
     ZSet: ZSET,

@@ -46,6 +46,12 @@ def _make_vector(seed: int) -> str:
     return "VALUES 16 " + " ".join(str((seed * 31 + n * n * (seed + 7)) % 101 - 50) for n in range(16))
 
 
+def _fill_series(key: str, count: int) -> list[str]:
+    """Return the requests for a time series with a sample per second. Eight series share each value of the label `rack`."""
+    samples = " ".join(f"{key} {n}000 {20 + n * n % 97 / 4}" for n in range(1, count + 1))
+    return [f"TS.CREATE {key} LABELS rack {int(key.rpartition(':')[2]) % 8} unit C", f"TS.MADD {samples}"]
+
+
 def _fill_stream(key: str) -> list[str]:
     return [*[f"XADD {key} {n + 1}-1 user u{n} action click" for n in range(20)], f"XGROUP CREATE {key} g 0"]
 
@@ -76,6 +82,8 @@ FIXTURES: dict[str, Callable[[str], list[str]]] = {
     "cuckoo": lambda key: [f"CF.RESERVE {key} 1000", f"CF.INSERT {key} ITEMS {_repeat('v#', 20)}"],
     "sketch": lambda key: [f"CMS.INITBYDIM {key} 500 5", f"CMS.INCRBY {key} {_repeat('v# 3', 10)}"],
     "words": lambda key: [f"FT.SUGADD {key} v{n} {n + 1}" for n in range(20)],
+    "series": lambda key: _fill_series(key, 100),
+    "history": lambda key: _fill_series(key, 5000),
     "topk": lambda key: [f"TOPK.RESERVE {key} 10 100 5 0.9", f"TOPK.INCRBY {key} {_repeat('v# 1#', 10)}"],
     "digest": lambda key: [f"TDIGEST.CREATE {key}", f"TDIGEST.ADD {key} {_repeat('#.5', 200)}"],
     "vectors": lambda key: [f"VADD {key} {_make_vector(n)} e{n} SETATTR " + f'{{"n":{n}}}' for n in range(20)],
@@ -437,6 +445,24 @@ TOPK.QUERY topk:<k> v<n> v1
 TOPK.COUNT topk:<k> v<n> v1
 TOPK.LIST topk:<k> WITHCOUNT
 TOPK.INFO topk:<k>
+TS.CREATE out:<i> RETENTION 60000 LABELS unit C
+TS.ALTER series:<k> RETENTION 1<i>000000
+TS.ADD series:<k> 1<n>000000 2<n>.5
+TS.MADD series:<k> 1<i>000000 2<n>.5 series:<j> 1<i>000001 7
+TS.INCRBY series:<k> 1 TIMESTAMP 1<n>000000
+TS.DECRBY series:<k> 1 TIMESTAMP 1<n>000000
+TS.DEL series:<k> 1<n>000 1<n>500
+TS.CREATERULE series:<k> series:<j> AGGREGATION avg 60000 | TS.DELETERULE series:<k> series:<j>
+TS.GET series:<k>
+TS.RANGE series:<k> 50000 70000
+*320 TS.RANGE history:<k> - + AGGREGATION max 60000
+TS.REVRANGE series:<k> - + COUNT 10
+~TS.INFO series:<k>
+TS.QUERYINDEX rack=1 # series:<k>
+TS.MGET FILTER rack=1 # series:<k>
+*320 TS.MRANGE - + AGGREGATION max 10000 FILTER rack=1 # series:<k>
+*320 TS.MREVRANGE - + COUNT 10 FILTER rack=1 GROUPBY unit REDUCE max # series:<k>
+TIMESERIES.REFRESHCLUSTER
 """
 
 _CONNECTION = f"""

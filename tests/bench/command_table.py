@@ -160,7 +160,7 @@ def build_tables(results: Comparison) -> list[ResultTable]:
     if core := [ratio for text, ratio in ratios.items() if text not in MODULE_ROWS]:
         summary.rows.append(_build_summary_row("all but the next", core, MEAN_TARGET, WORST_TARGET))
     if modules := [ratio for text, ratio in ratios.items() if text in MODULE_ROWS]:
-        summary.rows.append(_build_summary_row("JSON, BF, CF, CMS and TOPK", modules, MODULE_TARGET, MODULE_TARGET))
+        summary.rows.append(_build_summary_row("JSON, BF, CF, CMS, TOPK and TS", modules, MODULE_TARGET, MODULE_TARGET))
     if alone := [text.split()[0] for text in results.samples if text not in ratios]:
         summary.note = f"No other server ran these: {', '.join(dict.fromkeys(alone))}."
     slowest = ResultTable("The slowest rows", ["", f"µs: best other / {OURS}", "ratio"])

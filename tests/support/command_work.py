@@ -33,6 +33,7 @@ def setup_requests(size: int) -> Iterator[list[bytes]]:
     yield [b"CMS.INITBYDIM", b"cms", b"%d" % size, b"5"]
     yield [b"TOPK.RESERVE", b"topk", b"50", b"%d" % size, b"5", b"0.9"]
     yield [b"TDIGEST.CREATE", b"tdigest"]
+    yield [b"TS.CREATE", b"ts", b"CHUNK_SIZE", b"48", b"LABELS", b"a", b"b"]
     yield [b"JSON.SET", b"json", b"$", b'[0,1,2,{"a":1},"text",5%b]' % (b",7" * size)]
     for number in numbers[:20]:  # Adding more to the graph one by one would take too long.
         yield [b"VADD", b"vectors", b"VALUES", b"2", number, b"50", b"m" + number]
@@ -42,6 +43,7 @@ def setup_requests(size: int) -> Iterator[list[bytes]]:
         yield from ([b"SET", b"key:" + number, b"value", b"EX", b"9999"] for number in some)
         yield [b"RPUSH", b"list", *names]
         yield [b"ARINSERT", b"array", *names]
+        yield [b"TS.MADD", *(word for number in some for word in (b"ts", number, number))]
         for name in b"set", b"others":
             yield [b"SADD", name, *names]
         yield [b"ZADD", b"sorted-set", *(word for pair in zip(some, names, strict=True) for word in pair)]

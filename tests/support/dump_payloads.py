@@ -23,6 +23,8 @@ _MODULES = [
     ("CF.RESERVE", "c1", "100"), ("CF.ADD", "c1", "a"), ("CMS.INITBYDIM", "m1", "20", "4"),
     ("CMS.INCRBY", "m1", "a", "5", "b", "7"), ("TOPK.RESERVE", "t1", "3", "8", "4", "0.9"),
     ("TOPK.ADD", "t1", "a", "b", "a", "c"), ("TDIGEST.CREATE", "d1"), ("TDIGEST.ADD", "d1", "1", "2.5", "9"),
+    ("TS.CREATE", "y1", "CHUNK_SIZE", "48", "LABELS", "a", "b"), ("TS.CREATE", "y2", "CHUNK_SIZE", "48", "UNCOMPRESSED"),
+    ("TS.CREATERULE", "y1", "y2", "AGGREGATION", "twa", "5"), ("TS.MADD", "y1", "1", "1.5", "y1", "9", "2", "y1", "30", "7"),
     ("FT.SUGADD", "w1", "ab", "1", "PAYLOAD", "p"), ("FT.SUGADD", "w1", "Ac", "2.5"),
 ]  # fmt: skip
 

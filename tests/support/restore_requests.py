@@ -50,6 +50,10 @@ USES: dict[str, list[list[object]]] = {
         ["VLINKS", "k", "a", "WITHSCORES"], ["VREM", "k", "a"], ["VREM", "k", "b"], ["VRANDMEMBER", "k", -3],
         ["VEMB", "k", "c"],
     ],
+    "TSDB-TYPE": [
+        ["TS.INFO", "k", "DEBUG"], ["TS.ADD", "k", 99, 1], ["TS.RANGE", "k", "-", "+", "AGGREGATION", "twa", 9],
+        ["TS.ADD", "k", 2, 1], ["TS.DEL", "k", 5, 20], ["TS.GET", "k", "LATEST"],
+    ],
     "TDIS-TYPE": [["TDIGEST.ADD", "k", 1], ["TDIGEST.QUANTILE", "k", 0.5], ["TDIGEST.INFO", "k"]],
 }  # fmt: skip
 _AFTER: list[list[object]] = [

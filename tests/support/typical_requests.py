@@ -141,6 +141,21 @@ _EXPLICIT_REQUESTS = """
     FT.SUGGET words ne
     FT.SUGLEN words
     FT.SUGDEL words new
+    TS.CREATE ts.new
+    TS.ALTER ts RETENTION 0
+    TS.CREATERULE ts ts.new AGGREGATION avg 10
+    TS.ADD ts 100000000 7
+    TS.MADD ts 100000001 7
+    TS.INCRBY ts 1 TIMESTAMP 100000002
+    TS.DECRBY ts 1 TIMESTAMP 100000003
+    TS.DEL ts 7 9
+    TS.DELETERULE ts ts.new
+    TS.RANGE ts 0 9
+    TS.REVRANGE ts 0 9
+    TS.QUERYINDEX a=b
+    TS.MGET FILTER a=b
+    TS.MRANGE 0 9 FILTER a=b
+    TS.MREVRANGE 0 9 FILTER a=b
     TOPK.RESERVE topk.new 5
     TDIGEST.CREATE tdigest.new
     TDIGEST.RESET tdigest.new

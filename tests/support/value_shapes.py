@@ -62,6 +62,7 @@ SHAPES = {
     "suggestions": _shape("trietype0", *[f"FT.SUGADD K {n}{_TEXT} 1 PAYLOAD {_TEXT * 20}" for n in range(4)]),
     "top-k": _shape("TopK-TYPE", "TOPK.RESERVE K 10 500 4 0.9", "TOPK.ADD K a b c"),
     "t-digest": _shape("TDIS-TYPE", "TDIGEST.CREATE K", "TDIGEST.ADD K " + _repeat("{}.5", 400)),
+    "time series": _shape("TSDB-TYPE", "TS.CREATE K CHUNK_SIZE 512", *[f"TS.ADD K {n * n} {n / 7}" for n in range(400)]),
     "vector set": _shape(
         "vectorset", *[f"VADD K FP32 {chr(65 + n) * 2048}{'ABCD' * 512} element{n} NOQUANT" for n in range(3)]
     ),

@@ -12,6 +12,7 @@ from msgspec import Struct
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.arguments import parse_scan_count, parse_scan_cursor, parse_scan_pattern
 from hashslot.node.commands.common import store_value
+from hashslot.node.commands.time_series.rules import check_rule_keys, rename_series
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import KEY_METADATA, Args, CommandGroup, Flag, KeySpec
@@ -19,6 +20,7 @@ from hashslot.node.engine.resp import OK, BulkStrings, Reply
 from hashslot.node.text.glob import Matcher
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types import get_type_name
+from hashslot.node.types.time_series import TimeSeries
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -293,6 +295,9 @@ def _rename_key(ctx: Context, source: bytes, target: bytes, replace: bool) -> bo
         raise CommandError(errors.NO_SUCH_KEY)
     if source == target or (not replace and ctx.peek(target) is not None):
         return False
+    if type(value) is TimeSeries:
+        check_rule_keys(ctx, value, has_source=True)
+        rename_series(ctx, value, target)
     expiry_ms = ctx.get_expiry_ms(source)
     ctx.take(source)
     overwritten = ctx.peek(target)

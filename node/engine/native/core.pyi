@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from array import array
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from typing import Any, Literal
 
@@ -26,6 +27,29 @@ def register_packed_type(
 
 def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
     """Add `elements` to the HyperLogLog in `buffer`, like `add_all` in node/types/hyperloglog.py."""
+
+def append_sample(chunk: bytearray, timestamp: int, value: float, bits_max: int, count_max: int) -> bool:
+    """Append a sample to `chunk` if it fits, as in node/types/sample_chunks.py."""
+
+def encode_chunk(timestamps: array[int], values: array[float], start: int, bits_max: int, count_max: int) -> bytes:
+    """Return a chunk of the samples from `start` on that fit, as in node/types/sample_chunks.py."""
+
+def decode_chunk(chunk: bytes | bytearray) -> tuple[array[int], array[float]]:
+    """Return the samples of `chunk`, as in node/types/sample_chunks.py."""
+
+def fold_samples(
+    samples: tuple[array[int], array[float]],
+    aggregator: int,
+    duration: int,
+    alignment: int,
+    start: int,
+    totals: array[float],
+    closed: tuple[array[int], array[float]],
+) -> int:
+    """Add `samples` to their buckets, as in node/types/sample_buckets.py."""
+
+def format_samples(timestamps: array[int], values: array[float], resp: int) -> bytes | None:
+    """Return samples as the pairs of a reply, as in node/commands/time_series/ranges.py, or None if Python must."""
 
 def murmur64(text: bytes, seed: int) -> int:
     """Return the 64-bit MurmurHash2 of `text`, as in node/types/murmur.py."""

@@ -17,6 +17,7 @@ from hashslot.node.persistence.encodings import (
     strings,
     suggestions,
     tdigest,
+    time_series,
     top_k,
     vectors,
     zsets,
@@ -26,15 +27,8 @@ from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, is_legacy_
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, SaveOptions
 from hashslot.node.persistence.primitives import encode_length
 
-_MODULES = (
-    *bloom.MODULES,
-    *cuckoo.MODULES,
-    *count_min.MODULES,
-    *top_k.MODULES,
-    *tdigest.MODULES,
-    *vectors.MODULES,
-    *suggestions.MODULES,
-)
+_SOURCES = (bloom, cuckoo, count_min, top_k, tdigest, vectors, suggestions, time_series)
+_MODULES = tuple(module for source in _SOURCES for module in source.MODULES)
 
 MODULE_CLASSES = frozenset((*json.ENCODING.classes, *(module.value_class for module in _MODULES), *arrays.ENCODING.classes))
 """Classes of values that Redis and Valkey can read only with a module, or only in the newest versions."""

@@ -29,6 +29,8 @@ CMS.INITBYDIM {m} 9 3|CMS.INCRBY {m} {member} {small}|CMS.MERGE {m} 2 {m} {m}|TO
 TOPK.ADD {o} {members}|TOPK.INCRBY {o} {member} 7|TDIGEST.CREATE {d}|TDIGEST.ADD {d} {numbers}|TDIGEST.RESET {d}
 TDIGEST.MERGE {d} 1 {d}|VADD {v} VALUES 2 {small} 1 {member}|VADD {v} VALUES 2 1 {small} {member}|VREM {v} {member}
 VSETATTR {v} {member} {document}|ARMSET {r} {offset} {text} {small} {int}|ARINSERT {r} {text}|ARRING {r} 5 {text}
+TS.ADD {w} * {score}|TS.ADD {w} {offset} {small} ON_DUPLICATE SUM|TS.MADD {w} * 1 {w} {offset} 2|TS.INCRBY {w} {small}
+TS.CREATERULE {w} {w} AGGREGATION std.p 9|TS.DEL {w} {small} {offset}|TS.ALTER {w} CHUNK_SIZE 48 LABELS a {letter}
 XADD {x} IDMP {letter} {small} * a 1|XADD {x} IDMPAUTO {letter} * a {small}|SADD {t} {members}|SPOP {t}|SPOP {t} {count}
 SELECT {db}|SELECT 0|SELECT 0|MOVE {k} {db}|COPY {k} {k} DB {db} REPLACE|SWAPDB 0 {db}|PEXPIRE {k} {ttl_ms}|RENAME {k} {k}
 FUNCTION LOAD REPLACE {library}|FUNCTION LOAD {library}|FUNCTION DELETE own1|SORT {l} ALPHA STORE {l}

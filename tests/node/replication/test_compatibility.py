@@ -308,7 +308,17 @@ def test_required_level_of_commands(line: str, need: FeatureLevel) -> None:
 
 def test_dotted_command_names_all_belong_to_modules() -> None:
     dotted = {command.name for command in COMMANDS if "." in command.name}
-    assert {name.partition(".")[0] for name in dotted} == {"json", "bf", "cf", "cms", "ft", "topk", "tdigest"}
+    assert {name.partition(".")[0] for name in dotted} == {
+        "json",
+        "bf",
+        "cf",
+        "cms",
+        "ft",
+        "topk",
+        "tdigest",
+        "timeseries",
+        "ts",
+    }
 
 
 @pytest.mark.parametrize(

@@ -167,9 +167,11 @@ TOPK.INCRBY topk {member} {small}|TOPK.LIST topk WITHCOUNT|TOPK.QUERY topk {memb
 TDIGEST.CREATE td|TDIGEST.CREATE td COMPRESSION 3|TDIGEST.RESET td|TDIGEST.ADD td {numbers}|TDIGEST.ADD td {score} 1
 TDIGEST.ADD td {small}|TDIGEST.MERGE td 1 td|TDIGEST.MIN td|TDIGEST.MAX td|TDIGEST.QUANTILE td 0.1 0.5|TDIGEST.CDF td {score}
 TDIGEST.RANK td {small}|TDIGEST.REVRANK td {small}|TDIGEST.BYRANK td {small}|TDIGEST.BYREVRANK td {small}
-TDIGEST.TRIMMED_MEAN td 0.1 0.9
+TDIGEST.TRIMMED_MEAN td 0.1 0.9|TS.ADD ts * {score}|TS.ADD ts {offset} {small} ON_DUPLICATE SUM|TS.INCRBY ts {small}
+TS.MADD ts {offset} {score} ts * 1|TS.DECRBY ts 0.1|TS.GET ts|TS.RANGE ts - + AGGREGATION avg 7|TS.REVRANGE ts - + COUNT 3
+TS.DEL ts {small} +
 """)
-"""Commands of filters and sketches, on one key of each type."""
+"""Commands of filters, sketches and time series, on one key of each type."""
 SKETCH_INFO = parse_templates("BF.INFO bf|CF.INFO cf|CMS.INFO cms|TOPK.INFO topk|TDIGEST.INFO td")
 """Not for scripts: in RESP3 the keys of these maps become Lua tables, whose order depends on their addresses."""
 

@@ -62,7 +62,8 @@ static int del_command(Call *call, Request *r) {
     return reply_integer(call, call->changes);
 }
 
-/* Run RENAME, or RENAMENX unless `replaces`. Declines for a hash with field expiry times, which are scheduled by key. */
+/* Run RENAME, or RENAMENX unless `replaces`. Declines for a hash with field expiry times, which are scheduled by key,
+ * and for a time series, which knows its key. */
 static int rename_key(Call *call, Request *r, int replaces) {
     KeyRef source, target;
     if (!open_key(call, r, 1, 1, &source) || !source.entry || !open_key(call, r, 2, 1, &target)) return DECLINED;
@@ -70,6 +71,7 @@ static int rename_key(Call *call, Request *r, int replaces) {
     if (!(replaces ? reply_ok(call) : reply_integer(call, is_renamed))) return DECLINED;
     if (!is_renamed) return DONE;
     if ((target.entry && !is_cheap_to_free(target.entry)) || has_field_expiries(source.entry)) return DECLINED;
+    if (entry_instance(source.entry, &TIME_SERIES_CLASS)) return DECLINED;
     target.expire_at = source.expire_at;
     if (!stage_value_of(&target, source.entry)) return DECLINED;
     entry_set_clock(target.entry, entry_clock(source.entry));

@@ -27,6 +27,7 @@ _SETUPS = {
     "bloom": [["BF.RESERVE", "k", 0.01, 5000], ["BF.MADD", "k", *range(300)]],
     "cuckoo": [["CF.RESERVE", "k", 5000], ["CF.INSERT", "k", "ITEMS", *range(300)]],
     "count-min": [["CMS.INITBYDIM", "k", 10, 3]],
+    "time series": [["TS.CREATE", "k"], *(["TS.ADD", "k", at, at / 7] for at in range(300))],
     "top-k": [["TOPK.RESERVE", "k", 3], ["TOPK.ADD", "k", *"abcabd"]],
     "t-digest": [["TDIGEST.CREATE", "k", "COMPRESSION", 5], ["TDIGEST.ADD", "k", *range(300)]],
 }
@@ -39,6 +40,7 @@ _REQUESTS = {
     "bloom": "BF.MADD k NEW NEW|BF.ADD NEW a",
     "cuckoo": "CF.INSERT k ITEMS NEW NEW|CF.DEL k 7|CF.ADD NEW a",
     "count-min": "CMS.INCRBY k a 300 b 1|CMS.MERGE k 1 k|CMS.INITBYDIM NEW 300 2",
+    "time series": "TS.MADD k LATER 0.1 k LATER 7.7|TS.INCRBY k 0.3 TIMESTAMP LATER|TS.RANGE k - + AGGREGATION avg 9",
     "top-k": "TOPK.INCRBY k NEW 300 NEW 400 a 500|TOPK.QUERY k NEW",
     "t-digest": "TDIGEST.ADD k 1 -2 3|TDIGEST.CDF k 5|TDIGEST.MERGE k 1 k OVERRIDE|TDIGEST.RESET k",
 }
@@ -65,10 +67,12 @@ def test_request_is_all_or_nothing_when_an_allocation_fails(kind: str) -> None:
     assert engines.run(b"EXISTS", key)
     for setup in _SETUPS[kind]:
         engines.plain.run(*setup)
+    timestamps = iter(range(1000, 1 << 20))
     for line in _REQUESTS[kind].split("|"):
         row = 0
         for number in range(_OBJECTS_MAX):
             request = [b"%d-%d" % (number, at) if arg == b"NEW" else arg for at, arg in enumerate(line.encode().split())]
+            request = [b"%d" % next(timestamps) if arg == b"LATER" else arg for arg in request]
             engines.copy_to_native()
             if kind == "json":  # An open document needs orjson, which does not survive a failed allocation.
                 engines.keyspace.pack_all()

@@ -1,0 +1,1 @@
+"""Time series commands (https://redis.io/docs/latest/develop/data-types/timeseries/)."""

@@ -1,0 +1,148 @@
+"""Apply compaction rules, which make a write to one time series change others in its slot. No I/O.
+
+A rule holds while its source lists it and its destination names the source. So deleting, expiring or overwriting either key
+ends the rule without touching the other. While a slot moves key by key, a missing end may be on the other node instead.
+Commands that need it then reply TRYAGAIN.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.types.sample_buckets import Aggregator, Sample
+from hashslot.node.types.sample_chunks import TIMESTAMP_MAX
+from hashslot.node.types.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample
+
+if TYPE_CHECKING:
+    from hashslot.node.runtime.node import Node
+
+_SEPARATED = "TRYAGAIN The other key of a compaction rule is being migrated to another node"
+
+
+def _is_moving(node: Node, slot: int) -> bool:
+    """Return whether `slot` is being moved to or from this node key by key."""
+    return node.cluster is not None and (slot in node.cluster.slotmap.migrating or slot in node.cluster.slotmap.importing)
+
+
+def check_rule_keys(ctx: Context, series: TimeSeries, *, has_source: bool = False) -> None:
+    """Raise CommandError (TRYAGAIN) if a destination of `series`, or its source if `has_source`, may be on another node."""
+    keys = [rule.destination for rule in series.rules]
+    if has_source and series.source is not None:
+        keys.append(series.source)
+    if keys and not ctx.client.is_primary:
+        is_moving, is_being_sent = _is_moving(ctx.node, ctx.slot), ctx.node.key_transit.is_in_transit
+        if any((is_moving and key not in ctx.keys) or is_being_sent(key) for key in keys):
+            raise CommandError(_SEPARATED)
+
+
+def is_source_of(source: object, destination: object) -> bool:
+    """Return whether the two values are time series, and a rule leads from the first to the second."""
+    return (
+        isinstance(source, TimeSeries)
+        and isinstance(destination, TimeSeries)
+        and destination.source == source.key
+        and source.find_rule(destination.key) is not None
+    )
+
+
+def list_rules(ctx: Context, series: TimeSeries) -> list[Rule]:
+    """Return the rules of `series` that still hold, or whose destination may be on another node."""
+    is_moving = _is_moving(ctx.node, ctx.slot)
+    return [
+        rule
+        for rule in series.rules
+        if is_source_of(series, ctx.peek(rule.destination)) or (is_moving and rule.destination not in ctx.keys)
+    ]
+
+
+def get_source_key(ctx: Context, series: TimeSeries) -> bytes | None:
+    """Return the key whose rule writes to `series`, if that rule still holds or the key may be on another node."""
+    key = series.source
+    if key is None or is_source_of(ctx.peek(key), series):
+        return key
+    return key if _is_moving(ctx.node, ctx.slot) and key not in ctx.keys else None
+
+
+def find_latest(node: Node, database: Database, series: TimeSeries, expired_until_ms: int) -> Sample | None:
+    """Return the sample that the open bucket of the source would add to `series` (LATEST), if there is one.
+
+    Raises: CommandError (TRYAGAIN) if the source may be on another node.
+    """
+    if series.source is None:
+        return None
+    slot = database.get_slot(series.key)
+    source = database.slots[slot].get(series.source)
+    if source is None and _is_moving(node, slot):
+        raise CommandError(_SEPARATED)
+    if source is None or not is_source_of(source, series) or database.is_expired(series.source, expired_until_ms):
+        return None
+    latest: Sample | None = source.find_rule(series.key).compute()
+    last = series.last
+    return latest if latest is not None and (last is None or latest[0] > last[0]) else None
+
+
+def _open_destination(ctx: Context, series: TimeSeries, rule: Rule) -> TimeSeries | None:
+    """Return the destination of `rule` for modification. If the rule no longer holds, remove it from `series` instead."""
+    destination: TimeSeries | None = ctx.write(rule.destination)
+    if is_source_of(series, destination):
+        return destination
+    series.rules = tuple([other for other in series.rules if other is not rule])
+    return None
+
+
+def _store_bucket(ctx: Context, destination: TimeSeries, sample: Sample) -> None:
+    """Store the aggregate of a closed bucket. Replicas apply the rule themselves, so only observers are notified."""
+    destination.put(*sample, DuplicatePolicy.LAST)
+    ctx.node.observers.notify(ctx.database, "ts.add:dest", destination.key)
+
+
+def compact_appended(ctx: Context, series: TimeSeries, sample: Sample) -> None:
+    """Apply the rules of `series` to its new last `sample`."""
+    for rule in series.rules:
+        closed = rule.add(sample)
+        if closed is not None and (destination := _open_destination(ctx, series, rule)) is not None:
+            _store_bucket(ctx, destination, closed)
+
+
+def compact_changed(ctx: Context, series: TimeSeries, start: int, end: int) -> None:
+    """Apply the rules of `series` after its sample at `start` was written, or those from `start` to `end` were deleted."""
+    last = series.last
+    for rule in series.rules:
+        destination = _open_destination(ctx, series, rule)
+        if destination is None:
+            continue
+        first_bucket, last_bucket = rule.find_bucket(start), rule.find_bucket(end)
+        buckets = {first_bucket, last_bucket}
+        if rule.aggregator is Aggregator.TWA:  # The lines to the nearest samples on both sides have changed too.
+            nearest = find_sample(series.chunks, 0, start - 1, True), find_sample(series.chunks, end + 1, TIMESTAMP_MAX)
+            buckets.update([rule.find_bucket(sample[0]) for sample in nearest if sample is not None])
+        open_bucket = first_bucket if last is None else rule.find_bucket(last[0])
+        deleted = destination.delete(max(first_bucket, 0) + 1, last_bucket - 1) if first_bucket < last_bucket else 0
+        if max(buckets) >= open_bucket:
+            rule.reopen(series.chunks, open_bucket)
+            deleted += destination.delete(max(open_bucket, 0), max(*buckets, 0)) if last is None or end > last[0] else 0
+        for bucket in sorted(buckets):
+            if bucket >= open_bucket:
+                break
+            if (sample := rule.recompute(series.chunks, bucket)) is not None:
+                _store_bucket(ctx, destination, sample)
+            else:
+                deleted += destination.delete(max(bucket, 0), max(bucket, 0))
+        if deleted:
+            ctx.node.observers.notify(ctx.database, "ts.del", destination.key)
+
+
+def rename_series(ctx: Context, series: TimeSeries, key: bytes) -> None:
+    """Give `series` the name `key`, also at the other ends of its rules. The value at `key` is about to be replaced."""
+    source = None if series.source in (None, key) else ctx.write(series.source or b"")
+    if source is not None and is_source_of(source, series):
+        source.rules = tuple([rule for rule in source.rules if rule.destination != key])
+        source.find_rule(series.key).destination = key
+    for rule in series.rules:
+        if (destination := _open_destination(ctx, series, rule)) is not None:
+            destination.source = key
+    series.rules = tuple([rule for rule in series.rules if rule.destination != key])
+    series.key = key
