@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NodeFlag
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.node_io import PeerFailure
 from tests.support.harness import Harness, encode_argument
@@ -40,6 +41,7 @@ class LinkedNodes:
             cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
             cluster.ok = True
             harness = self.nodes[own.id] = Harness(cluster=cluster)
+            harness.node.flags.set(SlowPathFlags.REPLICA, own.id == D)
             harness.io.send_to_peer, harness.io.call_later, harness.io.clock = self._send, self.call_later, self._read_clock
 
     def _read_clock(self) -> int:

@@ -326,7 +326,7 @@ class Operations(Operator):
             for host in self.list_primaries():
                 for slot in sorted({key_slot(tag) for tag in world.tags}.intersection(self.list_owned_slots(host))):
                     world.call(host, "CLUSTER", "FLUSHSLOT", slot, mode)
-            world.call(world.oracle, "FLUSHALL")
+            world.call(world.oracle, "DEL", "none", *world.call(world.oracle, "KEYS", "*"))  # The indexes stay.
         return True
 
     def replace_functions(self) -> bool:

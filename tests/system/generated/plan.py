@@ -72,6 +72,7 @@ class Result(Struct, frozen=True):
 
 
 LISTENERS = ("subscribe", "subscribe_to_shard", "track_keys", "block_on_keys", "read_slowly")
+SEARCHERS = ("query_time_series",)
 PLANNED_OPERATIONS = {
     "migrate_atomically": 4, "import_atomically": 1, "migrate_key_by_key": 3, "rebalance": 1, "fail_over": 4,
     "fail_over_all_shards": 1, "add_primary": 1, "add_replica": 1, "remove_node": 1, "force_full_sync": 2,
@@ -119,6 +120,7 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
     client_steps, steps = to_steps(clients), to_steps(["upgrade_each_node"] * bool(upgrade_from) + operations)
     if flip(0.3) and not upgrade_from:  # Chosen last, so that the fixed seeds keep their other choices.
         features, steps = replace(features, rehearse=True), steps + to_steps(["delay_input"])
+    client_steps += to_steps([name for name in SEARCHERS if flip() and not upgrade_from])
     return Plan(seed, features, client_steps, steps)
 
 

@@ -8,7 +8,7 @@ from random import Random
 
 from hashslot.cluster.slots import key_slot
 from tests.support.certificates import CertificateSet
-from tests.system.generated import clients, subscribers
+from tests.system.generated import clients, searches, subscribers
 from tests.system.generated.actors import Finding
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import PATIENCE_S
@@ -41,10 +41,8 @@ class _Run:
         operations.create_cluster()
         initial_memory = world.read_info(world.hosts[0], "memory")
         self._clients = [Client(world, Random(step.seed)) for step in plan.clients]
-        working = [
-            actors.spawn(getattr(clients, step.name, None) or getattr(subscribers, step.name), client)
-            for step, client in zip(plan.clients, self._clients, strict=True)
-        ]
+        by_name = {**vars(clients), **vars(searches), **vars(subscribers)}
+        working = [actors.spawn(by_name[step.name], each) for step, each in zip(plan.clients, self._clients, strict=True)]
         actors.sleep(1.5)
         for step in plan.operations:
             operations.random = Random(step.seed)

@@ -12,7 +12,7 @@ from hashslot.node.engine.registry import Flag
 from hashslot.node.runtime.node import COMMANDS
 from tests.support.harness import Harness
 from tests.system.generated.clients import BLOCKING_COMMANDS
-from tests.system.generated.plan import FAULTS, LISTENERS, PLANNED_OPERATIONS, Plan, Result, Step, generate_plan
+from tests.system.generated.plan import FAULTS, LISTENERS, PLANNED_OPERATIONS, SEARCHERS, Plan, Result, Step, generate_plan
 from tests.system.generated.requests import TEMPLATES
 from tests.system.generated.runner import Runner, describe_failure, reduce_plan
 
@@ -83,6 +83,7 @@ def test_write_command_without_a_generator_is_refused_in_a_cluster(line: str) ->
 def test_fixed_seeds_include_every_client_operation_and_feature() -> None:
     plans = [generate_plan(seed) for seed in SEEDS]
     steps = {step.name for plan in plans for step in (*plan.clients, *plan.operations)}
+    assert steps >= {*SEARCHERS}
     assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses", "delay_input"} - steps == set()
     features = plans[0].features.__struct_fields__
     constant = [name for name in features if len({getattr(plan.features, name) for plan in plans}) == 1]

@@ -1,0 +1,84 @@
+"""The clients whose queries cover all shards. Each alone writes what it queries, so every reply must equal the oracle's."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.system.generated.actors import Finding
+from tests.system.generated.clients import Client
+from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply, Request
+from tests.system.generated.requests import build_single
+from tests.system.generated.router import Router, check_lost_connection
+
+_WORDS = ("red", "green", "blue", "apple", "apples", "pear", "running", "runs")
+_SERIES_QUERIES = (
+    "TS.MRANGE - + FILTER kind=generated", "TS.MGET WITHLABELS FILTER kind=generated", "TS.QUERYINDEX color=red",
+    "TS.MREVRANGE - + AGGREGATION sum 10 FILTER kind=generated GROUPBY color REDUCE max",
+)  # fmt: skip
+_UNAVAILABLE = ("CLUSTERDOWN", "LOADING", "MASTERDOWN", "Timeout", "TRYAGAIN", "UNBLOCKED", "UNCOMMITTED")
+
+
+class _Searcher:
+    """Sends commands without keys to any node, including replicas and primaries without slots."""
+
+    def __init__(self, client: Client) -> None:
+        self._client, self._world, self._router = client, client.world, Router(client.world, client.random)
+        more_tags = [b"%x" % client.random.getrandbits(24) for _ in range(4)]
+        client.tags += more_tags
+        client.world.tags += more_tags
+
+    def close(self) -> None:
+        self._router.close()
+
+    def send(self, request: Request) -> tuple[Any, bool]:
+        """Repeat `request` while the cluster is disrupted. Return the reply, and whether an earlier attempt may have run."""
+        world, deadline_s, is_repeated = self._world, self._world.now_s + PATIENCE_S, False
+        while world.now_s < deadline_s:
+            if (connection := self._router.connect_to_owner(0)) is not None:
+                began_s, was_down, host = world.now_s, world.may_be_down, self._router.last_host
+                try:
+                    (reply,) = connection.call_many([request])
+                except ConnectionLost as error:
+                    check_lost_connection(host, began_s, error)
+                else:
+                    if not isinstance(reply, ErrorReply) or reply.code not in _UNAVAILABLE:
+                        return reply, is_repeated
+                    is_excused = was_down or world.may_be_down or any(each.was_absent(began_s) for each in world.hosts)
+                    is_excused |= "in-sync replicas have not" in str(reply)  # As for any read from a disconnected replica.
+                    if reply.code != "LOADING" and not is_excused:
+                        raise Finding(reply.code, f"{host.name} answered {request} with {reply}")
+                is_repeated = True
+            world.actors.sleep(0.1)
+        raise Finding("no service", f"{request} was refused for {PATIENCE_S:g} s")
+
+    def compare(self, *request: bytes | str | int, is_change: bool = False) -> Any:
+        """Require the oracle's reply to `request`, and return it. A change that was repeated may find itself done."""
+        actual, is_repeated = self.send(request)
+        (expected,) = self._client.oracle.call_many([request])
+        self._world.counts["changes of indexes" if is_change else "queries of all shards"] += 1
+        if _normalize(actual) != _normalize(expected) and not (is_change and is_repeated):
+            raise Finding("different result", f"{request}\n{self._router.last_host.name}: {actual}\noracle: {expected}")
+        return expected
+
+
+def _normalize(reply: Any) -> Any:
+    """Return `reply` with its errors as text, and with scores rounded, because they are sums in another order."""
+    if isinstance(reply, dict):
+        return {key: _normalize(value) for key, value in reply.items()}
+    if isinstance(reply, list):
+        return list(map(_normalize, reply))
+    try:
+        return f"{float(reply):.9g}"
+    except (TypeError, ValueError):
+        return str(reply)
+
+
+def query_time_series(client: Client) -> None:
+    """Add samples to series in several slots, and query them by their labels."""
+    random, searcher = client.random, _Searcher(client)
+    for turn, _ in enumerate(client.world.take_turns(0.08)):
+        key, labels = client.choose_key(b"series%d" % random.randrange(3)), ("kind", "generated", "color")
+        addition = ("TS.ADD", key, turn, random.randrange(100), "LABELS", *labels, random.choice(_WORDS[:3]))
+        client.execute(build_single(*(("DEL", key) if random.random() < 0.1 else addition)))
+        searcher.compare(*random.choice(_SERIES_QUERIES).split())
+    searcher.close()
