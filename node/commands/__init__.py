@@ -26,8 +26,9 @@ from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdige
 from hashslot.node.commands.pubsub import commands as pubsub_commands
 from hashslot.node.commands.repeat_checks import add_repeat_checks
 from hashslot.node.commands.scripting import functions, scripts
+from hashslot.node.commands.search import indexes, suggestions
 from hashslot.node.commands.search import internal as search_internal
-from hashslot.node.commands.search import suggestions
+from hashslot.node.commands.search import queries as search_queries
 from hashslot.node.commands.server import (
     acl,
     config,
@@ -91,6 +92,8 @@ GROUPS = [
     json_commands.group,
     json_arrays.group,
     json_values.group,
+    indexes.group,
+    search_queries.group,
     bloom.group,
     cuckoo.group,
     count_min.group,

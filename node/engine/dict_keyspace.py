@@ -80,6 +80,14 @@ class DictKeyspace:
         """Return the value of `key` in `slot`, or None. The native keyspace returns only values that are Python objects."""
         return self.by_slot[slot].get(key)
 
+    def peek(self, key: bytes) -> tuple[Any, int | None, int]:
+        """Return the value of `key` or None, its expiry time or None, and its slot. This does not count as an access.
+
+        The value must not be modified.
+        """
+        slot = key_slot(key) if len(self.by_slot) > 1 else 0
+        return self.by_slot[slot].get(key), self.expiry_times.get(key), slot
+
     def measure_key(self, key: bytes) -> tuple[int, Any]:
         """Return the bytes that `key` takes apart from its value, and the value. Return (0, None) if it does not exist."""
         value = self.by_slot[key_slot(key) if len(self.by_slot) > 1 else 0].get(key)

@@ -29,7 +29,10 @@ class DirectCall(Enum):
 _NOT_DATA_GROUPS = frozenset(("cluster", "connection", "pubsub", "scripting", "server", "transactions"))
 _EXCLUDING_FLAGS = int(Flag.ADMIN | Flag.ASKING | Flag.BLOCKING)
 _NAMES = {
-    DirectCall.NEVER: "migrate",
+    DirectCall.NEVER: """
+        migrate ft.create ft.alter ft.dropindex ft.drop ft.aliasadd ft.aliasupdate ft.aliasdel ft.synupdate
+        ft._createifnx ft._alterifnx ft._dropindexifx ft._dropifx ft._aliasaddifnx ft._aliasdelifx
+    """,
     DirectCall.PLAIN: """
         acl|whoami client|getname client|id client|no-evict client|setinfo client|setname config|get dbsize lastsave
         latency|latest memory|usage module|list role script|exists script|load slowlog|get slowlog|len wait waitaof

@@ -166,6 +166,8 @@ class Executor:
             self._record_batch(client, last, batch, ticks_ns() - began_ns)
         if context.dirty:  # Changes that are not propagated are added up once for the whole pipeline.
             self._flush_changes()
+        if node.search.indexer is not None:
+            node.search.indexer.relieve_backlog()
         return None
 
     def _flush_changes(self) -> None:

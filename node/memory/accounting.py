@@ -77,13 +77,15 @@ class LedgerAccounting:
         replication: Replication,
         aof: AppendOnlyFile,
         on_change: Callable[[], None],
+        count_index_bytes: Callable[[], int],
     ) -> None:
         """Count the keys of `databases`, and the buffers of `clients`, `replication` and `aof`.
 
-        `on_change` is called when a key changes while no change is unmeasured.
+        `on_change` is called when a key changes while no change is unmeasured. `count_index_bytes` returns the size of the
+        search indexes.
         """
         self._databases, self._clients, self._io, self._replication, self._aof = databases, clients, io, replication, aof
-        self._on_change, self._unsettled = on_change, 0
+        self._on_change, self._unsettled, self._count_index_bytes = on_change, 0, count_index_bytes
         for database in databases:
             database.walkers.append(self)
 
@@ -94,7 +96,7 @@ class LedgerAccounting:
     def count_data(self) -> int:
         """Return the bytes of the keys and values. Must not be called in the middle of a write command."""
         self._unsettled = 0
-        return sum([ledger.settle() for ledger in self._list_ledgers()])
+        return sum([ledger.settle() for ledger in self._list_ledgers()]) + self._count_index_bytes()
 
     def count_buffers(self) -> int:
         """Return the bytes of the buffers for clients, replicas and the AOF."""

@@ -408,7 +408,7 @@ class MemoryLimiter:
             OPEN_DOCUMENTS.close_oldest()
             self.accounting.recheck_documents()
         else:
-            return False
+            return self._node.search.release_memory()
         return True
 
     def _try_before_refusing(self) -> bool:

@@ -104,6 +104,7 @@ class SlotCleaner:
                     context.discard(key)
                 node.propagator.propagate(database, [b"UNLINK", *batch])
             node.watches.touch_migrated_keys(keys)
+            node.search.note_deleted(keys)
             node.tracking.invalidate_migrated_keys(keys)
         if not database.slots[slot]:
             del self._slots[slot]

@@ -35,6 +35,10 @@ class KeyScope(Struct, frozen=True):
 ALL_KEYS = KeyScope()
 
 TASK_MODULES: dict[str, str] = {
+    "StatisticsTask": "hashslot.node.search.selection",
+    "SearchTask": "hashslot.node.search.search",
+    "UsageTask": "hashslot.node.search.reports",
+    "TagsTask": "hashslot.node.search.reports",
     "FindSeries": "hashslot.node.commands.time_series.queries",
 }
 """The module of each class of `ShardTask`, by the class's name. Another node can have only these run."""

@@ -165,7 +165,7 @@ class Node:
         self.blocking = BlockedClients(cluster, context, databases, self.executor, io, observers, pubsub)
         self.tracking = ClientTracking(config, context, databases, io, observers, pubsub, self.clients)
         self.notifications = KeyspaceNotifier(config, context, observers, pubsub)
-        self.search = SearchState()
+        self.search = SearchState(context, databases[0], observers, io)
         self.catalog_loader = CatalogLoader(self.search)
 
         self.key_access, self.memory = self._create_memory_managers()
@@ -186,7 +186,13 @@ class Node:
             return key_access, MemoryLimiter(self, AllocatorAccounting(self.clients), NativeSampler(config))
         key_access = KeyAccessTracker(DictAccessStore(), *shared)
         accounting = LedgerAccounting(
-            self.databases, self.clients, self.io, self.replication, self.aof, lambda: self.memory.on_data_changed()
+            self.databases,
+            self.clients,
+            self.io,
+            self.replication,
+            self.aof,
+            lambda: self.memory.on_data_changed(),
+            self.search.count_bytes,
         )
         return key_access, MemoryLimiter(self, accounting, PoolSampler(config, key_access, self.random))
 

@@ -2,21 +2,63 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from hashslot.cluster.catalog import Catalog
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.engine.observers import KeyspaceObservers
+
+if TYPE_CHECKING:
+    from hashslot.node.search.indexer import Indexer
 
 
 class SearchState:
-    """Holds the catalog, and keeps the indexes in line with it."""
+    """Holds the catalog, and keeps the indexes in line with it. `indexer` is None until the first index is created."""
 
-    def __init__(self) -> None:
-        """Start without any index."""
+    def __init__(self, context: Context, database: Database, observers: KeyspaceObservers, io: NodeIO) -> None:
+        """Start without any index for `database`."""
+        self._context, self._database, self._observers, self._io = context, database, observers, io
         self.catalog = Catalog()
-        self.needs_scan = False
+        self.indexer: Indexer | None = None
 
     def install(self, catalog: Catalog, *, skips_scan: bool = False) -> None:
-        """Make `catalog` the current one, without propagating it. New indexes get the existing keys, unless `skips_scan`."""
+        """Make `catalog` the current one, without propagating it. New indexes get the existing keys, unless `skips_scan`.
+
+        Raises: ValueError if its data is malformed.
+        """
+        if catalog.data != self.catalog.data:
+            from hashslot.node.search.definitions import decode_definitions
+            from hashslot.node.search.indexer import Indexer
+
+            definitions = decode_definitions(catalog.data)
+            self.indexer = self.indexer or Indexer(self._context, self._database, self._io)
+            self.indexer.define(definitions, skips_scan)
         self.catalog = catalog
+        self._observe()
 
     def rebuild(self) -> None:
         """Index all keys again. Call this after keys were stored without notifying the observers."""
-        self.needs_scan = True
+        if self.indexer is not None:
+            self.indexer.rebuild()
+            self._observe()
+
+    def _observe(self) -> None:
+        """Observe the keys exactly while there is an index."""
+        if self.indexer is not None:
+            self._observers.set_observing(self.indexer, bool(self.indexer.indexes))
+
+    def note_deleted(self, keys: list[bytes]) -> None:
+        """Remove `keys`, which were deleted without notifying the observers, from the indexes."""
+        if self.indexer is not None:
+            for key in keys:
+                self.indexer.on_key_changed(self._database, "del", key)
+
+    def release_memory(self) -> bool:
+        """Index some changed keys, which frees the memory of deleted documents. Return False if none was waiting."""
+        return self.indexer is not None and self.indexer.index_some()
+
+    def count_bytes(self) -> int:
+        """Return about how much memory the indexes take."""
+        return 0 if self.indexer is None else sum([index.count_bytes() for index in self.indexer.indexes.values()])

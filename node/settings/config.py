@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Any, TypeVar, overload
 
 from hashslot.node.settings.cluster import ClusterModeSettings, ReplicationSettings
-from hashslot.node.settings.data import FileSettings, MemorySettings, TlsSettings
+from hashslot.node.settings.data import FileSettings, MemorySettings, SearchSettings, TlsSettings
 from hashslot.node.settings.descriptions import NO_EFFECT
 from hashslot.node.settings.network import CommandSettings, NetworkSettings, ProcessSettings
 from hashslot.node.settings.setting_types import AnySetting, Setting, SettingError, to_bytes, to_text
@@ -39,6 +39,7 @@ class Config(
     ClusterModeSettings,
     ReplicationSettings,
     MemorySettings,
+    SearchSettings,
     FileSettings,
     TlsSettings,
     HashslotSettings,

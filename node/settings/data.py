@@ -87,6 +87,16 @@ class FileSettings:
     aof_disable_auto_gc = Bool(False, hidden=True)
 
 
+class SearchSettings:
+    """Settings for search."""
+
+    search_default_dialect = Int(1, low=1, high=4)
+    search_default_scorer = Choice("BM25STD", "BM25STD BM25 TFIDF TFIDF.DOCNORM DISMAX DOCSCORE")
+    search_max_prefix_expansions = Int(2000, low=1)
+    search_ties_by_key = Bool(False)
+    search_timeout = Int(10_000)
+
+
 class TlsSettings:
     """Settings for TLS."""
 

@@ -132,6 +132,11 @@ SUPPORTED = {
     "hash-max-listpack-entries": "A hash with more fields is stored as a hash table, which is faster but larger.",
     "hash-max-listpack-value": "A hash with a longer field name or value is stored as a hash table.",
     "hll-sparse-max-bytes": "A HyperLogLog whose sparse encoding would be larger is converted to the dense encoding.",
+    "search-default-dialect": "The dialect of a search query without DIALECT.",
+    "search-default-scorer": "The scorer of a search query without SCORER. Redis Stack 7.4 uses TFIDF.",
+    "search-max-prefix-expansions": "The most terms that the prefixes and patterns of a query may stand for on one shard.",
+    "search-ties-by-key": "Order equal search results by key, as a cluster always does, instead of by their last write.",
+    "search-timeout": "Milliseconds after which a search query fails. 0 means never.",
     "import-mode": (
         "Suspend expiry and eviction while data is imported from another server. Connections that send CLIENT "
         "IMPORT-SOURCE ON can see expired keys."

@@ -406,7 +406,7 @@ def _format_hotkeys_section(node: Node) -> str:
     return _format_fields(fields) if fields else ""
 
 
-MODULES = {"ReJSON": 20800, "bf": 20800, "timeseries": 11202, "vectorset": 1}
+MODULES = {"ReJSON": 20800, "bf": 20800, "timeseries": 11202, "vectorset": 1, "search": 21005}
 """The modules whose commands are built in, with the names that tools look for and the equivalent versions."""
 
 

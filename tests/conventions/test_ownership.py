@@ -17,7 +17,7 @@ COORDINATORS = {
     *("LoadProgressLogger", "RdbLoader", "RdbSaver", "AofLoader", "AofRewrite", "AppendOnlyFile"),
     *("Replication", "PrimarySide", "ReplicaSide", "DiskLoad", "SynchronousReplication"),
     *("SlotMigrations", "SlotCleaner", "KeyMigrator", "CatalogKeeper"),
-    *("ScriptRunner", "ScriptCalls", "BusyScript", "ScriptDebugMode"),
+    *("ScriptRunner", "ScriptCalls", "BusyScript", "ScriptDebugMode", "Selection"),
 }
 """The classes below `net/` that get the whole `Node`, because they use many subsystems, or ones created after them."""
 

@@ -82,6 +82,7 @@ static void sort_heap(NeighborList *best) {
 
 /* Return the distance from an encoded vector to a point. */
 static float distance_to(const Graph *g, const char *vector, const Point *p) {
+    if (g->measure) return g->measure(g, vector, point_vector(p));
     return vector_distance(g->kind, g->dimensions, vector, point_vector(p));
 }
 

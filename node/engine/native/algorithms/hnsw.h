@@ -36,9 +36,10 @@ typedef struct {
     size_t count, capacity;
 } NeighborList;
 
-typedef struct {
+typedef struct Graph {
     int kind;
-    size_t dimensions, size; /* size: bytes per vector */
+    float (*measure)(const struct Graph *g, const char *first, const char *second); /* NULL for the distance of `kind` */
+    size_t dimensions, size;                                                        /* size: bytes per vector */
     size_t width;
     Point **points;
     size_t count, capacity;

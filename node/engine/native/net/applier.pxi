@@ -65,6 +65,6 @@ cdef class ReplicationApplier:
             self.discarded_replies.size = 0
             if count:
                 offset = engine.batch.requests[count - 1].end
-            if count < engine.batch.count or not count or engine.has_ready_keys:
+            if count < engine.batch.count or not count or engine.has_ready_keys or self.service.dispatcher.relieve_indexer():
                 break
         return offset

@@ -4,6 +4,10 @@
 # their public attributes, and changes them only through their methods, so either side can continue what the other has begun.
 
 
+cdef extern from "generated/constants.h":
+    int INDEXING_BACKLOG_MAX
+
+
 @cython.final
 cdef class Dispatcher:
     """Implements `EngineHooks`, and finishes the requests after which `execute_batch` has returned early."""
@@ -13,6 +17,8 @@ cdef class Dispatcher:
     cdef object node, context, observers, transactions
     cdef readonly object expiry  # commands/hash_expiry.c reads it
     cdef dict watchers  # `TransactionManager.observed_keys`
+    cdef object indexer, changed_keys  # the node's `Indexer` and its changed keys; None unless it observes keys
+    cdef tuple indexed_prefixes
     cdef NativeBlocking blocking
     cdef NativePubSub pubsub
     cdef NativeTracking tracking
@@ -74,6 +80,34 @@ cdef class Dispatcher:
             if not getattr(observer, "is_notified_natively", False):
                 return False
         return True
+
+    cdef int reload_indexer(self) except -1:
+        """Reload which keys the search indexes cover."""
+        indexer = self.node.search.indexer if self.observers else None
+        self.indexer = indexer if indexer is not None and indexer.prefixes else None
+        if self.indexer is not None:
+            self.changed_keys, self.indexed_prefixes = indexer.changed_keys, indexer.prefixes
+        return 0
+
+    cdef int note_indexed_key(self, const Slice *key) except -1:
+        """Have a changed key of database 0 indexed again, like `Indexer.on_key_changed`."""
+        cdef size_t size
+        for prefix in self.indexed_prefixes:
+            size = PyBytes_GET_SIZE(prefix)
+            if size <= key.size and not memcmp(key.data, PyBytes_AS_STRING(prefix), size):
+                self.changed_keys[key.data[: key.size]] = None
+                if not self.indexer.is_scheduled:
+                    self.indexer.schedule()
+                    self.service.needs_event_loop = True
+                break
+        return 0
+
+    cdef inline bint relieve_indexer(self) except -1:
+        """Between two batches of requests, index the changed keys if many are waiting. Return whether they were."""
+        if self.indexer is not None and len(self.changed_keys) >= INDEXING_BACKLOG_MAX:
+            self.indexer.relieve_backlog()
+            return True
+        return False
 
     # Running Python code in the middle of a request ------------------------------------------------------------------------
 
@@ -306,8 +340,10 @@ cdef void count_error(Engine *engine, const Command *command, const char *text, 
 
 
 cdef void notify_observers(Engine *engine, const KeyEvent *event) noexcept:
-    """Report a change to WATCH, blocked clients and keyspace notifications."""
+    """Report a change to the search indexes, WATCH, blocked clients and keyspace notifications."""
     cdef Dispatcher self = <Dispatcher>engine.dispatcher
+    if self.indexer is not None and not engine.database_index:
+        self.note_indexed_key(&event.key)
     if self.watchers or self.blocking.waiters:
         key = (self.service.database_index, event.key.data[: event.key.size])
         if key in self.watchers:

@@ -551,6 +551,7 @@ cdef class NativeService:
         """Reload whether anything observes changes to keys, and which of the rarer notifications have a subscriber."""
         cdef Engine *engine = self.engine
         engine.call.is_observed = len(self.observers) > 0
+        self.dispatcher.reload_indexer()
         engine.notifies_stores = engine.call.notifies_misses = False
         engine.python_traits = 0
         if engine.call.is_observed and self.dispatcher.pubsub.has_subscribers():
@@ -633,6 +634,7 @@ cdef class NativeService:
                     break
                 return consumed + self.pass_bytes_to_python(link, chunk + consumed, size - consumed)
             consumed = self.serve_batch(link, chunk)
+            self.dispatcher.relieve_indexer()
             now = ticks_now()
             self.out_of_time = now > slice_end or link.out.size > REPLY_BYTES_MAX
             self.renew_stale_time(now)

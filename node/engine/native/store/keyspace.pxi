@@ -412,6 +412,16 @@ cdef class Keyspace(KeyTables):
 
     # Single keys -----------------------------------------------------------------------------------------------------------
 
+    def peek(self, bytes key not None):
+        cdef const char *text = PyBytes_AS_STRING(key)
+        cdef size_t size = PyBytes_GET_SIZE(key)
+        cdef Table *table = table_for_key(&self.slots, text, size)
+        cdef uint64_t *bucket = table_find(table, hash_bytes(text, size), text, size)
+        if bucket == NULL:
+            return None, None, table - self.slots.tables
+        cdef int64_t expire_at = entry_expiry(bucket_entry(bucket[0]))
+        return entry_to_value(bucket_entry(bucket[0])), None if expire_at < 0 else expire_at, table - self.slots.tables
+
     cdef inline uint64_t *find(self, bytes key) noexcept:
         """Return the bucket of `key`, or NULL if it does not exist."""
         cdef const char *text = PyBytes_AS_STRING(key)

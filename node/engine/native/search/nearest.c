@@ -1,0 +1,269 @@
+/* The vectors of a field, and their distances. search/tables.h documents the public functions.
+ *
+ * A vector is stored as it was given, followed by a Trailer. Reported distances are summed in double precision, as in
+ * Python. The graph is navigated in single precision. */
+#include "search/tables.h"
+#include <math.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { FLOAT32, FLOAT64, FLOAT16, BFLOAT16, INT8, UINT8 };
+
+enum { L2, IP, COSINE };
+
+enum { CACHE_LINE = 64, PREFETCHED_BYTES = 1024, PREFETCHED_AHEAD = 4 };
+
+typedef struct {
+    double scale; /* 1 divided by the vector's length, or 0 */
+    Point *next;  /* the document's next vector */
+} Trailer;
+
+static inline Trailer *get_trailer(const Vectors *v, const char *vector) {
+    return (Trailer *)(vector + v->graph.size - sizeof(Trailer));
+}
+
+static inline Point *get_first(const Vectors *v, uint32_t number) {
+    return (Point *)(uintptr_t)column_get(&v->points, number);
+}
+
+static inline Point *get_next(const Vectors *v, const Point *p) { return get_trailer(v, point_vector(p))->next; }
+
+/* Distances ------------------------------------------------------------------------------------------------------------- */
+
+static inline float from_bits(uint32_t bits) {
+    float number;
+    memcpy(&number, &bits, sizeof number);
+    return number;
+}
+
+static inline __attribute__((always_inline)) double load_component(int type, const char *vector, size_t i) {
+    if (type == FLOAT32) return ((const float *)vector)[i];
+    if (type == FLOAT64) return ((const double *)vector)[i];
+    if (type == INT8) return ((const int8_t *)vector)[i];
+    if (type == UINT8) return ((const uint8_t *)vector)[i];
+    uint32_t half = ((const uint16_t *)vector)[i];
+    if (type == BFLOAT16) return from_bits(half << 16);
+    uint32_t bits = (half & 0x8000) << 16 | (half & 0x7fff) << 13;
+    return from_bits(bits | ((half & 0x7c00) == 0x7c00 ? 0x7f800000 : 0)) * 0x1p112f;
+}
+
+/* Define `name`, which returns the sum of the squared differences or of the products of two vectors, in `lanes` partial
+ * sums of the type `real`. Compilers turn the inner loop into vector instructions. */
+#define DEFINE_SUM(name, real, lanes)                                                                                       \
+    static inline __attribute__((always_inline)) real name(int type, bool is_l2, size_t count, const char *a,               \
+                                                           const char *b) {                                                 \
+        real sums[lanes] = {0}, total = 0;                                                                                  \
+        size_t i = 0;                                                                                                       \
+        for (; i + lanes <= count; i += lanes) {                                                                            \
+            _Pragma("GCC unroll 32") for (size_t lane = 0; lane < lanes; lane++) {                                          \
+                real x = (real)load_component(type, a, i + lane), y = (real)load_component(type, b, i + lane);              \
+                sums[lane] += is_l2 ? (x - y) * (x - y) : x * y;                                                            \
+            }                                                                                                               \
+        }                                                                                                                   \
+        for (; i < count; i++) {                                                                                            \
+            real x = (real)load_component(type, a, i), y = (real)load_component(type, b, i);                                \
+            total += is_l2 ? (x - y) * (x - y) : x * y;                                                                     \
+        }                                                                                                                   \
+        for (size_t lane = 0; lane < lanes / 2; lane++) total += sums[lane] + sums[lane + lanes / 2];                       \
+        return total;                                                                                                       \
+    }
+DEFINE_SUM(sum_exactly, double, 8)
+DEFINE_SUM(sum_quickly, float, 16)
+
+static inline __attribute__((always_inline)) double sum_any(int type, bool is_l2, bool is_exact, size_t n, const char *a,
+                                                            const char *b) {
+#define SUM_AS(sum, type) (is_l2 ? sum(type, true, n, a, b) : sum(type, false, n, a, b))
+    switch (type) {
+    case FLOAT32: return is_exact ? SUM_AS(sum_exactly, FLOAT32) : SUM_AS(sum_quickly, FLOAT32);
+    case FLOAT64: return SUM_AS(sum_exactly, FLOAT64);
+    case FLOAT16: return SUM_AS(sum_exactly, FLOAT16);
+    case BFLOAT16: return SUM_AS(sum_exactly, BFLOAT16);
+    case INT8: return SUM_AS(sum_exactly, INT8);
+    default: return SUM_AS(sum_exactly, UINT8);
+    }
+#undef SUM_AS
+}
+
+#if defined(__x86_64__) && defined(__linux__)
+__attribute__((target("avx2"))) static double sum_with_avx2(int type, bool is_l2, bool is_exact, size_t n, const char *a,
+                                                            const char *b) {
+    return sum_any(type, is_l2, is_exact, n, a, b);
+}
+#endif
+
+static double sum_components(const Vectors *v, bool is_l2, bool is_exact, const char *a, const char *b) {
+#if defined(__x86_64__) && defined(__linux__)
+    if (__builtin_cpu_supports("avx2")) return sum_with_avx2(v->type, is_l2, is_exact, v->graph.dimensions, a, b);
+#endif
+    return sum_any(v->type, is_l2, is_exact, v->graph.dimensions, a, b);
+}
+
+/* Return the distance of two stored vectors. */
+static inline double compute_distance(const Vectors *v, bool is_exact, const char *a, const char *b) {
+    double distance = sum_components(v, v->metric == L2, is_exact, a, b);
+    if (v->metric == COSINE) distance *= get_trailer(v, a)->scale * get_trailer(v, b)->scale;
+    if (v->metric != L2) distance = 1 - (v->type == FLOAT64 ? distance : (float)distance);
+    if (v->type != FLOAT64) distance = (float)distance;
+    return distance == distance ? distance : INFINITY;
+}
+
+static float measure_for_graph(const Graph *g, const char *a, const char *b) {
+    return (float)compute_distance((const Vectors *)g, false, a, b);
+}
+
+/* Write `vector` and its trailer to `stored`. */
+static void store_vector(const Vectors *v, const char *vector, char *stored) {
+    memcpy(stored, vector, v->size);
+    double squares = v->metric == COSINE ? sum_components(v, false, true, stored, stored) : 0;
+    *get_trailer(v, stored) = (Trailer){squares ? 1 / sqrt(squares) : 0, NULL};
+}
+
+/* Changes --------------------------------------------------------------------------------------------------------------- */
+
+void vectors_init(Vectors *v, int type, size_t dimensions, int metric, size_t links, size_t build_effort) {
+    size_t size = dimensions * (size_t)(type == FLOAT32 ? 4 : type == FLOAT64 ? 8 : type <= BFLOAT16 ? 2 : 1);
+    *v = (Vectors){.type = type, .metric = metric, .size = size, .build_effort = build_effort};
+    v->graph.dimensions = dimensions;
+    v->graph.size = (size + 7) / 8 * 8 + sizeof(Trailer);
+    v->graph.width = links;
+    v->graph.measure = measure_for_graph;
+}
+
+/* Remove and free a chain of points. */
+static void free_points(Vectors *v, Point *p) {
+    for (Point *next; p; p = next) {
+        next = get_next(v, p);
+        if (p->layers) graph_remove(&v->graph, p); /* without memory, its neighbors are left with fewer links */
+        else resize_counted(p, sizeof(Point) + v->graph.size, 0, &v->bytes);
+    }
+}
+
+/* Return the position of a document in `unlinked`, or the end. */
+static ListCursor find_unlinked(const Vectors *v, uint32_t number) {
+    ListCursor at = sorted_seek(&v->unlinked, (ListCursor){0, 0}, (SortKey){number, 0}, 1);
+    const uint64_t *entry = sorted_entry(&v->unlinked, at, 1);
+    return entry && *entry == number ? at : (ListCursor){v->unlinked.count, 0};
+}
+
+bool vectors_put(Vectors *v, uint32_t number, const char *const *vectors, size_t count) {
+    const Point *p = get_first(v, number);
+    size_t same = 0;
+    for (; p && same < count && !memcmp(point_vector(p), vectors[same], v->size); p = get_next(v, p)) same++;
+    if (!p && same == count) return true;
+    uint64_t *cell = column_reserve(&v->points, number, sizeof *cell, &v->bytes);
+    Point *first = NULL;
+    for (size_t i = count; cell && i--;) {
+        Point *added = resize_counted(NULL, 0, sizeof(Point) + v->graph.size, &v->bytes);
+        if (!added) return free_points(v, first), false;
+        *added = (Point){.id = (uint64_t)i << 32 | number};
+        store_vector(v, vectors[i], point_vector(added));
+        get_trailer(v, point_vector(added))->next = first;
+        first = added;
+    }
+    ListCursor at = find_unlinked(v, number);
+    bool was_waiting = at.block < v->unlinked.count, waits = first && v->graph.width;
+    if (!cell || (waits && !sorted_insert(&v->unlinked, (SortKey){number, 0}, 1, &v->bytes)))
+        return free_points(v, first), false;
+    if (was_waiting && !waits) sorted_remove_at(&v->unlinked, at, 1, &v->bytes);
+    v->unlinked_count += (size_t)waits - (size_t)was_waiting;
+    v->count += (size_t)(first != NULL) - (size_t)(*cell != 0);
+    free_points(v, (Point *)(uintptr_t)*cell);
+    *cell = (uintptr_t)first;
+    return true;
+}
+
+/* Return the layers of a new point. Each layer has one in `width` of the points below it. */
+static uint32_t choose_layers(Vectors *v) {
+    v->random = v->random * 6364136223846793005u + 1442695040888963407u;
+    uint32_t layers = 1;
+    for (uint64_t bits = (v->random >> 24) + 1; bits % v->graph.width == 0; bits /= v->graph.width) layers++;
+    return layers;
+}
+
+bool vectors_link_next(Vectors *v) {
+    uint64_t *cell = column_find(&v->points, (uint32_t)*sorted_entry(&v->unlinked, (ListCursor){0, 0}, 1), sizeof *cell);
+    Point *before = NULL, *p = (Point *)(uintptr_t)*cell;
+    while (p->layers) p = get_next(v, before = p);
+    Point *linked = graph_add(&v->graph, p->id, point_vector(p), choose_layers(v), v->build_effort, 0, NULL);
+    if (!linked) return false;
+    if (before) get_trailer(v, point_vector(before))->next = linked;
+    else *cell = (uintptr_t)linked;
+    resize_counted(p, sizeof(Point) + v->graph.size, 0, &v->bytes);
+    if (get_next(v, linked)) return true;
+    sorted_remove_at(&v->unlinked, (ListCursor){0, 0}, 1, &v->bytes);
+    v->unlinked_count--;
+    return true;
+}
+
+/* Queries --------------------------------------------------------------------------------------------------------------- */
+
+bool vectors_measure(const Vectors *v, const char *query, Domain within, MatchList *out) {
+    size_t size = domain_size(within), prefetched = Py_MIN(sizeof(Point) + v->graph.size, PREFETCHED_BYTES);
+    char *stored = malloc(v->graph.size);
+    if (!stored || !matches_reserve(out, size)) return free(stored), false;
+    store_vector(v, query, stored);
+    for (size_t i = 0; i < size; i++) {
+        const char *ahead =
+            i + PREFETCHED_AHEAD < size ? (char *)get_first(v, domain_at(within, i + PREFETCHED_AHEAD)) : NULL;
+        for (size_t offset = 0; ahead && offset < prefetched; offset += CACHE_LINE) __builtin_prefetch(ahead + offset);
+        const Point *p = get_first(v, domain_at(within, i));
+        if (!p) continue;
+        double least = INFINITY;
+        for (; p; p = get_next(v, p)) {
+            double distance = compute_distance(v, true, stored, point_vector(p));
+            if (distance < least) least = distance;
+        }
+        matches_append(out, domain_at(within, i), least);
+    }
+    free(stored);
+    return true;
+}
+
+bool vectors_match_unlinked(const Vectors *v, Domain within, MatchList *out) {
+    size_t size = domain_size(within);
+    if (!matches_reserve(out, Py_MIN(size, v->graph.width ? v->unlinked_count : v->count))) return false;
+    if (within.list || !v->graph.width) {
+        for (size_t i = 0; i < size; i++) {
+            uint32_t number = domain_at(within, i);
+            if (v->graph.width ? find_unlinked(v, number).block < v->unlinked.count : get_first(v, number) != NULL)
+                matches_append(out, number, 0);
+        }
+        return true;
+    }
+    ListCursor at = sorted_seek(&v->unlinked, (ListCursor){0, 0}, (SortKey){within.low, 0}, 1);
+    for (const uint64_t *entry; (entry = sorted_entry(&v->unlinked, at, 1)) && *entry < within.high;
+         at = sorted_next(&v->unlinked, at))
+        matches_append(out, (uint32_t)*entry, 0);
+    return true;
+}
+
+bool vectors_search_graph(Vectors *v, const char *query, size_t effort, MatchList *out) {
+    if (!v->graph.count || !effort) return true;
+    NeighborList found = {0};
+    char *stored = malloc(v->graph.size);
+    if (stored) store_vector(v, query, stored);
+    bool has_succeeded =
+        stored && graph_search(&v->graph, stored, effort, NULL, NULL, 0, &found) && matches_reserve(out, found.count);
+    for (size_t i = 0; has_succeeded && i < found.count; i++) matches_append(out, (uint32_t)found.items[i].point->id, 0);
+    if (has_succeeded) matches_sort(out);
+    free(found.items);
+    free(stored);
+    return has_succeeded;
+}
+
+bool vectors_free_some(Vectors *v) {
+    size_t end = v->points.page_count * COLUMN_PAGE;
+    for (size_t i = 1; end && i <= COLUMN_PAGE; i++)
+        for (Point *p = get_first(v, (uint32_t)(end - i)), *next; p; p = next) {
+            next = get_next(v, p);
+            if (!p->layers) PyMem_Free(p);
+        }
+    if (column_free_page(&v->points, sizeof(uint64_t), NULL) || sorted_free_blocks(&v->unlinked, 64)) return true;
+    v->unlinked_count = 0;
+    graph_free_some(&v->graph, 256);
+    if (v->graph.count) return true;
+    graph_free(&v->graph);
+    v->graph.points = NULL;
+    v->graph.entry = NULL;
+    return false;
+}

@@ -1,0 +1,202 @@
+"""Read the fields of a hash or a JSON document, as an index or a reply needs them. No I/O."""
+
+from __future__ import annotations
+
+import struct
+from array import array
+from typing import Any
+
+from hashslot.node.engine.keyspace import Value
+from hashslot.node.search.options import show
+from hashslot.node.search.schema import FieldKind, SchemaField, VectorLayout
+from hashslot.node.search.text import fold_case
+from hashslot.node.search.values import format_number
+from hashslot.node.text.numbers import parse_double
+from hashslot.node.types import geohash, json
+from hashslot.node.types.hash import Hash
+from hashslot.node.types.json_path import PathError, parse_path_argument
+
+_PACKING = {"FLOAT32": "f", "FLOAT64": "d", "FLOAT16": "e", "BFLOAT16": "f", "INT8": "b", "UINT8": "B"}
+_BOOLEANS = {True: b"true", False: b"false"}
+
+
+class InvalidField(Exception):
+    """A value does not suit its field, so the document cannot be indexed. The message says why."""
+
+
+class HashDocument:
+    """The fields of a hash that have not expired."""
+
+    __slots__ = ("_expired", "_hash")
+
+    def __init__(self, value: Hash, cutoff_ms: int) -> None:
+        """Read `value`, without the fields that expire by `cutoff_ms`."""
+        self._hash = value
+        self._expired: set[bytes] | tuple[()] = ()
+        if value.expiries is not None and (value.expiries.find_next_expiry_ms() or cutoff_ms + 1) <= cutoff_ms:
+            self._expired = {name for name, expiry_ms in value.expiries.by_field.items() if expiry_ms <= cutoff_ms}
+
+    def find_next_expiry_ms(self) -> int | None:
+        """Return when the next of the remaining fields expires, or None."""
+        expiries = self._hash.expiries
+        if expiries is None or not self._expired:
+            return None if expiries is None else expiries.find_next_expiry_ms()
+        return min((ms for name, ms in expiries.by_field.items() if name not in self._expired), default=None)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether all fields have expired."""
+        return bool(self._expired) and len(self._expired) == len(self._hash)
+
+    def load(self, path: bytes, as_array: bool = False) -> bytes | None:
+        """Return the value of the field `path`, or None."""
+        return None if path in self._expired else self._hash.get(path)
+
+    def load_all(self, as_array: bool = False) -> list[bytes]:
+        """Return all names and values, alternating."""
+        items = self._hash.flatten()
+        if not self._expired:
+            return items
+        return [item for pair in zip(items[::2], items[1::2], strict=True) if pair[0] not in self._expired for item in pair]
+
+    def read(self, field: SchemaField) -> list[Any] | None:
+        """Return the values of `field` (floats if NUMERIC, else bytes), or None if it is missing.
+
+        Raises: InvalidField.
+        """
+        text = None if field.path in self._expired else self._hash.get(field.path)
+        if text is None:
+            return None
+        if field.kind is FieldKind.NUMERIC:
+            number = float(text) if text.isdigit() else parse_double(text)
+            if number is None or number != number:
+                raise InvalidField(f"Invalid numeric value: '{show(text)}'")
+            return [number]
+        if field.vector is not None and len(text) != field.vector.size:
+            raise InvalidField(f"Could not add vector with blob size {len(text)} (expected size {field.vector.size})")
+        return [text]
+
+
+class JsonDocument:
+    """A JSON document, which is parsed when a path is first evaluated. It has the methods of `HashDocument`."""
+
+    __slots__ = ("_json", "_roots")
+
+    is_empty = False
+
+    def __init__(self, value: json.Json) -> None:
+        """Read `value`, which stays closed if it is."""
+        self._json = value
+        self._roots: list[Any] = []
+
+    def find_next_expiry_ms(self) -> int | None:
+        """Return None, because the parts of a JSON document do not expire."""
+        return None
+
+    def _find_values(self, path: bytes) -> list[Any]:
+        """Return the values that `path` matches, or none if it is not a valid path."""
+        if not self._roots:
+            text = self._json.text
+            self._roots.append(self._json.root if text is None else json.parse_compact(text))
+        try:
+            return parse_path_argument(path).compile().find_values(self._roots[0])
+        except PathError:
+            return []
+
+    def load(self, path: bytes, as_array: bool = False) -> bytes | None:
+        """Return the first value that `path` matches as text, or with `as_array`, all as a JSON array. None if none."""
+        if path == b"$":
+            return self.load_all(as_array)[1]
+        values = self._find_values(path) if path.startswith(b"$") else []
+        if not values or as_array:
+            return json.serialize(values) if values else None
+        first = values[0]
+        if type(first) is str:
+            return first.encode()
+        if type(first) is float:
+            return format_number(first)
+        return None if first is None else b"%d" % first if type(first) is bool else json.serialize(first)
+
+    def load_all(self, as_array: bool = False) -> list[bytes]:
+        """Return the whole document as the field `$`."""
+        return [b"$", b"[%b]" % self._json.serialize() if as_array else self._json.serialize()]
+
+    def read(self, field: SchemaField) -> list[Any] | None:
+        """Return the values of `field`, without nulls, or None if it is missing. An array stands for its elements.
+
+        Raises: InvalidField.
+        """
+        values = self._find_values(field.path)
+        if not values:
+            return None
+        if len(values) == 1 and type(values[0]) is list:
+            values = values[0]
+        if field.vector is not None:
+            is_single = bool(values) and type(values[0]) in (int, float)
+            return [_pack_vector(each, field.vector) for each in ([values] if is_single else values) if each is not None]
+        return [_convert_scalar(value, field.kind) for value in values if value is not None]
+
+
+Document = HashDocument | JsonDocument
+
+
+def open_document(value: Value, on_json: bool, cutoff_ms: int) -> Document | None:
+    """Return a reader for the `value` of a key, or None unless it is a JSON document if `on_json`, and otherwise a hash."""
+    if on_json:
+        return JsonDocument(value) if type(value) is json.Json else None
+    return HashDocument(value, cutoff_ms) if type(value) is Hash else None
+
+
+def _convert_scalar(value: Any, kind: FieldKind) -> float | bytes:
+    """Return a JSON `value` as a field of this `kind` holds it. Raises: InvalidField if it has another type."""
+    if kind is FieldKind.NUMERIC:
+        if type(value) in (int, float):
+            return float(value)
+    elif type(value) is str:
+        return value.encode()
+    elif type(value) is bool and kind is FieldKind.TAG:
+        return _BOOLEANS[value]
+    raise InvalidField(f"Invalid JSON type: {json.get_type_name(value)} cannot be indexed as {kind.value}")
+
+
+def _pack_vector(numbers: Any, layout: VectorLayout) -> bytes:
+    """Return a JSON array of `numbers` as the bytes of a vector. Raises: InvalidField if it does not fit the `layout`."""
+    try:
+        data = struct.pack(f"<{layout.dimensions}{_PACKING[layout.type]}", *numbers)
+    except (struct.error, TypeError, OverflowError):
+        raise InvalidField(
+            f"Invalid vector: expected an array of {layout.dimensions} numbers of type {layout.type}"
+        ) from None
+    if layout.type != "BFLOAT16":
+        return data
+    return array("H", [(bits + 0x7FFF + (bits >> 16 & 1)) >> 16 & 0xFFFF for bits in array("I", data)]).tobytes()
+
+
+def split_tags(field: SchemaField, texts: list[bytes]) -> list[bytes]:
+    """Return the distinct tags in the values `texts` of a TAG `field`."""
+    separator, flags = field.separator, field.flags
+    if b"CASESENSITIVE" not in flags:
+        if not separator.isalpha():
+            texts = list(map(fold_case, texts))
+        else:
+            texts, separator = [fold_case(tag).strip() for text in texts for tag in text.split(separator)], b""
+    if separator:
+        texts = [tag.strip() for text in texts for tag in text.split(separator)]
+    if b"" in texts and b"INDEXEMPTY" not in flags:
+        texts = [tag for tag in texts if tag]
+    return texts if len(texts) < 2 else list(dict.fromkeys(texts))
+
+
+def encode_position(text: bytes) -> float:
+    """Return the geohash of "longitude,latitude". Raises: InvalidField if `text` is not a valid position."""
+    parts = [parse_double(part) for part in text.replace(b",", b" ").split(None, 2)]
+    if len(parts) != 2 or parts[0] is None or parts[1] is None:
+        raise InvalidField("Invalid geo string")
+    if not geohash.is_valid_point(point := geohash.GeoPoint(parts[0], parts[1])):
+        raise InvalidField("Invalid geo coordinates")
+    return float(geohash.encode(point))
+
+
+def normalize_for_sorting(field: SchemaField, text: bytes) -> bytes:
+    """Return the value `text` of a SORTABLE `field` as it is sorted and grouped."""
+    return text if b"UNF" in field.flags or field.kind is FieldKind.GEO else fold_case(text)

@@ -1,0 +1,79 @@
+"""Find the terms that a prefix, suffix, infix, wildcard pattern or fuzzy word stands for. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.queries.tasks import Steps
+from hashslot.node.search.kernels import TermTable
+from hashslot.node.search.options import show
+from hashslot.node.search.text import STEM, SYNONYM
+from hashslot.node.text.glob import compile_glob
+
+PATTERN_BYTES_MAX = 1024
+_TERMS_PER_STEP = {"PREFIX": 1024, "SUFFIX": 1024, "INFIX": 1024, "WILDCARD": 256, "FUZZY": 128}
+_LITERAL_START = re.compile(rb"[^*?\\]*")
+_BRACKET = re.compile(rb"\\.|\[", re.DOTALL)
+
+
+def expand(table: TermTable, kind: str, text: bytes, distance: int, *, limit: int, is_text: bool) -> Steps[list[bytes]]:
+    """Return the terms of `table` that match a `syntax.Pattern`, sorted. If it `is_text`, only words count.
+
+    Raises: CommandError if there are more than `limit`.
+    """
+    if len(text) > PATTERN_BYTES_MAX:
+        raise CommandError(f"ERR A prefix or pattern in the query is longer than {PATTERN_BYTES_MAX} bytes")
+    prefix, accepts = _compile_pattern(kind, text, distance)
+    cursor, found = None, []
+    while True:
+        cursor, terms = table.scan_terms(prefix, cursor, _TERMS_PER_STEP[kind])
+        found += [term for term in filter(accepts, terms) if not (is_text and term.startswith((STEM, SYNONYM)))]
+        if len(found) > limit:
+            raise CommandError(
+                f"ERR The query expands to too many terms at `{show(text)}`. Make that more specific, or raise "
+                "search-max-prefix-expansions"
+            )
+        if cursor is None:
+            return sorted(found)
+        yield None
+
+
+def _compile_pattern(kind: str, text: bytes, distance: int) -> tuple[bytes, Callable[[bytes], object]]:
+    """Return what all terms that match a pattern start with, and the test for them."""
+    if kind == "PREFIX":
+        return text, bool
+    if kind == "SUFFIX":
+        return b"", lambda term: term.endswith(text)
+    if kind == "INFIX":
+        return b"", lambda term: text in term
+    if kind == "FUZZY":
+        return b"", _compile_fuzzy(text.decode("utf-8", "surrogateescape"), distance)
+    start = _LITERAL_START.match(text)
+    assert start is not None
+    return start[0], compile_glob(_BRACKET.sub(lambda match: b"\\[" if match[0] == b"[" else match[0], text))
+
+
+def _compile_fuzzy(word: str, distance: int) -> Callable[[bytes], bool]:
+    """Return the test for terms whose Levenshtein distance from `word` is at most `distance`."""
+    letters = frozenset(word)
+
+    def accepts(term: bytes) -> bool:
+        """Rule out most terms by their length and letters, before comparing them."""
+        other = term.decode("utf-8", "surrogateescape")
+        if abs(len(other) - len(word)) > distance or len(letters.difference(other)) > distance:
+            return False
+        return is_within_edits(word, other, distance)
+
+    return accepts
+
+
+def is_within_edits(first: str, second: str, edits: int) -> bool:
+    """Return whether at most `edits` insertions, deletions and replacements turn `first` into `second`."""
+    if not edits or abs(len(first) - len(second)) > edits:
+        return first == second
+    common = next((index for index, pair in enumerate(zip(first, second, strict=False)) if pair[0] != pair[1]), None)
+    if common is None:
+        return True
+    return any(is_within_edits(first[common + a :], second[common + b :], edits - 1) for a, b in ((1, 1), (1, 0), (0, 1)))

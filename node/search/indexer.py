@@ -1,0 +1,242 @@
+"""Keep the indexes in line with the keys of database 0. No I/O.
+
+A write only adds its key to `changed_keys`, so it stays on the fast path, and repeated writes cost one indexing. Those keys
+are indexed before a query, on a timer, and by the writer itself once `BACKLOG_MAX` are waiting, so that writes cannot
+outrun the index. Existing keys are scanned in slices, and a query waits for the scan.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections import OrderedDict
+from collections.abc import Iterable
+
+from hashslot.node.engine.context import Context
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.queries.runner import SLICE_NS
+from hashslot.node.queries.tasks import Steps
+from hashslot.node.search.definitions import Definitions, IndexDefinition
+from hashslot.node.search.documents import open_document
+from hashslot.node.search.index import SearchIndex
+from hashslot.node.search.kernels import Matches
+
+log = logging.getLogger("hashslot")
+
+BACKLOG_MAX = shared_constant("INDEXING_BACKLOG_MAX", 32)
+_DELAY_MS = 20
+_KEYS_PER_STEP, _SCANNED_PER_STEP, _DUE_WINDOW = 8, 32, 4096
+
+
+class Indexer:
+    """The indexes of a node, and the work that they are waiting for. It is a `KeyspaceObserver`.
+
+    Attributes:
+        prefixes: Those of all indexes.
+        changed_keys: The keys whose documents may be out of date, in the order of their first change.
+        is_scheduled: Whether a timer will do the pending work.
+    """
+
+    is_notified_natively = True
+
+    def __init__(self, context: Context, database: Database, io: NodeIO) -> None:
+        """Create an indexer for `database`, without any index."""
+        self._context, self.database, self._io = context, database, io
+        self.definitions = Definitions()
+        self.indexes: dict[bytes, SearchIndex] = {}
+        self.prefixes: tuple[bytes, ...] = ()
+        self.changed_keys: OrderedDict[bytes, None] = OrderedDict()
+        self.is_scheduled = False
+        self._scans: dict[SearchIndex, int] = {}
+        """The SCAN cursor of each index that has yet to see all keys."""
+        self._latest_lapse_ms = -1
+        """The latest time at which something was left out as expired, although the database still had it."""
+
+    # Definitions ------------------------------------------------------------------------------------------------------
+
+    def define(self, definitions: Definitions, skips_scan: bool) -> None:
+        """Drop, extend and create indexes to match `definitions`. Unless `skips_scan`, they get the existing keys."""
+        old, self.indexes, self.definitions = self.indexes, {}, definitions
+        for name, definition in definitions.indexes.items():
+            index = old.get(name)
+            if index is not None and index.definition == definition:
+                self.indexes[name] = old.pop(name)
+            elif index is not None and skips_scan:
+                index.redefine(definition)
+                self.indexes[name] = old.pop(name)
+            else:
+                self._create(name, definition, scans=not skips_scan)
+        self._discard(old.values())
+        self.prefixes = tuple({prefix: None for index in self.indexes.values() for prefix in index.schema.prefixes})
+
+    def _create(self, name: bytes, definition: IndexDefinition, scans: bool) -> None:
+        """Add an empty index, and start to scan the existing keys for it if it `scans`."""
+        try:
+            index = self.indexes[name] = SearchIndex(name, definition)
+        except CommandError as error:
+            log.warning("Cannot build the index %r: %s. Drop it, and create it again", name, error.text)
+            return
+        if scans:
+            self._scans[index] = 0
+            self.schedule()
+
+    def _discard(self, indexes: Iterable[SearchIndex]) -> None:
+        """Free `indexes` incrementally."""
+        dropped = list(indexes)
+        for index in dropped:
+            self._scans.pop(index, None)
+        if large := [vars(index) for index in dropped if len(index.documents) > _DUE_WINDOW]:
+            self._io.free_later([list(tables.values()) for tables in large])
+
+    def rebuild(self) -> None:
+        """Replace each index with an empty one, which scans all keys."""
+        old, self.indexes, self._latest_lapse_ms = self.indexes, {}, -1
+        self.changed_keys.clear()
+        self._discard(old.values())
+        self.define(self.definitions, skips_scan=False)
+
+    def find(self, name: bytes) -> SearchIndex | None:
+        """Return the index with the name or alias `name`, or None."""
+        return self.indexes.get(name if name in self.indexes else self.definitions.aliases.get(name, name))
+
+    # Changes ----------------------------------------------------------------------------------------------------------
+
+    def on_key_changed(self, database: Database, event: str, key: bytes) -> None:
+        """Have `key` indexed again, if an index covers it. `native/net/dispatcher.pxi` does the same."""
+        if database is self.database and key.startswith(self.prefixes):
+            self.changed_keys[key] = None
+            if not self.is_scheduled:
+                self.schedule()
+
+    def on_database_replaced(self, database: Database, by: Database | None) -> None:
+        """Start again with empty indexes. They are filled later, when the database has its new keys."""
+        if database is self.database:
+            self.rebuild()
+
+    def relieve_backlog(self) -> None:
+        """If too many keys are waiting, index as many as a client can have changed with one batch of requests."""
+        if len(self.changed_keys) >= BACKLOG_MAX:
+            self.index_changed(4 * BACKLOG_MAX)
+
+    def index_some(self) -> bool:
+        """Index a few changed keys, or all if those are the usual backlog. Return False if there were none."""
+        count = len(self.changed_keys)
+        self.index_changed(count if count <= BACKLOG_MAX else _KEYS_PER_STEP)
+        return count > 0
+
+    def index_changed(self, count: int) -> None:
+        """Index up to `count` of the changed keys. A key stays among them if there is no memory for it."""
+        changed, indexes, cutoff_ms = self.changed_keys, self.indexes.values(), self._context.expired_until_ms
+        if len(changed) <= count:
+            keys = list(changed)
+            changed.clear()
+        else:
+            keys = [changed.popitem(last=False)[0] for _ in range(count)]
+        try:
+            for key in keys:
+                self._index_key(key, indexes, cutoff_ms)
+        except MemoryError:
+            changed.update(dict.fromkeys(keys))
+            self.schedule()
+
+    def _index_key(self, key: bytes, indexes: Iterable[SearchIndex], cutoff_ms: int) -> None:
+        """Make `indexes` agree with the value of `key`, without what has expired by `cutoff_ms`."""
+        database = self.database
+        value, expiry_ms, slot = database.data.peek(key)
+        if expiry_ms is not None and expiry_ms <= cutoff_ms:
+            value, self._latest_lapse_ms = None, max(self._latest_lapse_ms, expiry_ms)
+        for index in indexes:
+            schema = index.schema
+            if not key.startswith(schema.prefixes):
+                continue
+            document = open_document(value, schema.on_json, cutoff_ms)
+            if document is None or document.is_empty:
+                index.remove(key)
+            elif (field_expiry_ms := document.find_next_expiry_ms()) is None:
+                index.put(key, slot, document, expiry_ms)
+            else:
+                index.put(key, slot, document, min(field_expiry_ms, expiry_ms or field_expiry_ms))
+
+    def _scan_step(self, index: SearchIndex) -> None:
+        """Add the next few keys of the database to `index`."""
+        cursor, keys = self.database.data.scan(
+            self._scans[index], _SCANNED_PER_STEP, index.only_slot if self.database.clustered else None, ()
+        )
+        cutoff_ms = self._context.expired_until_ms
+        for key in keys:
+            if key.startswith(index.schema.prefixes) and key not in self.changed_keys and index.documents.find(key) < 0:
+                self._index_key(key, (index,), cutoff_ms)
+        self._scans[index] = cursor
+        if not cursor:
+            del self._scans[index]
+
+    def is_current(self, index: SearchIndex) -> bool:
+        """Return whether `index` agrees with the keys as they are now."""
+        cutoff_ms = self._context.expired_until_ms
+        is_due = index.expiries.estimate(-math.inf, cutoff_ms) or cutoff_ms < self._latest_lapse_ms
+        return not (self.changed_keys or is_due or index in self._scans)
+
+    def catch_up(self, name: bytes) -> Steps[SearchIndex | None]:
+        """Return the index with the name or alias `name` once it is current, or None if there is none."""
+        due_from = 0
+        while (index := self.find(name)) is not None and not self.is_current(index):
+            cutoff_ms = self._context.expired_until_ms
+            if cutoff_ms < self._latest_lapse_ms:  # A test has turned the clock back.
+                self.rebuild()
+            elif index in self._scans:
+                self._scan_step(index)
+            elif self.changed_keys:
+                self.index_some()
+            else:
+                is_few = index.expiries.estimate(-math.inf, cutoff_ms) <= _DUE_WINDOW // 8
+                window = range(index.documents.end) if is_few else range(due_from, due_from + _DUE_WINDOW)
+                due: Matches = index.expiries.match(-math.inf, cutoff_ms, window)
+                self.changed_keys.update(dict.fromkeys(index.documents.list_keys(due)))
+                due_from = window.stop if window.stop < index.documents.end else 0
+            if not self.is_current(index):
+                yield None
+        return index
+
+    def list_keys_now(self, name: bytes) -> list[bytes]:
+        """Bring the index with the name or alias `name` up to date without pausing, and return its keys."""
+        for _ in self.catch_up(name):
+            continue
+        index = self.find(name)
+        return (
+            [] if index is None else index.documents.list_keys(index.documents.match_all(range(index.documents.end), None))
+        )
+
+    # Background work --------------------------------------------------------------------------------------------------
+
+    def schedule(self, delay_ms: int = _DELAY_MS) -> None:
+        """Do the pending work after `delay_ms`, unless a timer is set already."""
+        if not self.is_scheduled:
+            self.is_scheduled = True
+            self._io.call_later(delay_ms, self._run_slice)
+
+    def _run_slice(self) -> None:
+        """Work for a millisecond, and continue in the next event-loop iteration if more is left."""
+        self.is_scheduled = False
+        until_ns = self._io.ticks_ns() + SLICE_NS
+        try:
+            for _ in range(1000):
+                if not self._work():
+                    return
+                if self._io.ticks_ns() >= until_ns:
+                    break
+        except MemoryError:
+            return self.schedule()
+        self.schedule(0)
+
+    def _work(self) -> bool:
+        """Do the most urgent piece of work: scan, index changed keys, or link a vector. Return False if there is none."""
+        if self._scans:
+            self._scan_step(next(iter(self._scans)))
+        elif self.changed_keys:
+            self.index_some()
+        else:
+            return any(table.link_next() for index in self.indexes.values() for table in index.vectors.values())
+        return True

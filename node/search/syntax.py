@@ -1,0 +1,446 @@
+"""Parse the query language, in dialects 1 to 4. No I/O.
+
+An intersection binds more tightly than a union. In dialect 1, `-`, `~` and `@field:` apply to all that follows in their
+group, and from dialect 2 on only to the next operand.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+from string import punctuation
+
+from msgspec import Struct
+
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.search.options import refuse_feature, show
+from hashslot.node.search.text import fold_case, split_words, unescape
+from hashslot.node.text.numbers import parse_double, parse_int
+
+QUERY_BYTES_MAX, NESTING_MAX, OPERANDS_MAX, FUZZY_DISTANCE_MAX = 1 << 17, 64, 2048, 3
+UNITS_M = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
+
+
+class Clause(Struct, kw_only=True):
+    """A node of a query. `fields` restricts text to those fields, and `attributes` are those of `=>{$name: value}`."""
+
+    fields: tuple[bytes, ...] | None = None
+    attributes: dict[bytes, bytes] | None = None
+
+
+class Everything(Clause):
+    """`*`."""
+
+
+class Word(Clause):
+    """A word or a tag, as it was written."""
+
+    text: bytes
+
+
+class Pattern(Clause):
+    """`text*` (PREFIX), `*text` (SUFFIX), `*text*` (INFIX), `w'text'` (WILDCARD) or `%text%` (FUZZY, with a `distance`)."""
+
+    kind: str
+    text: bytes
+    distance: int = 0
+
+
+class Phrase(Clause):
+    """`"words"`. Without words, it matches an empty value."""
+
+    words: list[bytes]
+
+
+class Combination(Clause):
+    """The `operator` INTERSECT or UNION with several operands, or NOT or OPTIONAL with one."""
+
+    operator: str
+    operands: list[Clause]
+
+
+class TagClause(Clause):
+    """`@field:{a | b}`."""
+
+    field: bytes
+    tags: list[Word | Pattern]
+
+
+class RangeClause(Clause):
+    """`@field:[low high]`."""
+
+    field: bytes
+    low: float
+    high: float
+    excludes_low: bool = False
+    excludes_high: bool = False
+
+
+class GeoClause(Clause):
+    """`@field:[longitude latitude radius unit]`."""
+
+    field: bytes
+    longitude: float
+    latitude: float
+    radius: float
+    unit: bytes
+
+
+class MissingClause(Clause):
+    """`ismissing(@field)`."""
+
+    field: bytes
+
+
+class VectorClause(Clause):
+    """`filter=>[KNN count @field $parameter]`, or without a `filter`, `@field:[VECTOR_RANGE radius $parameter]`."""
+
+    field: bytes
+    parameter: bytes
+    vector: bytes
+    filter: Clause | None = None
+    count: int = 0
+    radius: float = 0.0
+
+    @property
+    def distance_name(self) -> bytes | None:
+        """The field of a result that has the distance, if any."""
+        default = None if self.filter is None else b"__%b_score" % self.field
+        return (self.attributes or {}).get(b"yield_distance_as", default)
+
+
+_TERM = rb"(?:[^\x00-\x20\x7f%b]++|\\.)++" % re.escape(punctuation.replace("_", "").encode())
+_NUMBER = rb"-?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?(?![\w\\\x80-\xff*])"
+_TOKEN = re.compile(
+    rb"(?P<wildcard>w'(?:[^'\\]++|\\.)*+')|(?P<missing>(?i:ismissing)\(\s*+@%b\s*+\))|(?P<word>%b|\*?\$?%b\*?)"
+    rb'|(?P<field>@%b)|(?P<phrase>"(?:[^"\\]++|\\.)*+")|(?P<list>\[[^\]]*+\])|(?P<attributes>=>\s*+\{[^}]*+\})'
+    rb'|(?P<symbol>=>|[<>=!]=|[-<>(){}\[\]|~%%*:;"@])' % (_TERM, _NUMBER, _TERM, _TERM),
+    re.DOTALL,
+)
+_COMPARISONS = (b"<", b"<=", b">", b">=", b"==", b"!=")
+_OPERAND_ENDS = (b")", b"|", b"", b"=>")
+_ATTRIBUTES = frozenset(b"weight slop inorder phonetic".split())
+_VECTOR_ATTRIBUTES = frozenset(
+    b"weight yield_distance_as ef_runtime epsilon hybrid_policy batch_size shard_k_ratio search_window_size "
+    b"use_search_history search_buffer_capacity".split()
+)
+
+
+def parse_query(text: bytes, dialect: int, params: Mapping[bytes, bytes]) -> Clause:
+    """Return the tree of the query `text`, with the values of `params` in place.
+
+    Raises: CommandError if it is malformed, or exceeds a limit.
+    """
+    if len(text) > QUERY_BYTES_MAX:
+        raise CommandError(f"ERR The query is longer than {QUERY_BYTES_MAX} bytes. Pass long values with PARAMS")
+    return _QueryParser(text, dialect, params).parse()
+
+
+def parse_range(field: bytes, low: bytes, high: bytes) -> RangeClause:
+    """Return the range with the bounds `low` and `high`, each of which is excluded if it starts with `(`."""
+    bounds = []
+    for name, text in (("lower", low), ("upper", high)):
+        number = parse_double(text.removeprefix(b"("))
+        if number is None or number != number:
+            raise CommandError(f"Bad {name} range: {show(text)}")
+        bounds.append(number)
+    return RangeClause(field, bounds[0], bounds[1], low.startswith(b"("), high.startswith(b"("))
+
+
+def parse_circle(field: bytes, items: list[bytes]) -> GeoClause:
+    """Return the circle that the four `items` describe. Raises: CommandError if one is invalid."""
+    longitude, latitude, radius = map(parse_double, items[:3])
+    if items[3].lower() not in UNITS_M:
+        raise CommandError("Invalid GeoFilter unit")
+    if longitude is None or latitude is None or not (abs(longitude) <= 180 and abs(latitude) <= 90):
+        raise CommandError("Invalid GeoFilter lat/lon")
+    if radius is None or not 0 < radius < math.inf:
+        raise CommandError("Invalid GeoFilter radius")
+    return GeoClause(field, longitude, latitude, radius, items[3].lower())
+
+
+class _QueryParser:
+    """A recursive-descent parser for one query. `_kind` and `_token` describe the next token, and are empty at the end."""
+
+    def __init__(self, text: bytes, dialect: int, params: Mapping[bytes, bytes]) -> None:
+        """Prepare to parse `text`."""
+        self._tokens, self._dialect, self._params = _TOKEN.finditer(text), dialect, params
+        self._kind, self._token, self._offset, self._near = "", b"", 0, b""
+        self._depth = self._operand_count = 0
+        self._advance()
+
+    def _advance(self) -> bytes:
+        """Consume the next token and return it. Punctuation without a meaning only separates tokens."""
+        token = self._token
+        if (match := next(self._tokens, None)) is None:
+            self._kind, self._token = "", b""
+        else:
+            self._kind, self._token, self._offset = match.lastgroup or "", match[0], match.start()
+            if self._kind in ("word", "field"):
+                self._near = self._token
+        return token
+
+    def _fail(self) -> CommandError:
+        """Return the syntax error at the next token."""
+        return CommandError(f"Syntax error at offset {self._offset} near {show(self._near.lstrip(b'@'))}")
+
+    def _accept(self, symbol: bytes) -> bool:
+        """Consume the next token if it is `symbol`, and return whether it is."""
+        is_next = self._token == symbol
+        if is_next:
+            self._advance()
+        return is_next
+
+    def _expect(self, symbol: bytes) -> None:
+        """Consume `symbol`. Raises: CommandError if something else is next."""
+        if not self._accept(symbol):
+            raise self._fail()
+
+    def _resolve(self, token: bytes) -> bytes:
+        """Return the value of `token`: a parameter's if it starts with `$`, and otherwise its own text."""
+        if not token.startswith(b"$"):
+            return unescape(token)
+        if self._dialect == 1:
+            return token[1:]
+        if token[1:] not in self._params:
+            raise CommandError(f"No such parameter `{show(token[1:])}`")
+        return self._params[token[1:]]
+
+    def _count_operands(self, count: int = 1) -> None:
+        """Add `count` operands. Raises: CommandError if there are too many."""
+        self._operand_count += count
+        if self._operand_count > OPERANDS_MAX:
+            raise CommandError(f"ERR The query has more than {OPERANDS_MAX} operands. Split it into several")
+
+    def parse(self) -> Clause:
+        """Parse the whole query."""
+        clause = self._parse_union(None) if self._token else Combination("UNION", [])
+        if self._token == b"=>" and self._dialect > 1:
+            self._advance()
+            clause = self._read_attributes(self._parse_nearest(clause))
+        if self._token:
+            raise self._fail()
+        return clause
+
+    def _parse_union(self, fields: tuple[bytes, ...] | None, is_text_only: bool = False) -> Clause:
+        """Parse `a b | c d`. If it `is_text_only`, it ends before the next `@field`."""
+        alternatives = []
+        while True:
+            operands = [self._parse_operand(fields)]
+            while self._token not in _OPERAND_ENDS and not (is_text_only and self._kind == "field"):
+                if type(operands[-1]) is Everything:
+                    raise self._fail()
+                operands.append(self._parse_operand(fields))
+            alternatives.append(operands[0] if len(operands) == 1 else Combination("INTERSECT", operands, fields=fields))
+            if not self._accept(b"|"):
+                return alternatives[0] if len(alternatives) == 1 else Combination("UNION", alternatives, fields=fields)
+
+    def _parse_operand(self, fields: tuple[bytes, ...] | None) -> Clause:
+        """Parse one operand of an intersection, with its attributes."""
+        self._count_operands()
+        self._depth += 1
+        if self._depth > NESTING_MAX:
+            raise CommandError(f"ERR The query is nested more than {NESTING_MAX} levels deep")
+        kind, token = self._kind, self._token
+        clause: Clause
+        if kind == "field":
+            clause = self._parse_field_clause(fields)
+        elif kind in ("word", "wildcard"):
+            clause = self._parse_word()
+            clause.fields = fields
+        elif kind == "phrase":
+            clause = self._parse_phrase(fields)
+        elif kind == "missing" and self._dialect > 1:
+            clause = MissingClause(unescape(self._advance().partition(b"@")[2][:-1].rstrip()))
+        elif token == b"%":
+            clause = self._parse_fuzzy(fields)
+        elif self._accept(b"("):
+            clause = self._parse_union(fields)
+            self._expect(b")")
+            if type(clause) is Everything and self._token not in _OPERAND_ENDS:
+                clause = Combination("INTERSECT", [clause])
+        elif token in (b"-", b"~"):
+            self._advance()
+            operand = self._parse_union(fields) if self._dialect == 1 else self._parse_operand(fields)
+            clause = Combination("NOT" if token == b"-" else "OPTIONAL", [operand], fields=fields)
+        elif fields is None and self._accept(b"*"):
+            clause = Everything()
+        else:
+            raise self._fail()
+        self._depth -= 1
+        return self._read_attributes(clause) if self._kind == "attributes" else clause
+
+    def _parse_word(self) -> Word | Pattern:
+        """Parse a word, which may have a `*` at either end, or a wildcard pattern."""
+        if self._kind == "wildcard":
+            text = self._advance()[2:-1]
+            return Pattern("WILDCARD", self._resolve(text) if text.startswith(b"$") else text)
+        token = self._advance()
+        if b"*" not in token:
+            return Word(self._resolve(token))
+        is_suffix, stem = token.startswith(b"*"), token.removeprefix(b"*")
+        is_prefix = stem.endswith(b"*") and (len(stem) - len(stem[:-1].rstrip(b"\\"))) % 2 == 1
+        text = self._resolve(stem[:-1] if is_prefix else stem)
+        return (
+            Pattern(("PREFIX", "SUFFIX", "INFIX")[is_suffix * (1 + is_prefix)], text)
+            if is_prefix or is_suffix
+            else Word(text)
+        )
+
+    def _parse_phrase(self, fields: tuple[bytes, ...] | None) -> Phrase:
+        """Parse words in quotes."""
+        words = split_words(self._advance()[1:-1])
+        self._count_operands(len(words))
+        return Phrase(words, fields=fields)
+
+    def _parse_fuzzy(self, fields: tuple[bytes, ...] | None) -> Pattern:
+        """Parse a word between one to three percent signs."""
+        distance = 0
+        while distance < FUZZY_DISTANCE_MAX and self._accept(b"%"):
+            distance += 1
+        if self._kind != "word":
+            raise self._fail()
+        text = fold_case(self._resolve(self._advance()))
+        for _ in range(distance):
+            self._expect(b"%")
+        return Pattern("FUZZY", text, distance, fields=fields)
+
+    def _parse_field_clause(self, outer: tuple[bytes, ...] | None) -> Clause:
+        """Parse what starts with `@field`. Text must also be in the `outer` fields."""
+        names = [unescape(self._advance()[1:])]
+        if self._token in _COMPARISONS and self._dialect > 1:
+            return self._parse_comparison(names[0])
+        while self._accept(b"|"):
+            if self._kind not in ("word", "field"):
+                raise self._fail()
+            names.append(unescape(self._advance().removeprefix(b"@")))
+        self._expect(b":")
+        if len(names) == 1 and self._accept(b"{"):
+            return TagClause(names[0], self._parse_tags())
+        if len(names) == 1 and self._kind == "list":
+            return self._parse_brackets(names[0])
+        fields = tuple(name for name in names if outer is None or name in outer)
+        return self._parse_union(fields, is_text_only=True) if self._dialect == 1 else self._parse_operand(fields)
+
+    def _parse_comparison(self, field: bytes) -> Clause:
+        """Parse `>= 1` and its like, after a field."""
+        operator = self._advance()
+        sign = b"-" if self._accept(b"-") else b""
+        if self._kind != "word":
+            raise self._fail()
+        value = self._resolve_bound(sign + self._advance())
+        bound = value if operator.endswith(b"=") else b"(" + value
+        clause = parse_range(field, b"-inf" if b"<" in operator else bound, b"inf" if b">" in operator else bound)
+        return Combination("NOT", [clause]) if operator == b"!=" else clause
+
+    def _parse_tags(self) -> list[Word | Pattern]:
+        """Parse the alternatives of a tag list, and its closing brace. Several words form one tag, with single spaces."""
+        tags: list[Word | Pattern] = []
+        while not tags or self._accept(b"|"):
+            self._count_operands()
+            if self._kind == "phrase" and self._dialect > 1:
+                tags.append(Word(unescape(self._advance()[1:-1])))
+                continue
+            if self._kind not in ("word", "wildcard"):
+                raise self._fail()
+            words = [self._parse_word()]
+            while self._kind == "word" and type(words[-1]) is Word:
+                self._count_operands()
+                words.append(self._parse_word())
+            words[-1].text = b" ".join([word.text for word in words])
+            tags.append(words[-1])
+        self._expect(b"}")
+        return tags
+
+    def _resolve_bound(self, item: bytes) -> bytes:
+        """Return a number, or the bound of a range, with the value of its parameter in place."""
+        head, dollar, name = item.partition(b"$")
+        if not dollar:
+            return item
+        value = self._resolve(b"$" + name)
+        if head.endswith(b"-"):
+            return head[:-1] + (value[1:] if value.startswith(b"-") else b"-" + value.removeprefix(b"+"))
+        return head.removesuffix(b"+") + value
+
+    def _parse_brackets(self, field: bytes) -> Clause:
+        """Parse a numeric range, a circle or a vector range."""
+        items = self._token[1:-1].replace(b",", b" ").replace(b"( ", b"(").split(None, 5)
+        keyword = items[0].upper() if items else b""
+        if keyword in (b"WITHIN", b"CONTAINS", b"INTERSECTS", b"DISJOINT"):
+            raise refuse_feature("GEOSHAPE")
+        clause: Clause
+        if keyword == b"VECTOR_RANGE" and len(items) == 3 and items[2].startswith(b"$") and self._dialect > 1:
+            radius = parse_double(self._resolve_bound(items[1]))
+            if radius is None or not radius >= 0:
+                raise CommandError(
+                    f"Error parsing vector similarity query: invalid radius ({show(items[1])}) in a range query"
+                )
+            clause = VectorClause(field, items[2][1:], self._resolve(items[2]), radius=radius)
+        elif len(items) == 4:
+            clause = parse_circle(field, list(map(self._resolve_bound, items)))
+        elif len(items) == 2 or (len(items) == 1 and self._dialect > 1 and not keyword.startswith(b"(")):
+            if any(b"$" not in item and parse_double(item.removeprefix(b"(")) is None for item in items):
+                raise self._fail()
+            clause = parse_range(field, self._resolve_bound(items[0]), self._resolve_bound(items[-1]))
+        else:
+            raise self._fail()
+        self._advance()
+        return clause
+
+    def _parse_nearest(self, filter_clause: Clause) -> VectorClause:
+        """Parse `[KNN count @field $parameter ...]`."""
+        items = self._token[1:-1].split() if self._kind == "list" else []
+        if len(items) < 4 or len(items) % 2 or items[0].upper() != b"KNN" or items[2][:1] + items[3][:1] != b"@$":
+            raise self._fail()
+        count = parse_int(self._resolve(items[1]))
+        if count is None or count < 0:
+            raise CommandError(f"Invalid numeric value ({show(self._resolve(items[1]))}) for the number of KNN results")
+        clause = VectorClause(unescape(items[2][1:]), items[3][1:], self._resolve(items[3]), filter_clause, count)
+        for name, value in zip(items[4::2], items[5::2], strict=True):
+            self._set_attribute(clause, b"yield_distance_as" if name.upper() == b"AS" else name.lower(), value)
+        self._advance()
+        return clause
+
+    def _read_attributes(self, clause: Clause) -> Clause:
+        """Add the attributes that follow, if any, to `clause`, and return it."""
+        while self._kind == "attributes":
+            for item in filter(bytes.strip, self._token.partition(b"{")[2][:-1].split(b";")):
+                name, colon, value = item.strip().partition(b":")
+                if not (colon and name.startswith(b"$") and value.strip()):
+                    raise self._fail()
+                self._set_attribute(clause, name[1:].strip().lower(), value.strip())
+            self._advance()
+        return clause
+
+    def _set_attribute(self, clause: Clause, name: bytes, token: bytes) -> None:
+        """Give `clause` an attribute. Raises: CommandError if it has no such attribute, or the value is invalid."""
+        self._count_operands()
+        value = self._resolve(token)
+        if name not in (_VECTOR_ATTRIBUTES if type(clause) is VectorClause else _ATTRIBUTES):
+            raise CommandError(f"Invalid attribute {show(name)}")
+        if name == b"phonetic" and value.lower() != b"false":
+            raise refuse_feature("PHONETIC")
+        if name in (b"weight", b"epsilon"):
+            is_valid = (number := parse_double(value)) is not None and 0 <= number < 1e100
+        elif name in (b"slop", b"ef_runtime", b"batch_size"):
+            is_valid = (count := parse_int(value)) is not None and count >= (-1 if name == b"slop" else 1)
+        elif name == b"hybrid_policy":
+            is_valid = value.upper() in (b"BATCHES", b"ADHOC_BF")
+        else:
+            is_valid = name != b"inorder" or value.lower() in (b"true", b"false")
+        if not is_valid:
+            raise CommandError(f"Invalid value ({show(value)}) for `{show(name)}`")
+        if clause.attributes is None:
+            clause.attributes = {}
+        clause.attributes[name] = value
+
+
+def list_distance_names(clause: Clause) -> list[bytes]:
+    """Return the names under which the vector clauses of a query yield their distances."""
+    if type(clause) is Combination:
+        return [name for operand in clause.operands for name in list_distance_names(operand)]
+    if type(clause) is not VectorClause:
+        return []
+    inner = [] if clause.filter is None else list_distance_names(clause.filter)
+    return inner if clause.distance_name is None else [clause.distance_name, *inner]
