@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from hashslot.gossip.ids import NodeId
     from hashslot.node.runtime.node import Node
 
-Editor = Callable[[bytes, list[bytes]], bytes]
-"""Returns a catalog's data after a command such as FT.CREATE, or raises CommandError."""
+Editor = Callable[[bytes, list[bytes]], tuple[bytes, bool]]
+"""Returns a catalog's data after a command such as FT.CREATE, and whether that skips the existing keys."""
 
 UNKNOWN_OUTCOME = "UNCOMMITTED Not every shard has confirmed the change of the index. It may or may not take effect"
 _NOT_NOW = "TRYAGAIN This node is not a primary that accepts writes"
@@ -53,20 +53,18 @@ def serve_request(node: Node, request: CatalogRequest, edit: Editor) -> Steps[by
         if request.is_offer and not node.search.catalog.accepts_offer(request.catalog):
             error = "another node has changed the indexes at the same time"
         else:
-            keeper.adopt(request.catalog)
+            keeper.adopt(request.catalog, skips_scan=request.skips_scan)
     own = node.search.catalog
     return msgpack.encode(CatalogReply(own if own.stamp > request.stamp else None, error.encode("utf-8", "surrogateescape")))
 
 
-def refresh_catalog(node: Node, *, asks_all: bool) -> Steps[None]:
-    """Bring this cluster node's catalog up to date, unless it is known to be. With `asks_all`, compare it in any case.
+def fetch_newest_catalog(node: Node) -> Steps[None]:
+    """Wait until this cluster node's catalog is as new as that of every primary with slots.
 
     Raises: CommandError if a shard is unavailable.
     """
     cluster, keeper = node.cluster, node.catalog_keeper
     assert cluster is not None
-    if keeper.is_current and cluster.myself.is_voter and not asks_all:
-        return
     newest = yield from _ask_voters(node, CatalogRequest(node.search.catalog.stamp))
     began_ms = node.io.monotonic_ms()
     while not keeper.adopt(newest):
@@ -121,20 +119,20 @@ def _make_change(node: Node, args: list[bytes], edit: Editor) -> Steps[bool]:
             return False
         keeper.adopt(newest)
         keeper.on_compared()
-        current = node.search.catalog
-        yield from _offer(node, current.build_next(edit(current.data, args)))
+        data, skips_scan = edit(node.search.catalog.data, args)
+        yield from _offer(node, node.search.catalog.build_next(data), skips_scan)
         return True
     finally:
         keeper.set_changing(False)
 
 
-def _offer(node: Node, catalog: Catalog) -> Steps[None]:
+def _offer(node: Node, catalog: Catalog, skips_scan: bool) -> Steps[None]:
     """Store `catalog` here and on all other voters. The connection holds the reply until this shard has confirmed it."""
     assert node.cluster is not None
-    node.catalog_keeper.store(catalog)
+    node.catalog_keeper.store(catalog, skips_scan=skips_scan)
     is_complete = False
     try:
-        yield from _ask_voters(node, CatalogRequest(catalog.stamp, catalog, is_offer=True))
+        yield from _ask_voters(node, CatalogRequest(catalog.stamp, catalog, is_offer=True, skips_scan=skips_scan))
         is_complete = True
     except CommandError as error:
         raise CommandError(f"{UNKNOWN_OUTCOME}: {error.text}") from None

@@ -33,12 +33,14 @@ class CatalogRequest(Struct, frozen=True, omit_defaults=True):
         stamp: That of the sender's catalog. The reply includes the receiver's if it is newer.
         catalog: A catalog for the receiver to adopt if it is newer.
         is_offer: `catalog` is the result of a change, which the receiver must accept or refuse.
+        skips_scan: That change has the option SKIPINITIALSCAN.
         change: A command such as FT.CREATE, for the owner of slot 0 to run.
     """
 
     stamp: Stamp
     catalog: Catalog | None = None
     is_offer: bool = False
+    skips_scan: bool = False
     change: list[bytes] = []
 
 
@@ -77,13 +79,14 @@ class CatalogKeeper:
         node = self._node
         node.search.install(catalog, skips_scan=skips_scan)
         node.rdb_saver.count_changes(1)
-        node.propagator.propagate_within_shard(node.databases[0], [b"FT._SETCATALOG", b"%d" % catalog.version, catalog.data])
+        command = [b"FT._SETCATALOG", b"%d" % catalog.version, catalog.data, *[b"SKIPINITIALSCAN"] * skips_scan]
+        node.propagator.propagate_within_shard(node.databases[0], command)
         node.io.call_later(0, node.replication.flush)
 
-    def adopt(self, catalog: Catalog) -> bool:
+    def adopt(self, catalog: Catalog, *, skips_scan: bool = False) -> bool:
         """Store `catalog` if it is newer and this node may write. Return whether its own is now at least as new."""
         if catalog.is_newer_than(self._node.search.catalog) and self.can_write:
-            self.store(catalog)
+            self.store(catalog, skips_scan=skips_scan and catalog.version == self._node.search.catalog.version + 1)
         return not catalog.is_newer_than(self._node.search.catalog)
 
     def on_slots_changed(self) -> None:

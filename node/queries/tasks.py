@@ -39,6 +39,7 @@ TASK_MODULES: dict[str, str] = {
     "SearchTask": "hashslot.node.search.search",
     "UsageTask": "hashslot.node.search.reports",
     "TagsTask": "hashslot.node.search.reports",
+    "DeleteDocuments": "hashslot.node.search.deletion",
     "FindSeries": "hashslot.node.commands.time_series.queries",
 }
 """The module of each class of `ShardTask`, by the class's name. Another node can have only these run."""

@@ -1,61 +1,141 @@
-"""Look up and change the definitions of indexes on behalf of a client."""
+"""Find an index, check a user's access to it, and change the definitions, on a standalone server or in a cluster.
+
+A standalone server propagates a change as it was sent. A cluster agrees on a new catalog (`cluster/catalog.py`).
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from hashslot.cluster.catalog import Catalog
-from hashslot.node.access.selectors import READ
+from hashslot.node.access.selectors import READ, WRITE
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
+from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.queries.gathering import gather
+from hashslot.node.queries.runner import run_query
 from hashslot.node.queries.tasks import Steps
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
     from hashslot.node.search.index import SearchIndex
 
+_NO_ACCESS = "NOPERM User does not have the required permissions to query the index"
+
+
+def refresh_catalog(node: Node, *, asks_all: bool = False) -> Steps[None]:
+    """Wait until this node has every change that its cluster has acknowledged. A primary with slots normally has.
+
+    Raises: CommandError if a shard is unavailable.
+    """
+    if node.cluster is not None and (asks_all or not (node.catalog_keeper.is_current and node.cluster.myself.is_voter)):
+        from hashslot.node.queries.catalog_exchange import fetch_newest_catalog
+
+        yield from fetch_newest_catalog(node)
+
 
 def find_index(node: Node, name: bytes, error: str) -> Steps[SearchIndex]:
-    """Return the index with the name or alias `name`. Raises: CommandError with the text `error` if there is none."""
-    yield from ()
-    if node.search.indexer is None or (index := node.search.indexer.find(name)) is None:
+    """Return the index with the name or alias `name`. Raises: CommandError with `error` if no shard knows it."""
+    yield from refresh_catalog(node, asks_all=_get_index(node, name) is None)
+    if (index := _get_index(node, name)) is None:
         raise CommandError(error)
     return index
 
 
-def refresh_catalog(node: Node) -> Steps[None]:
-    """Wait until this node has the latest catalog."""
-    yield from ()
+def _get_index(node: Node, name: bytes) -> SearchIndex | None:
+    """Return this node's index with the name or alias `name`, or None."""
+    return None if node.search.indexer is None else node.search.indexer.find(name)
 
 
 def check_index_access(node: Node, client: Client, index: SearchIndex) -> None:
-    """Raise CommandError unless `client` may read every key that `index` can cover."""
-    if not node.users.can_access_prefixes(client, index.schema.prefixes, READ):
-        raise CommandError("NOPERM User does not have the required permissions to query the index")
+    """Raise CommandError (NOPERM) unless the user of `client` may read every key that `index` can hold."""
+    _check_prefixes(node, client, index.schema.prefixes, READ)
+
+
+def _check_prefixes(node: Node, client: Client, prefixes: Sequence[bytes], access: int) -> None:
+    """Raise CommandError (NOPERM) unless the user of `client` has `access` to all keys with one of the `prefixes`."""
+    if not node.users.can_access_prefixes(client, prefixes, access):
+        raise CommandError(_NO_ACCESS)
+
+
+def is_catalog_command(command: Command) -> bool:
+    """Return whether `command` changes the definitions."""
+    return command.handler is change_catalog
 
 
 def change_catalog(ctx: Context, args: Args) -> Reply:
-    """Run the request `args`, which changes the definitions, and return its reply."""
-    from hashslot.node.search import changes
-    from hashslot.node.search.definitions import decode_definitions, encode_definitions
+    """Run `args`, a command that changes the definitions, such as FT.CREATE. A handler returns the result."""
+    from hashslot.node.search.changes import deletes_documents
+    from hashslot.node.search.deletion import delete_keys
 
-    search = ctx.node.search
-    if ctx.node.clustered:
-        raise CommandError("ERR This command is not supported in cluster mode")
+    node = ctx.node
     if ctx.database.index:
         raise CommandError("Cannot create index on db != 0")
-    definitions = changes.apply_change(decode_definitions(search.catalog.data), args)
-    if changes.deletes_documents(args) and search.indexer is not None:
-        ctx.propagate(b"FT.DROPINDEX", args[1])
-        ctx.select_slot(ctx.database, 0)
-        for key in search.indexer.list_keys_now(args[1]):
-            if ctx.delete(key):
-                ctx.modified("del", key)
-                ctx.propagate(b"DEL", key)
-    catalog = Catalog(search.catalog.version + 1, encode_definitions(definitions))
-    search.install(catalog, skips_scan=changes.skips_initial_scan(args))
+    if not ctx.client.is_primary and (node.clustered or deletes_documents(args)):
+        return run_query(ctx, _change_in_steps(node, ctx.client, args))
+    _check_change_access(node, ctx.client, args)
+    if deletes_documents(args) and node.search.indexer is not None:  # A primary's stream cannot wait.
+        delete_keys(node, node.search.indexer.list_keys_now(args[1]))
+    _change_locally(node, args)
     ctx.dirty += 1
     return OK
+
+
+def edit_catalog(data: bytes, args: Args) -> tuple[bytes, bool]:
+    """Return a catalog's `data` after the command `args`, and whether that skips the existing keys.
+
+    Raises: CommandError if the command is invalid.
+    """
+    from hashslot.node.search.changes import apply_change, skips_initial_scan
+    from hashslot.node.search.definitions import decode_definitions, encode_definitions
+
+    return encode_definitions(apply_change(decode_definitions(data), args)), skips_initial_scan(args)
+
+
+def _change_locally(node: Node, args: Args) -> None:
+    """Apply the command `args` to this node's catalog alone, without propagating it."""
+    data, skips_scan = edit_catalog(node.search.catalog.data, args)
+    node.search.install(node.search.catalog.build_next(data), skips_scan=skips_scan)
+
+
+def _change_in_steps(node: Node, client: Client, args: Args) -> Steps[Reply]:
+    """Run the command `args` in a cluster, or one that also deletes documents."""
+    from hashslot.node.queries.catalog_exchange import submit_change
+    from hashslot.node.search.changes import deletes_documents
+    from hashslot.node.search.deletion import DeleteDocuments, wait_until_writable
+
+    yield from refresh_catalog(node, asks_all=deletes_documents(args))
+    _check_change_access(node, client, args)
+    if deletes_documents(args) and (index := _get_index(node, args[1])) is not None:
+        edit_catalog(node.search.catalog.data, args)  # An invalid command deletes nothing.
+        yield from gather(node, DeleteDocuments(index.name))
+    if node.clustered:
+        yield from submit_change(node, args, edit_catalog)
+    else:
+        yield from wait_until_writable(node)
+        _change_locally(node, args)
+        node.rdb_saver.count_changes(1)
+        node.propagator.propagate(node.databases[0], [b"FT.DROPINDEX", args[1]])
+    client.write_offset = node.replication.offset
+    return OK
+
+
+def _check_change_access(node: Node, client: Client, args: Args) -> None:
+    """Raise CommandError (NOPERM) unless the user of `client` may read the indexes that the command `args` concerns.
+
+    To delete their documents, it must also be allowed to write them.
+    """
+    from hashslot.node.search.changes import deletes_documents
+    from hashslot.node.search.schema import parse_schema
+
+    if node.users.can_access_prefixes(client, [b""], READ | WRITE):
+        return
+    command = args[0].upper()
+    if b"CREATE" in command:
+        _check_prefixes(node, client, parse_schema(args[2:]).prefixes, READ)
+        return
+    for name in args[1:3] if b"ALIAS" in command else args[1:2]:
+        if (index := _get_index(node, name)) is not None:
+            _check_prefixes(node, client, index.schema.prefixes, READ | WRITE if deletes_documents(args) else READ)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.access.selectors import READ, WRITE
 from hashslot.node.commands.cluster.commands import require_cluster
+from hashslot.node.commands.search.catalog import edit_catalog, is_catalog_command
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
@@ -80,17 +81,17 @@ def catalog(ctx: Context, args: Args) -> Reply:
     _require_all_keys(ctx)
     request: CatalogRequest = decode_request(args[1], CatalogRequest)
     _check_catalog(request.catalog)
-    return run_query(ctx, serve_request(ctx.node, request, _refuse_change))
-
-
-def _refuse_change(data: bytes, args: Args) -> bytes:
-    """Raise CommandError, because no command changes the catalog."""
-    raise CommandError(SYNTAX)
+    if request.change:
+        command = ctx.node.commands.resolve(request.change)
+        command.check_arity(request.change)
+        if not is_catalog_command(command):
+            raise CommandError(SYNTAX)
+    return run_query(ctx, serve_request(ctx.node, request, edit_catalog))
 
 
 @group.command(
-    "FT._SETCATALOG version data",
-    arity=3,
+    "FT._SETCATALOG version data [SKIPINITIALSCAN]",
+    arity=-3,
     flags=_FLAGS | Flag.WRITE,
     since="0.2.0",
     is_always_accepted=True,
@@ -100,10 +101,12 @@ def _refuse_change(data: bytes, args: Args) -> bytes:
 def setcatalog(ctx: Context, args: Args) -> Reply:
     """Handle FT._SETCATALOG: install the catalog on this node alone, whichever version it has."""
     _require_all_keys(ctx)
+    if [option.upper() for option in args[3:]] not in ([], [b"SKIPINITIALSCAN"]):
+        raise CommandError(SYNTAX)
     version = parse_int(args[1])
     replacement = Catalog(-1 if version is None else version, args[2])
     _check_catalog(replacement)
-    ctx.node.catalog_keeper.store(replacement)
+    ctx.node.catalog_keeper.store(replacement, skips_scan=len(args) > 3)
     return OK
 
 

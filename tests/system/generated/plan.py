@@ -72,7 +72,7 @@ class Result(Struct, frozen=True):
 
 
 LISTENERS = ("subscribe", "subscribe_to_shard", "track_keys", "block_on_keys", "read_slowly")
-SEARCHERS = ("query_time_series",)
+SEARCHERS = ("query_time_series", "search_documents")
 PLANNED_OPERATIONS = {
     "migrate_atomically": 4, "import_atomically": 1, "migrate_key_by_key": 3, "rebalance": 1, "fail_over": 4,
     "fail_over_all_shards": 1, "add_primary": 1, "add_replica": 1, "remove_node": 1, "force_full_sync": 2,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 from tests.system.generated.actors import Finding
@@ -11,6 +12,20 @@ from tests.system.generated.requests import build_single
 from tests.system.generated.router import Router, check_lost_connection
 
 _WORDS = ("red", "green", "blue", "apple", "apples", "pear", "running", "runs")
+_SCHEMA = "SCHEMA text TEXT color TAG price NUMERIC SORTABLE"
+_QUERIES = (
+    "FT.SEARCH * LIMIT 0 100", "FT.SEARCH * NOCONTENT LIMIT 3 5", "FT.SEARCH apple|run WITHSCORES LIMIT 0 100",
+    "FT.SEARCH @color:{red|blue} SORTBY price DESC LIMIT 0 7", "FT.SEARCH -pear RETURN 1 price SORTBY price", "FT._LIST",
+    "FT.AGGREGATE * GROUPBY 1 @color REDUCE COUNT 0 AS n REDUCE AVG 1 @price AS mean SORTBY 2 @color ASC",
+    "FT.AGGREGATE apple LOAD 2 @__key @price SORTBY 4 @price DESC @__key ASC MAX 9",
+)  # fmt: skip
+CATALOG_CHANGES = (
+    "FT.DROPINDEX index", "FT.DROPINDEX index DD", "FT.DROP index", "FT._DROPIFX index KEEPDOCS", "FT._DROPINDEXIFX index",
+    "FT.CREATE index SCHEMA a TAG", "FT._CREATEIFNX index SCHEMA a TAG", "FT.ALTER index SCHEMA ADD {name} TAG",
+    "FT._ALTERIFNX index SCHEMA ADD {name} TEXT", "FT.SYNUPDATE index {name} apple green", "FT.ALIASADD alias index",
+    "FT._ALIASADDIFNX alias index", "FT.ALIASUPDATE alias index", "FT.ALIASDEL alias", "FT._ALIASDELIFX alias",
+)  # fmt: skip
+"""Each is sent while the index exists."""
 _SERIES_QUERIES = (
     "TS.MRANGE - + FILTER kind=generated", "TS.MGET WITHLABELS FILTER kind=generated", "TS.QUERYINDEX color=red",
     "TS.MREVRANGE - + AGGREGATION sum 10 FILTER kind=generated GROUPBY color REDUCE max",
@@ -41,6 +56,8 @@ class _Searcher:
                 except ConnectionLost as error:
                     check_lost_connection(host, began_s, error)
                 else:
+                    if isinstance(reply, ErrorReply) and reply.code == "READONLY":  # A replica refuses changes.
+                        continue
                     if not isinstance(reply, ErrorReply) or reply.code not in _UNAVAILABLE:
                         return reply, is_repeated
                     is_excused = was_down or world.may_be_down or any(each.was_absent(began_s) for each in world.hosts)
@@ -71,6 +88,33 @@ def _normalize(reply: Any) -> Any:
         return f"{float(reply):.9g}"
     except (TypeError, ValueError):
         return str(reply)
+
+
+def search_documents(client: Client) -> None:
+    """Change hashes in several slots and query them, and sometimes change or drop their index."""
+    random, searcher = client.random, _Searcher(client)
+    prefixes = [b"{%s}doc" % tag for tag in client.tags]
+    client.oracle.call("CONFIG", "SET", "search-ties-by-key", "yes")
+    for _ in client.world.take_turns(0.05):
+        if not client.oracle.call("FT._LIST"):
+            searcher.compare("FT.SEARCH", "index", "*")
+            searcher.compare("FT.CREATE", "index", "PREFIX", len(prefixes), *prefixes, *_SCHEMA.split(), is_change=True)
+        for _ in range(random.randrange(4)):
+            client.execute(build_single(*_choose_write(random, random.choice(prefixes) + b"%d" % random.randrange(8))))
+        if random.random() < 0.1:
+            searcher.compare(
+                *random.choice(CATALOG_CHANGES).format(name=f"n{random.getrandbits(20)}").split(), is_change=True
+            )
+        name, *options = random.choice(_QUERIES).split()
+        searcher.compare(name, *[random.choice(("index", "index", "index", "alias"))] * bool(options), *options)
+    searcher.close()
+
+
+def _choose_write(random: Random, key: bytes) -> Request:
+    if random.random() < 0.15:
+        return "DEL", key
+    text = " ".join(random.choices(_WORDS, k=random.randint(1, 5)))
+    return "HSET", key, "text", text, "color", random.choice(_WORDS[:3]), "price", random.randrange(10)
 
 
 def query_time_series(client: Client) -> None:

@@ -15,6 +15,7 @@ from tests.system.generated.clients import BLOCKING_COMMANDS
 from tests.system.generated.plan import FAULTS, LISTENERS, PLANNED_OPERATIONS, SEARCHERS, Plan, Result, Step, generate_plan
 from tests.system.generated.requests import TEMPLATES
 from tests.system.generated.runner import Runner, describe_failure, reduce_plan
+from tests.system.generated.searches import CATALOG_CHANGES
 
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127, 800037, 800076, 3000111, 5000086, 6000135, 6000167, 6400146)
 PROCESS_SEEDS = (7,)
@@ -24,7 +25,7 @@ _WITHOUT_TEMPLATE = {
     "Operations.migrate_key_by_key": ("MIGRATE", "RESTORE-ASKING"),
     "Operations.import_atomically": ("TRIMSLOTS",),
     "Operations.delete_all_keys": ("FLUSHALL", "FLUSHDB", "CLUSTER FLUSHSLOT"),
-    "searches.create_indexes": ("FT._SETCATALOG 1 x",),
+    "searches.search_documents": ("FT._SETCATALOG 1 x", *(change.format(name="x") for change in CATALOG_CHANGES)),
     "Operations.replace_functions": ("FUNCTION LOAD", "FUNCTION DELETE", "FUNCTION FLUSH", "FUNCTION RESTORE"),
 }
 """The write commands that a function generates, by that function."""

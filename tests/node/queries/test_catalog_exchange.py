@@ -1,0 +1,186 @@
+"""How the nodes of a cluster agree on the definitions of the search indexes."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.catalog import Catalog
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.queries.runner import CANNOT_WAIT
+from hashslot.node.search.definitions import decode_definitions
+from tests.support.harness import Harness
+from tests.support.linked_nodes import E, LinkedNodes
+from tests.support.machines import ME, B, C, D
+
+VOTERS = (ME, B, C)
+
+
+def build_creation(name):
+    return "FT.CREATE", name, "PREFIX", 1, "doc:", "SCHEMA", "color", "TAG"
+
+
+def list_indexes(harness):
+    return sorted(decode_definitions(harness.node.search.catalog.data).indexes)
+
+
+def record_stream(harness):
+    """Return the list to which the node's writes to its replicas and AOF are added."""
+    stream = []
+    harness.node.propagator.propagate_within_shard = lambda database, args: stream.append(args)
+    harness.node.propagator.set_forwarder(lambda slot, args: None)
+    return stream
+
+
+@pytest.fixture
+def cluster():
+    cluster = LinkedNodes()
+    assert cluster.query(B, *build_creation("first")) == b"OK"
+    cluster.run_for(20)
+    return cluster
+
+
+def add_documents(cluster, count):
+    for number in range(count):
+        owner = cluster.nodes[ME].node.cluster.slotmap.owner_of(key_slot(b"doc:%d" % number))
+        cluster.nodes[owner].run("HSET", f"doc:{number}", "color", "red")
+
+
+@pytest.mark.parametrize("receiver", [ME, B, E])
+def test_change_is_on_every_primary_with_slots_when_it_succeeds(cluster, receiver):
+    assert cluster.query(receiver, *build_creation("second")) == b"OK"
+    assert [list_indexes(cluster.nodes[each]) for each in VOTERS] == [[b"first", b"second"]] * 3
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_no_acknowledged_change_is_lost_or_made_twice_while_slot_0_moves_and_replies_are_lost(seed):
+    cluster = LinkedNodes(seed)
+    random, cluster.loss_rate, created = cluster.random, 0.05, []
+    for name in (b"%d" % number for number in range(12)):
+        replies = [
+            (each, cluster.start(random.choice((*VOTERS, E)), *build_creation(each))) for each in (name, name, name + b"x")
+        ]
+        owner = random.choice(VOTERS)
+        for viewer in cluster.nodes:  # Meanwhile, two nodes may both believe that they own the slot.
+            cluster.call_later(random.randrange(30), lambda viewer=viewer, owner=owner: cluster.assign(1, owner, viewer))
+        cluster.run_for(30)
+        for each, reply in replies:
+            try:
+                cluster.finish(reply)
+                created.append(each)
+            except CommandError as error:
+                assert error.text == "Index already exists" or error.code == "UNCOMMITTED"
+    cluster.loss_rate = 0
+    cluster.query(ME, *build_creation("last"))
+    assert len(created) == len(set(created)) > 10
+    assert len({cluster.nodes[each].node.search.catalog for each in VOTERS}) == 1
+    assert set(created) <= set(list_indexes(cluster.nodes[B]))
+
+
+def test_change_is_refused_while_a_shard_is_unreachable(cluster):
+    cluster.unreachable.add(C)
+    with pytest.raises(CommandError, match=r"^CLUSTERDOWN"):
+        cluster.query(B, *build_creation("second"))
+    assert [list_indexes(cluster.nodes[each]) for each in VOTERS] == [[b"first"]] * 3
+
+
+def test_change_in_a_transaction_is_refused_before_anything_is_sent(cluster):
+    for redis in (cluster.nodes[ME], cluster.nodes[B]):
+        redis.run("MULTI")
+        redis.run(*build_creation("second"))
+        assert redis.run("EXEC")[0].text == CANNOT_WAIT
+    cluster.run_for(100)
+    assert list_indexes(cluster.nodes[ME]) == [b"first"]
+
+
+def test_cluster_with_one_primary_changes_and_queries_in_a_transaction():
+    redis = Harness(clustered=True)
+    stream = record_stream(redis)
+    for request in (["MULTI"], build_creation("first"), ["HSET", "doc:1", "color", "red"], ["FT.SEARCH", "first", "*"]):
+        redis.run(*request)
+    assert redis.finish(redis.run("EXEC")) == [b"OK", 1, [1, b"doc:1", [b"color", b"red"]]]
+    assert [request[0] for request in stream] == [b"FT._SETCATALOG", b"HSET"]
+    replica = Harness(clustered=True)
+    replica.run(*stream[0])
+    assert replica.node.search.catalog == redis.node.search.catalog
+
+
+@pytest.mark.parametrize("coordinator", [ME, C, E])
+def test_primary_that_has_lost_the_catalog_gets_it_with_the_next_query(cluster, coordinator):
+    add_documents(cluster, 12)
+    cluster.nodes[C].node.search.install(Catalog())
+    assert cluster.query(coordinator, "FT.SEARCH", "first", "*", "LIMIT", 0, 0) == [12]
+
+
+def test_replica_waits_for_the_catalog_from_its_primary(cluster):
+    reply = cluster.start(D, "FT._LIST")
+    cluster.run_for(100)
+    assert not reply.ready
+    cluster.nodes[D].node.search.install(cluster.nodes[ME].node.search.catalog)
+    assert cluster.finish(reply) == [b"first"]
+
+
+def test_node_that_gains_its_first_slot_gets_the_catalog_without_any_query(cluster):
+    assert list_indexes(cluster.nodes[E]) == []
+    cluster.unreachable.add(E)
+    cluster.assign(2, E)
+    cluster.run_for(500)
+    cluster.unreachable.clear()
+    cluster.run_for(1000)
+    assert list_indexes(cluster.nodes[E]) == [b"first"]
+
+
+def test_cluster_without_indexes_sends_nothing():
+    cluster = LinkedNodes()
+    cluster.assign(2, E)
+    cluster.nodes[ME].run("FLUSHALL")
+    assert not cluster.sent
+
+
+def test_flushall_drops_the_indexes_only_on_the_owner_of_slot_0(cluster):
+    cluster.nodes[B].run("FLUSHALL")
+    assert cluster.query(B, "FT._LIST") == [b"first"]
+    cluster.nodes[B].run("FLUSHALL")
+    cluster.nodes[ME].run("FLUSHALL")
+    assert cluster.query(B, "FT._LIST") == []
+    cluster.run_for(20)
+    assert list_indexes(cluster.nodes[C]) == []
+
+
+def test_cluster_reset_forgets_the_catalog(cluster):
+    cluster.nodes[B].run("CLUSTER", "RESET")
+    assert cluster.nodes[B].node.search.catalog == Catalog()
+
+
+def test_dropindex_dd_deletes_the_documents_of_all_shards_as_plain_deletions(cluster):
+    add_documents(cluster, 12)
+    cluster.nodes[B].run("SET", "c", "no document")
+    stream = record_stream(cluster.nodes[B])
+    assert cluster.query(E, "FT.DROPINDEX", "first", "DD") == b"OK"
+    assert [cluster.nodes[each].run("DBSIZE") for each in VOTERS] == [0, 1, 0]
+    assert {request[0] for request in stream[:-1]} == {b"DEL"} and stream[-1][0] == b"FT._SETCATALOG"
+
+
+def test_standalone_server_propagates_changes_as_sent_and_deletions_separately():
+    redis = Harness()
+    stream = record_stream(redis)
+    for request in (build_creation("first"), ("HSET", "doc:1", "color", "red"), ("FT.DROPINDEX", "first", "DD")):
+        redis.query(*request)
+    assert stream[0][0] == b"FT.CREATE" and stream[2:] == [[b"DEL", b"doc:1"], [b"FT.DROPINDEX", b"first"]]
+
+
+@pytest.mark.parametrize(
+    ("rules", "may_read", "may_delete"),
+    [
+        ("~doc:*", True, True), ("~d[a-z]*", True, True), ("%R~doc*", True, False), ("~doc:", False, False),
+        ("~doc:1*", False, False), ("~*:", False, False), ("%W~*", False, False),
+    ],
+)  # fmt: skip
+def test_user_needs_access_to_all_keys_that_an_index_can_hold(rules, may_read, may_delete):
+    redis = Harness()
+    redis.query(*build_creation("first"))
+    redis.run("ACL", "SETUSER", "user", "on", "nopass", "+@all", rules)
+    redis.run("AUTH", "user", "any")
+    for request in (("FT.SEARCH", "first", "*"), build_creation("second"), ("FT.ALIASADD", "alias", "first")):
+        assert redis.wire(*request).startswith(b"-NOPERM") != may_read
+    assert redis.wire("FT.DROPINDEX", "first", "DD").startswith(b"-NOPERM") != may_delete
