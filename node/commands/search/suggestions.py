@@ -155,11 +155,10 @@ def _iter_candidates(value: Suggestions, prefix: str, is_fuzzy: bool) -> Iterato
 def _suggest(value: Suggestions, text: bytes, flags: set[bytes], count: int) -> Steps[Reply]:
     """Return the reply of FT.SUGGET with the `count` best matches for `text`. Of equal scores, the first in order wins."""
     prefix, position = fold_case(text), 0
-    exact = prefix.encode("utf-8", "surrogateescape")
     best: list[tuple[float, int, bytes, bytes]] = []
     for entries in _iter_candidates(value, prefix, b"FUZZY" in flags):
         for folded, string, score, payload in entries:
-            if string == exact:
+            if folded == prefix:
                 score = _EXACT_MATCH_SCORE
             elif not folded.startswith(prefix):
                 score = _round_to_float32(score * _FUZZY_FACTOR)

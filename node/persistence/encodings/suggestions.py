@@ -33,7 +33,7 @@ def _from_parts(parts: list[ModulePart]) -> Suggestions:
         entries[text] = fold_case(text), text, score, payload
     reader.expect_end()
     if not entries:
-        raise EmptyValue
+        raise EmptyValue("a suggestion dictionary is empty")
     return Suggestions(entries.values())
 
 

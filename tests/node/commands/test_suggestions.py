@@ -7,6 +7,8 @@ import random
 import pytest
 
 from hashslot.node.engine.errors import WRONG_TYPE
+from hashslot.node.persistence.encodings.suggestions import MODULES
+from hashslot.node.persistence.errors import EmptyValue
 from hashslot.node.types import suggestions
 from tests.support.harness import Harness
 
@@ -44,6 +46,11 @@ def test_incr_adds_to_the_score_and_keeps_the_payload(redis):
     assert redis.query("FT.SUGGET", "s", "hell", "WITHSCORES", "WITHPAYLOADS") == [b"hello", b"3.535533905029297", b"pp"]
 
 
+def test_exact_match_in_any_case_comes_first(redis):
+    redis.run("FT.SUGADD", "s", "helper", 1000)
+    assert redis.query("FT.SUGGET", "s", "hELP") == [b"Help", b"helper"]
+
+
 def test_trim_drops_matches_far_below_the_best(redis):
     redis.run("FT.SUGADD", "s", "hello", 100)
     assert redis.query("FT.SUGGET", "s", "he", "TRIM") == [b"hello"]
@@ -74,6 +81,11 @@ def test_payload_of_redis_is_restored(redis):
     assert redis.run("TYPE", "r") == "trietype0"
     assert redis.run("DUMP", "r") == redis.run("DUMP", "s")
     assert redis.run("DUMP", "s")[:-10] == REDIS_PAYLOAD[:-10].replace(b"ppK", b"pp\0")
+
+
+def test_empty_dictionary_of_redis_is_skipped():
+    with pytest.raises(EmptyValue):
+        MODULES[0].from_parts([0])
 
 
 def is_within_one_edit(first, second):
