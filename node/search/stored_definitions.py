@@ -10,10 +10,12 @@ import logging
 from collections.abc import Sequence
 
 from hashslot.cluster.catalog import Catalog
+from hashslot.node.engine.errors import CommandError
 from hashslot.node.persistence.encodings.modules import PartReader
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.records import ModuleAux
 from hashslot.node.search.definitions import Definitions, IndexDefinition, decode_definitions, encode_definitions
+from hashslot.node.search.schema import parse_schema
 from hashslot.node.text.numbers import format_double, parse_int
 
 log = logging.getLogger("hashslot")
@@ -88,6 +90,10 @@ def convert_redis_indexes(record: ModuleAux) -> Catalog:
 
 def _find_problem(definition: IndexDefinition) -> str | None:
     """Return the error with which FT.CREATE would refuse `definition`, or None."""
+    try:
+        parse_schema(definition.arguments)
+    except CommandError as error:
+        return error.text
     return None
 
 

@@ -7,6 +7,7 @@ from base64 import b64decode
 import pytest
 
 from hashslot.cluster.catalog import Catalog
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.persistence.catalog import CATALOG_AUX_FIELD
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
@@ -141,3 +142,52 @@ def test_reset_restores_the_kept_catalog():
     assert redis.run("REHEARSE", "CHANGES")[2] == [[b"FT._SETCATALOG", b"8", b""]]
     redis.run("REHEARSE", "RESET")
     assert redis.node.search.catalog == CATALOG
+
+
+def test_unsupported_index_of_redis_is_logged_by_name_and_the_others_work(tmp_path, caplog):
+    (tmp_path / "dump.rdb").write_bytes(REDIS_STACK_RDB)
+    redis = Harness(settings={"dir": str(tmp_path), "enable-debug-command": "yes"})
+    redis.run("DEBUG", "RELOAD", "NOSAVE")
+    assert "The search index 'c' was not loaded" in caplog.text
+    redis.run("HSET", "p:1", "n", 2, "t", "wagon")
+    assert redis.query("FT.SEARCH", "al", "car", "NOCONTENT") == [1, b"p:1"]
+
+
+def search(server):
+    client = Harness()
+    reply = server.node.run(server.client, [b"FT.SEARCH", b"i", b"@n:[1 1]", b"NOCONTENT"])
+    if isinstance(reply, Deferred):
+        server.world.until(lambda: reply.ready)
+    return client.finish(reply)
+
+
+def test_loaded_keys_are_indexed(tmp_path):
+    primary = aof_nodes.start(tmp_path)
+    primary.run("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+    primary.run("HSET", "k", "n", 1)
+    primary.node.config.load("enable-debug-command", ["yes"])
+    for request in ("DEBUG LOADAOF", "DEBUG RELOAD"):
+        primary.run(*request.split())
+        assert search(primary) == [1, b"k"]
+    for port, mode in ((7001, "disabled"), (7002, "swapdb")):
+        replica = primary.world.node(port, repl_diskless_load=mode)
+        replica.node.config.load("dir", [str(tmp_path)])
+        replica.node.search.install(primary.node.search.catalog)
+        replica.run("HSET", "stale", "n", 1)
+        follow(replica, 7000)
+        primary.world.settle()
+        assert search(replica) == [1, b"k"]
+    for appendonly in ("yes", "no"):
+        aof_nodes.close_all_nodes()
+        assert search(aof_nodes.start(tmp_path, appendonly=appendonly)) == [1, b"k"]
+
+
+def test_reset_restores_the_contents_of_an_index():
+    redis = Harness(settings={"enable-rehearse-command": "yes"})
+    redis.query("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+    redis.run("HSET", "k", "n", 1)
+    redis.run("REHEARSE", "KEEP")
+    for request in ("HSET k n 2", "HSET other n 1", "FT.DROPINDEX i DD", "FLUSHALL"):
+        redis.query(*request.split())
+        redis.run("REHEARSE", "RESET")
+        assert redis.query("FT.SEARCH", "i", "@n:[1 1]", "NOCONTENT") == [1, b"k"]
