@@ -26,7 +26,7 @@ from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdige
 from hashslot.node.commands.pubsub import commands as pubsub_commands
 from hashslot.node.commands.repeat_checks import add_repeat_checks
 from hashslot.node.commands.scripting import functions, scripts
-from hashslot.node.commands.search import indexes, suggestions
+from hashslot.node.commands.search import aggregate, indexes, suggestions
 from hashslot.node.commands.search import internal as search_internal
 from hashslot.node.commands.search import queries as search_queries
 from hashslot.node.commands.server import (
@@ -101,6 +101,7 @@ GROUPS = [
     vector_set_commands.group,
     tdigest.group,
     suggestions.group,
+    aggregate.group,
     time_series_commands.group,
     time_series_queries.group,
     array_commands.group,

@@ -35,6 +35,7 @@ class KeyScope(Struct, frozen=True):
 ALL_KEYS = KeyScope()
 
 TASK_MODULES: dict[str, str] = {
+    "AggregationTask": "hashslot.node.search.aggregation.pipeline",
     "StatisticsTask": "hashslot.node.search.selection",
     "SearchTask": "hashslot.node.search.search",
     "UsageTask": "hashslot.node.search.reports",

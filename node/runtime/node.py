@@ -67,6 +67,7 @@ from hashslot.node.scripts.debug_mode import ScriptDebugMode
 from hashslot.node.scripts.libraries import Libraries
 from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.scripts.script_cache import ScriptCache
+from hashslot.node.search.aggregation.cursors import CursorTable
 from hashslot.node.search.loading import CatalogLoader
 from hashslot.node.search.state import SearchState
 from hashslot.node.settings.config import Config
@@ -166,6 +167,7 @@ class Node:
         self.tracking = ClientTracking(config, context, databases, io, observers, pubsub, self.clients)
         self.notifications = KeyspaceNotifier(config, context, observers, pubsub)
         self.search = SearchState(context, databases[0], observers, io)
+        self.cursors = CursorTable(io)
         self.catalog_loader = CatalogLoader(self.search)
 
         self.key_access, self.memory = self._create_memory_managers()

@@ -1,0 +1,209 @@
+"""Run a plan: its first steps on each shard, and the rest on the coordinator. No I/O.
+
+Rows travel in batches, one list per property. Each step is a generator that turns a stream of batches into another, and
+passes on the points at which the query may be suspended.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing
+from itertools import compress, islice
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
+
+from msgspec import Struct
+
+from hashslot.node.engine.deferred import Deferred
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.queries.tasks import KeyScope, Steps
+from hashslot.node.search.aggregation.grouping import Grouper, Row
+from hashslot.node.search.aggregation.ordering import Sorter, check_row_count, make_sort_columns, split_batches
+from hashslot.node.search.aggregation.plan import Apply, Arrange, Filter, Group, Origin, Plan, Source
+from hashslot.node.search.expressions import compile_expression
+from hashslot.node.search.selection import MatchBatch, PreparedQuery, select_documents
+from hashslot.node.text.numbers import parse_double
+
+if TYPE_CHECKING:
+    from hashslot.node.runtime.node import Node
+
+COMPUTED_BYTES_MAX = 512 << 20
+"""The most bytes of strings that one APPLY may produce with `format`."""
+
+_TOKENS_PER_STEP = 512
+"""The tokens of an expression times the rows for which it is evaluated at once."""
+
+
+class Batch(NamedTuple):
+    """Some rows. `ranks` are distinct across the stream, and give the order of the rows where no SORTBY decides."""
+
+    columns: dict[bytes, list[Any]]
+    ranks: Sequence[Any]
+
+
+Stream = Iterator[Batch | Deferred | None]
+
+
+class ShardResult(Struct):
+    """A shard's part of the merge step: its sorted `rows` and the `count` of its input rows, or its `groups`."""
+
+    count: int = 0
+    rows: list[tuple[Any, ...]] = []
+    groups: dict[Any, list[list[Any]]] = {}
+
+
+class AggregationTask(Struct, frozen=True):
+    """Runs a plan up to its merge step, for the matches on one shard."""
+
+    result_type: ClassVar[Any] = ShardResult
+
+    query: PreparedQuery
+    plan: Plan
+
+    def run(self, node: Node, scope: KeyScope) -> Steps[ShardResult]:
+        """Return the partial result for the keys of `node` that are in `scope`."""
+        position, merge_step = self.plan.find_merge_step()
+        with closing(self._read_matches(node, scope)) as matches:
+            stream: Stream = matches
+            for step in self.plan.steps[:position]:
+                assert isinstance(step, Apply | Filter)
+                stream = _evaluate(step, stream)
+            if isinstance(merge_step, Group):
+                grouper = yield from _fill_groups(merge_step, stream, self.plan.seed)
+                return ShardResult(groups=(yield from grouper.take_states()))
+            sorter, count = yield from _fill_sorter(merge_step, stream)
+            return ShardResult(count, (yield from sorter.to_list()))
+
+    def _read_matches(self, node: Node, scope: KeyScope) -> Generator[Batch | Deferred | None, None, None]:
+        """Yield the matches of the query with the plan's sources."""
+        batches: list[Batch] = []
+
+        def consume(matches: MatchBatch) -> None:
+            """Copy what the plan needs of `matches`, which are valid only now."""
+            if ranks := list(matches.ranks):
+                batches.append(Batch({name: _read_source(each, matches) for name, each in self.plan.sources.items()}, ranks))
+
+        with closing(select_documents(node, self.query, scope, consume)) as selection:
+            for awaited in selection:
+                yield awaited
+                yield from batches
+                batches.clear()
+        yield from batches
+
+
+def _read_source(source: Source, matches: MatchBatch) -> list[Any]:
+    """Return the values that `source` has for `matches`."""
+    origin, path = source.origin, source.path
+    if origin is Origin.INDEX:
+        return matches.get_column(matches.schema.fields[path])
+    if origin is Origin.FIELD:
+        return matches.load(path, first_only=source.is_input)
+    if origin is Origin.NUMERIC_FIELD:
+        texts = matches.load(path, first_only=source.is_input)
+        return [text if text is None or (number := parse_double(text)) is None else number for text in texts]
+    if origin is Origin.ALL_FIELDS:
+        return matches.load_all()
+    if origin is Origin.DISTANCE:
+        return list(matches.distances[path])
+    return list(matches.keys if origin is Origin.KEY else matches.scores)
+
+
+def _evaluate(step: Apply | Filter, stream: Stream) -> Stream:
+    """Run APPLY or FILTER on `stream`."""
+    expression = compile_expression(step.expression)
+    yield None
+    stride, formats, computed_bytes = max(1, _TOKENS_PER_STEP // expression.cost), b"format" in step.expression.lower(), 0
+    for batch in stream:
+        if not isinstance(batch, Batch):
+            yield batch
+            continue
+        values: list[Any] = []
+        positions = range(len(batch.ranks))
+        for start in positions[::stride]:
+            values += expression.evaluate_columns(batch.columns, step.loaded, positions[start : start + stride])
+            if formats:
+                computed_bytes += sum(len(value) for value in values[start:] if type(value) is bytes)
+                if computed_bytes > COMPUTED_BYTES_MAX:
+                    raise CommandError(f"APPLY is limited to {COMPUTED_BYTES_MAX} bytes of formatted strings")
+            yield None
+        if isinstance(step, Apply):
+            yield Batch({**batch.columns, step.name: values}, batch.ranks)
+        elif ranks := list(compress(batch.ranks, values)):
+            yield Batch({name: list(compress(column, values)) for name, column in batch.columns.items()}, ranks)
+
+
+def _fill_groups(step: Group, stream: Stream, seed: int) -> Steps[Grouper]:
+    """Return the groups of the rows of `stream`."""
+    grouper = Grouper(step, seed)
+    for batch in stream:
+        if isinstance(batch, Batch):
+            yield from grouper.add(*batch)
+        else:
+            yield batch
+    return grouper
+
+
+def _fill_sorter(step: Arrange, stream: Stream) -> Steps[tuple[Sorter, int]]:
+    """Return the rows of `stream` up to the end of the LIMIT, each as (sort keys, rank, values), and the count of all."""
+    sorter, count = Sorter(None if step.count is None else step.offset + step.count), 0
+    for batch in stream:
+        if not isinstance(batch, Batch):
+            yield batch
+            continue
+        columns, ranks = batch
+        pairs = [make_sort_columns(columns[key.name], key.is_descending, key.name in step.loaded) for key in step.keys]
+        keys = [part for pair in pairs for part in pair]
+        yield from sorter.add(zip(*keys, ranks, *[columns[name] for name in step.names], strict=True))
+        count += len(ranks)
+        check_row_count(sorter.size if step.count is None else min(sorter.size, step.offset + step.count))
+        yield None
+    return sorter, count
+
+
+def _emit_rows(rows: Iterable[Row], names: list[bytes], offset: int = 0) -> Stream:
+    """Yield `rows` from `offset` on as batches. Each row ends with the values of `names`."""
+    position = 0
+    for batch in split_batches(rows):
+        start, position = max(position, offset), position + len(batch)
+        check_row_count(position)
+        if start < position:
+            columns = list(zip(*batch[start - position :], strict=True))
+            yield Batch(
+                dict(zip(names, map(list, columns[len(columns) - len(names) :]), strict=True)), range(start, position)
+            )
+        yield None
+
+
+def finish_plan(plan: Plan, results: list[ShardResult]) -> Steps[tuple[int, list[Batch]]]:
+    """Merge the `results` of the shards and run the remaining steps. Return the total and the rows.
+
+    The total counts the rows that reach the last SORTBY or LIMIT, or, if none follows the last GROUPBY, the rows returned.
+    """
+    first, total = plan.find_merge_step()[0], None
+    stream: Stream = iter(())
+    for position, step in enumerate(plan.steps[first:]):
+        if isinstance(step, Group):
+            grouper = yield from _fill_groups(step, stream, plan.seed)
+            for result in () if position else results:
+                for key, states in result.groups.items():
+                    grouper.merge(key, states)
+                    yield None
+            names = [*step.names, *(reduction.name for reduction in step.reductions)]
+            stream, total = _emit_rows((yield from grouper.compute_rows()), names), None
+        elif isinstance(step, Arrange):
+            rows: Iterable[Row]
+            if position:
+                rows, count = yield from _fill_sorter(step, stream)
+            else:
+                rows, count = heapq.merge(*[result.rows for result in results]), sum(result.count for result in results)
+            end = None if step.count is None else step.offset + step.count
+            stream, total = _emit_rows(islice(rows, end), step.names, step.offset), None if step.is_nearest else count
+        else:
+            stream = _evaluate(step, stream)
+    batches = []
+    for batch in stream:
+        if isinstance(batch, Batch):
+            batches.append(batch)
+        else:
+            yield batch
+    return sum(len(batch.ranks) for batch in batches) if total is None else total, batches
