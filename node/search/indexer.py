@@ -59,6 +59,8 @@ class Indexer:
 
     def define(self, definitions: Definitions, skips_scan: bool) -> None:
         """Drop, extend and create indexes to match `definitions`. Unless `skips_scan`, they get the existing keys."""
+        if skips_scan:  # Earlier writes must not get the new definitions either.
+            self.index_changed(len(self.changed_keys))
         old, self.indexes, self.definitions = self.indexes, {}, definitions
         for name, definition in definitions.indexes.items():
             index = old.get(name)

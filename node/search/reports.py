@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
 
 _MB = 1 << 20
+_ABSENT_SIZES = ("offset_vectors_sz_mb", "key_table_size_mb", "offsets_per_term_avg", "offset_bits_per_record_avg")
+"""Clients read these, which describe structures that only Redis has."""
 _SHOWN_OPTIONS = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS")
 _SHOWN_FLAGS = (
     b"CASESENSITIVE",
@@ -139,14 +141,18 @@ def report_index(node: Node, index: SearchIndex, resp: int) -> Steps[Reply]:
     shards = yield from gather(node, UsageTask(index.name), index.only_slot)
     nodes, schema = {shard.node_id: shard for shard in shards}.values(), index.schema
     failures = [failure for each in nodes for failure in each.failures]
+    count = sum(shard.documents for shard in shards)
     sizes = {name: sum(each.sizes[name] for each in nodes) for name in shards[0].sizes}
     reply: dict[str, Reply] = {
         "index_name": _as_status(index.name),
         "index_options": [option.decode() for option in _SHOWN_OPTIONS if option in schema.flags],
         "index_definition": _describe_definition(schema),
         "attributes": [_describe_field(field, resp) for field in schema.fields.values()],
-        "num_docs": sum(shard.documents for shard in shards),
+        "num_docs": count,
         **{name: size / _MB if name.endswith("_mb") else size for name, size in sizes.items()},
+        **dict.fromkeys(_ABSENT_SIZES, 0.0),
+        "records_per_doc_avg": sizes["num_records"] / (count or 1),
+        "bytes_per_record_avg": sizes["inverted_sz_mb"] / (sizes["num_records"] or 1),
         "hash_indexing_failures": _describe_failures(failures, None)["indexing failures"],
         "indexing": 0,
         "percent_indexed": 1.0,

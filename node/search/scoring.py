@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from hashslot.node.search.tables import Scoring
+from hashslot.node.types.vector_graph import round_to_float32
 
 _K1, _B, _LEGACY_B = 1.2, 0.75, 0.5
 DIVISORS = {"TFIDF": 1, "TFIDF.DOCNORM": 2, "BM25": 0, "BM25STD": 0, "DOCSCORE": 0}
@@ -47,5 +48,5 @@ def choose_scoring(scorer: str, weight: float, count: int | None, statistics: Te
         return weight * rarity * (_K1 + 1), 1.0, *saturation
     rarity = 1.0 if count is None or scorer == "DISMAX" else float(math.frexp(1 + (documents + 1) / (count or 1))[1] - 1)
     if scorer == "BM25":
-        return weight * rarity, 1.0, _K1 * (1 - _LEGACY_B + _LEGACY_B * mean_length), 0.0
+        return weight * rarity, 1.0, round_to_float32(_K1) * (1 - _LEGACY_B + _LEGACY_B * mean_length), 0.0
     return weight * rarity, 0.0, 1.0, 0.0

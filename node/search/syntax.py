@@ -114,7 +114,7 @@ _TERM = rb"(?:[^\x00-\x20\x7f%b]++|\\.)++" % re.escape(punctuation.replace("_", 
 _NUMBER = rb"-?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?(?![\w\\\x80-\xff*])"
 _TOKEN = re.compile(
     rb"(?P<wildcard>w'(?:[^'\\]++|\\.)*+')|(?P<missing>(?i:ismissing)\(\s*+@%b\s*+\))|(?P<word>%b|\*?\$?%b\*?)"
-    rb'|(?P<field>@%b)|(?P<phrase>"(?:[^"\\]++|\\.)*+")|(?P<list>\[[^\]]*+\])|(?P<attributes>=>\s*+\{[^}]*+\})'
+    rb'|(?P<field>@%b)|(?P<phrase>"(?:[^"\\]++|\\.)*+"|\'\')|(?P<list>\[[^\]]*+\])|(?P<attributes>=>\s*+\{[^}]*+\})'
     rb'|(?P<symbol>=>|[<>=!]=|[-<>(){}\[\]|~%%*:;"@])' % (_TERM, _NUMBER, _TERM, _TERM),
     re.DOTALL,
 )
@@ -202,7 +202,7 @@ class _QueryParser:
         if not token.startswith(b"$"):
             return unescape(token)
         if self._dialect == 1:
-            return token[1:]
+            raise self._fail()
         if token[1:] not in self._params:
             raise CommandError(f"No such parameter `{show(token[1:])}`")
         return self._params[token[1:]]
@@ -264,7 +264,7 @@ class _QueryParser:
             self._advance()
             operand = self._parse_union(fields) if self._dialect == 1 else self._parse_operand(fields)
             clause = Combination("NOT" if token == b"-" else "OPTIONAL", [operand], fields=fields)
-        elif fields is None and self._accept(b"*"):
+        elif fields is None and (self._dialect > 1 or self._depth == 1) and self._accept(b"*"):
             clause = Everything()
         else:
             raise self._fail()
@@ -308,6 +308,8 @@ class _QueryParser:
 
     def _parse_field_clause(self, outer: tuple[bytes, ...] | None) -> Clause:
         """Parse what starts with `@field`. Text must also be in the `outer` fields."""
+        if outer is not None and self._dialect > 1:
+            raise self._fail()
         names = [unescape(self._advance()[1:])]
         if self._token in _COMPARISONS and self._dialect > 1:
             return self._parse_comparison(names[0])

@@ -7,7 +7,18 @@ import re
 from dataclasses import asdict
 
 from hashslot.simulation.charts import draw_bar_chart
-from tests.bench import command_rows, command_table, connections, features, idle, latency, libraries, mixes, value_sizes
+from tests.bench import (
+    command_rows,
+    command_table,
+    connections,
+    features,
+    idle,
+    latency,
+    libraries,
+    mixes,
+    search,
+    value_sizes,
+)
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
 from tests.bench.servers import describe_machine, read_version
 from tests.bench.tables import REPORT, ResultTable, write_page
@@ -20,6 +31,7 @@ PARTS = {
     "commands": command_table,
     "connections": connections,
     "features": features,
+    "search": search,
     "values": value_sizes,
     "latency": latency,
     "idle": idle,
@@ -28,6 +40,7 @@ WORKLOADS = (
     *libraries.LIBRARIES,
     *mixes.MIXES,
     *[f"{size}-nodes" for size in idle.SIZES],
+    *search.INDEXES,
     "settings",
     "cluster-publish",
     "connections",
@@ -68,7 +81,7 @@ def build_slower_table(results: Results) -> ResultTable:
     title = f"Results that are more than {_NOTICEABLE - 1:.0%} worse than the best other server's"
     table = ResultTable(title, ["table", "rows"], text_columns=2)
     for part, comparison in results.items():
-        if part in ("commands", "features"):  # Their own tables show the slower rows.
+        if part in ("commands", "features", "search"):  # Their own tables show the slower rows.
             continue
         rows = []
         for workload, metrics in comparison.samples.items():

@@ -161,9 +161,8 @@ def ft_config(ctx: Context, args: Args) -> Reply:
 
 def _refuse(ctx: Context, args: Args) -> Reply:
     """Handle a command of Redis's search that hashslot lacks: always raise CommandError."""
-    from hashslot.node.search.options import refuse_feature
-
-    raise refuse_feature(args[0].upper().decode())
+    name = args[0].upper().decode()  # Clients detect a missing feature by the start of this error.
+    raise CommandError(f"ERR unknown command '{name}': it is not supported by hashslot's search. See docs/compatibility.md")
 
 
 for _name in ["ADD", "DEL", "GET", "MGET", "SYNADD", "HYBRID", "PROFILE", "SPELLCHECK", "DICTADD", "DICTDEL", "DICTDUMP"]:

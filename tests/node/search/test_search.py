@@ -163,7 +163,7 @@ def test_explain_shows_the_tree(shop):
         ("FT.CREATE j SCHEMA t TEXT t TAG", "Duplicate field in schema - t"),
         ("FT.CREATE j SCHEMA t TEXT PHONETIC dm:en", "PHONETIC is not supported"),
         ("FT.SEARCH i * SUMMARIZE", "SUMMARIZE is not supported"),
-        ("FT.SPELLCHECK i x", "FT.SPELLCHECK is not supported"),
+        ("FT.SPELLCHECK i x", "'FT.SPELLCHECK': it is not supported"),
         ("FT.SEARCH i (a", "Syntax error at offset 1 near a"),
         ("FT.SEARCH i * SORTBY x", "Property `x` not loaded nor in schema"),
         ("FT.SEARCH i $x DIALECT 2", "No such parameter `x`"),

@@ -39,6 +39,7 @@ pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 HERE = Path(__file__).parent
 RUN_TIMEOUT_S = 240
 DEFAULT_APPS = ("lock", "rq", "redlock")
+SEARCH_PACKAGES = ("langgraph>=1", "langgraph-checkpoint-redis", "langchain-redis", "redisvl")
 PLANNED_APPS = ("rq", "bullmq", "django-redis")
 
 
@@ -63,6 +64,10 @@ APPS = {
     "django-redis": App("django_redis_app.py", ("django-redis>=5.4",)),
     "channels-redis": App("channels_redis_app.py", ("channels-redis>=4.2", "channels>=4")),
     "lock": App("lock_app.py", ("redis>=5",), clustered=True),
+    "langgraph": App("langgraph_app.py", SEARCH_PACKAGES),
+    "langchain": App("langchain_app.py", SEARCH_PACKAGES),
+    "redisvl": App("redisvl_app.py", SEARCH_PACKAGES, clustered=True),
+    "redis-om": App("redis_om_app.py", ("redis-om>=1.2",)),
     "bullmq": App("bullmq.mjs", ("bullmq@5",), clustered=True),
     "bee-queue": App("bee-queue.mjs", ("bee-queue@1",)),
     "rate-limiter-flexible": App("rate-limiter-flexible.mjs", ("rate-limiter-flexible@5", "ioredis@5"), clustered=True),
