@@ -1,7 +1,7 @@
 """The CPU time and memory of search, beside Redis Stack 7.4.
 
-A document is a hash with 56 words, Zipf-distributed over 30,000, two tags, two numbers and 128 floats. Writes are pipelined by
-100, and count until the index has them. Queries are sent singly, and return ten whole documents. No query repeats.
+A document is a hash with 56 words, Zipf-distributed over 30,000, two tags, two numbers and 128 floats. Writes are pipelined
+by 100, and count until the index has them. Queries are random, are sent singly, and return ten whole documents.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import time
 from array import array
 from collections.abc import Callable, Iterator
 from heapq import nsmallest
-from itertools import accumulate
+from itertools import accumulate, pairwise
 from math import dist
 from random import Random
 from typing import Any
@@ -69,8 +69,9 @@ class Corpus:
         return self.words[self.random.randrange(low, high)]
 
     def choose_phrase(self) -> str:
-        start = self.random.randrange(55)
-        return '"{} {}"'.format(*self.random.choice(self.bodies).split()[start : start + 2])
+        """Return two adjacent words of a document. They differ, because the reference finds "a a" wherever there is "a"."""
+        pairs = [pair for pair in pairwise(self.random.choice(self.bodies).split()) if pair[0] != pair[1]]
+        return '"{} {}"'.format(*self.random.choice(pairs))
 
     def choose_category(self) -> str:
         return f"@category:{{c{self.random.randrange(20)}}}"
@@ -163,8 +164,8 @@ def _measure_recall(corpus: Corpus, count: int, servers: list[BenchServer], resu
 def _measure_queries(plan: BenchPlan, corpus: Corpus, name: str, servers: list[BenchServer], results: Comparison) -> None:
     for row, (count, make_request) in QUERIES[name].items():
         plan.show_status(row)
-        batches = {server: [encode(*make_request(corpus)) for _ in range(count * plan.rounds)] for server in servers[:1]}
-        requests, totals = {server: iter(batches[servers[0]]) for server in servers}, dict.fromkeys(servers, 0)
+        encoded = [encode(*make_request(corpus)) for _ in range(count * plan.rounds)]
+        requests, totals = {server: iter(encoded) for server in servers}, dict.fromkeys(servers, 0)
         for server in plan.take_turns(servers):
             with server.connect() as client, server.measure_usage() as usage:
                 totals[server] += sum(client.execute_batch([next(requests[server])])[0][0] for _ in range(count))

@@ -20,8 +20,9 @@ SCHEMA = (
 WORDS = ["red", "reds", "green", "tea", "teas", "the", "running", "run"]
 QUERIES = ("*", "red", "run|tea -green", '"red tea"', "te*", "@g:{red}", "@n:[2 6]", "ismissing(@g)", "*=>[KNN 4 @v $v]")
 CHANGES = """
-    HSET K t T g W n N v V|HSET K t T|HSET K n N|HSET K n W|HSET K x 1|HDEL K g t|HINCRBY K n 1|DEL K|SET K x|RENAME K K|PERSIST K
-    COPY K K REPLACE|PEXPIRE K L|HPEXPIRE K L FIELDS 2 t g|HPERSIST K FIELDS 1 t|MOVE K 1|UNLINK K K|HSET K t T g W n N v V
+    HSET K t T g W n N v V|HSET K t T|HSET K n N|HSET K n W|HSET K x 1|HDEL K g t|HINCRBY K n 1|DEL K|SET K x|RENAME K K
+    COPY K K REPLACE|PEXPIRE K L|PERSIST K|HPEXPIRE K L FIELDS 2 t g|HPERSIST K FIELDS 1 t|MOVE K 1|UNLINK K K
+    HSET K t T g W n N v V
 """
 
 
@@ -91,7 +92,7 @@ def test_suspended_query_sees_each_unchanged_document_once_and_returns_only_matc
     _, *items = redis.finish(reply)
     keys = items[::2]
     assert len(changed) > 10 and len(set(keys)) == len(keys) and set(map(tuple, items[1::2])) == {(b"g", b"red")}
-    assert [key for key in keys if key not in changed] == [key for n in range(600) if (key := b"d%d" % n) not in changed]
+    assert [key for key in keys if key not in changed] == [b"d%d" % n for n in range(600) if b"d%d" % n not in changed]
 
 
 def test_writes_cannot_outrun_the_index():
@@ -102,8 +103,10 @@ def test_writes_cannot_outrun_the_index():
     assert not redis.node.search.indexer.changed_keys
 
 
-TOKENS = r"""( ) { } [ ] | - ~ * % %% " ' w' \ : ; , => @t: @g: @n: @v @x: @t|g: @n>= $v $x $weight: $slop: $inorder: true KNN AS
-    VECTOR_RANGE ismissing(@g) 1 -2 1e999 inf nan (3 km red tea te* *ea the @g:{red} @n:[1 (red =>{$slop:1} =>{$weight:0} é ''"""
+TOKENS = r"""
+    ( ) { } [ ] | - ~ * % %% " ' w' \ : ; , => @t: @g: @n: @v @x: @t|g: @n>= $v $x $weight: $slop: $inorder: true KNN AS ''
+    VECTOR_RANGE ismissing(@g) 1 -2 1e999 inf nan (3 km red tea te* *ea the @g:{red} @n:[1 (red =>{$slop:1} =>{$weight:0} é
+"""
 
 
 def test_random_queries_get_a_reply_or_an_error():
@@ -124,11 +127,14 @@ def test_random_queries_get_a_reply_or_an_error():
     assert answered > 300
 
 
+DEFINITION_TOKENS = "a b $.a $..* $[ AS TEXT TAG NUMERIC GEO SORTABLE NOINDEX WEIGHT SEPARATOR INDEXEMPTY 0 1 -1 1e300 nan"
+
+
 def test_random_definitions_get_a_reply_or_an_error():
     random, redis, created = Random(FUZZ_SEED), Harness(), 0
     redis.run("HSET", "k", "a", "1", "b", "x y")
     redis.run("JSON.SET", "j", "$", '{"a": [1, "x", null, {}], "b": 1e300}')
-    tokens = ["a", "b", "$.a", "$..*", "$[", "AS", "TEXT", "TAG", "NUMERIC", "GEO", "SORTABLE", "NOINDEX", "WEIGHT", "SEPARATOR", "INDEXEMPTY", "0", "1", "-1", "1e300", "nan"]
+    tokens = DEFINITION_TOKENS.split()
     for _ in range(3000):
         head = random.choice(("", "ON JSON", "SCORE_FIELD a LANGUAGE_FIELD b", "PREFIX 9", "STOPWORDS 0", "FILTER @a"))
         with suppress(CommandError):
