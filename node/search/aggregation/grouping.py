@@ -38,6 +38,8 @@ class Grouper:
         self._pending_inputs = [
             None if each.function == "COUNT" else defaultdict[Any, list[Any]](list) for each in step.reductions
         ]
+        self._counted_inputs = next((lists for lists in self._pending_inputs if lists is not None), None)
+        """Lists whose lengths are the pending counts, which saves counting each row."""
         self._pending_rows = 0
 
     def add(self, columns: Mapping[bytes, list[Any]], ranks: Sequence[Any]) -> Steps[None]:
@@ -61,7 +63,8 @@ class Grouper:
 
     def _append(self, keys: list[Any], inputs: Sequence[Sequence[Any]]) -> Steps[None]:
         """Append each reducer's `inputs` to the lists of the groups `keys`."""
-        self._pending_counts.update(keys)
+        if self._counted_inputs is None:
+            self._pending_counts.update(keys)
         for lists, column in zip(self._pending_inputs, inputs, strict=True):
             if lists is not None:
                 deque(map(list.append, map(lists.__getitem__, keys), column), maxlen=0)
@@ -72,8 +75,9 @@ class Grouper:
 
     def _summarize_pending(self) -> Steps[None]:
         """Pass the appended inputs to the reducers."""
-        while self._pending_counts:
-            key, count = self._pending_counts.popitem()
+        counted = self._counted_inputs
+        for key in list(counted or self._pending_counts):
+            count = self._pending_counts.pop(key) if counted is None else len(counted[key])
             inputs = [None if lists is None else lists.pop(key) for lists in self._pending_inputs]
             for start in range(0, count, _SUMMARIZED_INPUTS):
                 states, stop = [], min(count, start + _SUMMARIZED_INPUTS)
@@ -100,10 +104,10 @@ class Grouper:
         return self._states
 
     def compute_rows(self) -> Steps[Iterator[Row]]:
-        """Return the groups, ordered by their properties. A row ends with the properties and the results of the reducers."""
+        """Remove the groups and return them in order. A row ends with the properties and the results of the reducers."""
         yield from self._summarize_pending()
         sorter, width = Sorter(), len(self._step.names)
-        for groups in split_batches(self._states.items()):
+        for groups in split_batches(self._states.popitem() for _ in range(len(self._states))):
             rows = []
             for key, states in groups:
                 row = [key] if width == 1 else list(key)

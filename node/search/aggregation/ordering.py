@@ -52,6 +52,13 @@ def split_batches(rows: Iterable[Any]) -> Iterator[list[Any]]:
         yield batch
 
 
+def drain(items: list[Any]) -> Iterator[Any]:
+    """Yield `items` in order and remove them, so that they are not all freed at once in the end."""
+    items.reverse()
+    while items:
+        yield items.pop()
+
+
 class Sorter:
     """Collects comparable items in sorted runs, and merges those. With a `count`, only that many of the least are kept."""
 
@@ -80,11 +87,12 @@ class Sorter:
                 self._runs, self._bound, self.size = [kept], kept[-1], len(kept)
 
     def __iter__(self) -> Iterator[Any]:
-        """Return the items in ascending order."""
-        return islice(heapq.merge(*self._runs, sorted(self._unsorted)), self._count)
+        """Remove the items and return them in ascending order."""
+        runs, self._runs, self._unsorted = [*self._runs, sorted(self._unsorted)], [], []
+        return islice(heapq.merge(*map(drain, runs)), self._count)
 
     def to_list(self) -> Steps[list[Any]]:
-        """Return the items in ascending order."""
+        """Remove the items and return them in ascending order."""
         items: list[Any] = []
         for batch in split_batches(self):
             items += batch

@@ -18,8 +18,9 @@ from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.queries.tasks import KeyScope, Steps
 from hashslot.node.search.aggregation.grouping import Grouper, Row
-from hashslot.node.search.aggregation.ordering import Sorter, check_row_count, make_sort_columns, split_batches
+from hashslot.node.search.aggregation.ordering import Sorter, check_row_count, drain, make_sort_columns, split_batches
 from hashslot.node.search.aggregation.plan import Apply, Arrange, Filter, Group, Origin, Plan, Source
+from hashslot.node.search.aggregation.reducers import RANKED_REDUCERS
 from hashslot.node.search.expressions import compile_expression
 from hashslot.node.search.selection import MatchBatch, PreparedQuery, select_documents
 from hashslot.node.text.numbers import parse_double
@@ -35,7 +36,7 @@ _TOKENS_PER_STEP = 512
 
 
 class Batch(NamedTuple):
-    """Some rows. `ranks` are distinct across the stream, and give the order of the rows where no SORTBY decides."""
+    """Some rows. Unless no step needs them, `ranks` are distinct and give the order of the rows where no SORTBY decides."""
 
     columns: dict[bytes, list[Any]]
     ranks: Sequence[Any]
@@ -77,10 +78,12 @@ class AggregationTask(Struct, frozen=True):
     def _read_matches(self, node: Node, scope: KeyScope) -> Generator[Batch | Deferred | None, None, None]:
         """Yield the matches of the query with the plan's sources."""
         batches: list[Batch] = []
+        step = self.plan.find_merge_step()[1]
+        needs_ranks = isinstance(step, Arrange) or any(each.function in RANKED_REDUCERS for each in step.reductions)
 
         def consume(matches: MatchBatch) -> None:
             """Copy what the plan needs of `matches`, which are valid only now."""
-            if ranks := list(matches.ranks):
+            if ranks := matches.ranks if needs_ranks else range(len(matches)):
                 batches.append(Batch({name: _read_source(each, matches) for name, each in self.plan.sources.items()}, ranks))
 
         with closing(select_documents(node, self.query, scope, consume)) as selection:
@@ -185,8 +188,8 @@ def finish_plan(plan: Plan, results: list[ShardResult]) -> Steps[tuple[int, list
         if isinstance(step, Group):
             grouper = yield from _fill_groups(step, stream, plan.seed)
             for result in () if position else results:
-                for key, states in result.groups.items():
-                    grouper.merge(key, states)
+                while result.groups:
+                    grouper.merge(*result.groups.popitem())
                     yield None
             names = [*step.names, *(reduction.name for reduction in step.reductions)]
             stream, total = _emit_rows((yield from grouper.compute_rows()), names), None
@@ -195,7 +198,10 @@ def finish_plan(plan: Plan, results: list[ShardResult]) -> Steps[tuple[int, list
             if position:
                 rows, count = yield from _fill_sorter(step, stream)
             else:
-                rows, count = heapq.merge(*[result.rows for result in results]), sum(result.count for result in results)
+                rows, count = (
+                    heapq.merge(*[drain(result.rows) for result in results]),
+                    sum(result.count for result in results),
+                )
             end = None if step.count is None else step.offset + step.count
             stream, total = _emit_rows(islice(rows, end), step.names, step.offset), None if step.is_nearest else count
         else:

@@ -235,3 +235,5 @@ REDUCERS: dict[str, type[Reducer]] = {
     "FIRST_VALUE": _FirstValue,
     "RANDOM_SAMPLE": _RandomSample,
 }
+RANKED_REDUCERS = ("FIRST_VALUE", "RANDOM_SAMPLE")
+"""The reducers that need the ranks of the rows."""

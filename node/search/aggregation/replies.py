@@ -8,6 +8,7 @@ from typing import Any
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import EncodedReply, Reply, encode2, encode3
 from hashslot.node.queries.tasks import Steps
+from hashslot.node.search.aggregation.ordering import drain
 from hashslot.node.search.aggregation.pipeline import Batch
 from hashslot.node.search.aggregation.plan import ALL_FIELDS, Plan
 from hashslot.node.search.values import format_number
@@ -49,7 +50,7 @@ class ResultRows:
         encode = encode3 if protocol == 3 else encode2
         encoded = bytearray(b"*%d\r\n" % (len(items) + sum(len(batch.ranks) for batch in batches)))
         encoded += b"".join(map(encode, items))
-        for columns, ranks in batches:
+        for columns, ranks in drain(batches):
             for position in range(len(ranks)):
                 fields = self._format_row(columns, position)
                 row: Reply
@@ -76,6 +77,8 @@ class ResultRows:
             value = columns[name][position]
             if name == ALL_FIELDS:
                 fields = {**fields, **dict(zip(value[::2], value[1::2], strict=True)), **fields}
+            elif type(value) is bytes:
+                fields[name] = value
             elif value is not None or name not in self._loaded:
                 fields[name] = _format_value(value)
         return fields
