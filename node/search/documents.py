@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from array import array
+from collections.abc import Callable
 from typing import Any
 
 from hashslot.node.engine.keyspace import Value
@@ -17,11 +18,18 @@ from hashslot.node.types.hash import Hash
 from hashslot.node.types.json_path import PathError, parse_path_argument
 
 _PACKING = {"FLOAT32": "f", "FLOAT64": "d", "FLOAT16": "e", "BFLOAT16": "f", "INT8": "b", "UINT8": "B"}
+MISSING: list[Any] = []
+"""The values of a field that a document lacks. It is never modified."""
+
+_NUMERIC, _GEO, _TAG = FieldKind.NUMERIC, FieldKind.GEO, FieldKind.TAG
 _BOOLEANS = {True: b"true", False: b"false"}
 
 
 class InvalidField(Exception):
     """A value does not suit its field, so the document cannot be indexed. The message says why."""
+
+    field = b""
+    """The name of the field."""
 
 
 class HashDocument:
@@ -59,22 +67,36 @@ class HashDocument:
             return items
         return [item for pair in zip(items[::2], items[1::2], strict=True) if pair[0] not in self._expired for item in pair]
 
-    def read(self, field: SchemaField) -> list[Any] | None:
-        """Return the values of `field` (floats if NUMERIC, else bytes), or None if it is missing.
+    def read(self, fields: list[SchemaField]) -> list[list[Any]]:
+        """Return the values of each of `fields` (floats if NUMERIC, else bytes), or `MISSING`. Raises: InvalidField."""
+        get: Callable[[bytes], bytes | None] = self.load if self._expired else self._hash.as_mapping().get
+        values = []
+        try:
+            for field in fields:
+                if (text := get(field.path)) is None:
+                    values.append(MISSING)
+                elif field.kind is _NUMERIC:
+                    values.append([float(text) if text.isdigit() else _parse_number(text)])
+                else:
+                    if field.vector is not None and len(text) != field.vector.size:
+                        raise InvalidField(
+                            f"Could not add vector with blob size {len(text)} (expected size {field.vector.size})"
+                        )
+                    if field.kind is _GEO:
+                        encode_position(text)
+                    values.append([text])
+        except InvalidField as error:
+            error.field = field.name
+            raise
+        return values
 
-        Raises: InvalidField.
-        """
-        text = None if field.path in self._expired else self._hash.get(field.path)
-        if text is None:
-            return None
-        if field.kind is FieldKind.NUMERIC:
-            number = float(text) if text.isdigit() else parse_double(text)
-            if number is None or number != number:
-                raise InvalidField(f"Invalid numeric value: '{show(text)}'")
-            return [number]
-        if field.vector is not None and len(text) != field.vector.size:
-            raise InvalidField(f"Could not add vector with blob size {len(text)} (expected size {field.vector.size})")
-        return [text]
+
+def _parse_number(text: bytes) -> float:
+    """Return the value of a NUMERIC hash field. Raises: InvalidField if it is no number."""
+    number = parse_double(text)
+    if number is None or number != number:
+        raise InvalidField(f"Invalid numeric value: '{show(text)}'")
+    return number
 
 
 class JsonDocument:
@@ -121,14 +143,22 @@ class JsonDocument:
         """Return the whole document as the field `$`."""
         return [b"$", b"[%b]" % self._json.serialize() if as_array else self._json.serialize()]
 
-    def read(self, field: SchemaField) -> list[Any] | None:
-        """Return the values of `field`, without nulls, or None if it is missing. An array stands for its elements.
+    def read(self, fields: list[SchemaField]) -> list[list[Any]]:
+        """Return the values of each of `fields`, without nulls, or `MISSING`. Raises: InvalidField."""
+        values = []
+        for field in fields:
+            try:
+                values.append(self._read_field(field))
+            except InvalidField as error:
+                error.field = field.name
+                raise
+        return values
 
-        Raises: InvalidField.
-        """
+    def _read_field(self, field: SchemaField) -> list[Any]:
+        """Return the values of `field`. An array stands for its elements."""
         values = self._find_values(field.path)
         if not values:
-            return None
+            return MISSING
         if len(values) == 1 and type(values[0]) is list:
             values = values[0]
         if field.vector is not None:
@@ -147,14 +177,24 @@ def open_document(value: Value, on_json: bool, cutoff_ms: int) -> Document | Non
     return HashDocument(value, cutoff_ms) if type(value) is Hash else None
 
 
+def load_all_fields(value: Value, cutoff_ms: int, as_array: bool) -> list[bytes]:
+    """Return what `load_all` does for the `value` of an indexed key."""
+    if type(value) is Hash and value.expiries is None:
+        return value.flatten()
+    document = open_document(value, type(value) is not Hash, cutoff_ms)
+    return [] if document is None else document.load_all(as_array)
+
+
 def _convert_scalar(value: Any, kind: FieldKind) -> float | bytes:
     """Return a JSON `value` as a field of this `kind` holds it. Raises: InvalidField if it has another type."""
-    if kind is FieldKind.NUMERIC:
+    if kind is _NUMERIC:
         if type(value) in (int, float):
             return float(value)
     elif type(value) is str:
+        if kind is _GEO:
+            encode_position(value.encode())
         return value.encode()
-    elif type(value) is bool and kind is FieldKind.TAG:
+    elif type(value) is bool and kind is _TAG:
         return _BOOLEANS[value]
     raise InvalidField(f"Invalid JSON type: {json.get_type_name(value)} cannot be indexed as {kind.value}")
 
@@ -172,19 +212,20 @@ def _pack_vector(numbers: Any, layout: VectorLayout) -> bytes:
     return array("H", [(bits + 0x7FFF + (bits >> 16 & 1)) >> 16 & 0xFFFF for bits in array("I", data)]).tobytes()
 
 
-def split_tags(field: SchemaField, texts: list[bytes]) -> list[bytes]:
-    """Return the distinct tags in the values `texts` of a TAG `field`."""
-    separator, flags = field.separator, field.flags
-    if b"CASESENSITIVE" not in flags:
-        if not separator.isalpha():
-            texts = list(map(fold_case, texts))
-        else:
-            texts, separator = [fold_case(tag).strip() for text in texts for tag in text.split(separator)], b""
-    if separator:
-        texts = [tag.strip() for text in texts for tag in text.split(separator)]
-    if b"" in texts and b"INDEXEMPTY" not in flags:
-        texts = [tag for tag in texts if tag]
-    return texts if len(texts) < 2 else list(dict.fromkeys(texts))
+def compile_tag_splitter(field: SchemaField) -> Callable[[list[bytes]], list[bytes]]:
+    """Return the function that finds the distinct tags in the values of a TAG `field`."""
+    separator, keeps_empty = field.separator, b"INDEXEMPTY" in field.flags
+    normalize = bytes if b"CASESENSITIVE" in field.flags else fold_case
+
+    def split_tags(texts: list[bytes]) -> list[bytes]:
+        """Split `texts` at the separator, if there is one, and then trim them."""
+        if len(texts) == 1 and texts[0].isalnum() and not separator.isalnum():
+            return [normalize(texts[0])]
+        if separator:
+            texts = [tag.strip() for text in texts for tag in text.split(separator)]
+        return list({normalize(tag): None for tag in texts if tag or keeps_empty})
+
+    return split_tags
 
 
 def encode_position(text: bytes) -> float:
@@ -195,8 +236,3 @@ def encode_position(text: bytes) -> float:
     if not geohash.is_valid_point(point := geohash.GeoPoint(parts[0], parts[1])):
         raise InvalidField("Invalid geo coordinates")
     return float(geohash.encode(point))
-
-
-def normalize_for_sorting(field: SchemaField, text: bytes) -> bytes:
-    """Return the value `text` of a SORTABLE `field` as it is sorted and grouped."""
-    return text if b"UNF" in field.flags or field.kind is FieldKind.GEO else fold_case(text)

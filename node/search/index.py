@@ -5,54 +5,58 @@ A document is removed at once, without a tombstone, so statistics are exact and 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.search.definitions import IndexDefinition
-from hashslot.node.search.documents import Document, InvalidField, encode_position, normalize_for_sorting, split_tags
-from hashslot.node.search.kernels import DocumentTable, Matches, NumberTable, TermTable, VectorTable
+from hashslot.node.search.documents import MISSING, Document, InvalidField, compile_tag_splitter, encode_position
+from hashslot.node.search.kernels import DocumentTable, NumberTable, TermTable, VectorTable
 from hashslot.node.search.schema import METRICS, VECTOR_TYPES, FieldKind, SchemaField, parse_schema
-from hashslot.node.search.tables import FREQUENCY_MAX, Part
-from hashslot.node.search.text import Analyzer, parse_language
+from hashslot.node.search.tables import FREQUENCY_MAX, VALUE_PAGE_BITS, Pages, Part
+from hashslot.node.search.text import Analyzer, fold_case, parse_language
 from hashslot.node.text.numbers import parse_double
 
-_PAGE_BITS = 10
-_PAGE_MASK = (1 << _PAGE_BITS) - 1
-_SHARED_VALUES_MAX, _SHARED_VALUE_BYTES_MAX = 1024, 64
+_PAGE_SIZE = 1 << VALUE_PAGE_BITS
+_SHARED_VALUES_MAX, _SHARED_VALUE_BYTES_MAX = 256, 64
+
+Store = Callable[[int, list[Any]], object]
+"""Replaces the values that a document, given by its number, has in one field."""
 
 
 class SortColumn:
-    """The values of a SORTABLE field that is not NUMERIC, by document. Its pages are never resized."""
+    """The values of a SORTABLE field that is not NUMERIC, by document.
 
-    __slots__ = ("_pages", "_shared", "size")
+    Attributes:
+        size: The total length of the values.
+        has_few_values: Whether all documents have ever had only a few short values, of which they share one copy.
+    """
+
+    __slots__ = ("_shared", "has_few_values", "pages", "size")
 
     def __init__(self) -> None:
         """Create a column without values."""
-        self._pages: list[list[bytes | None]] = []
+        self.pages: Pages = []
         self._shared: dict[bytes, bytes] = {}
-        """The first short values, of which all documents share one copy."""
-        self.size = 0
-        """The total length of the values."""
+        self.size, self.has_few_values = 0, True
 
     def put(self, number: int, value: bytes | None) -> None:
         """Set the value of a document."""
-        while len(self._pages) <= number >> _PAGE_BITS:
-            self._pages.append([None] * (_PAGE_MASK + 1))
-        if value is not None and len(value) <= _SHARED_VALUE_BYTES_MAX:
-            shared = self._shared
-            value = shared.setdefault(value, value) if len(shared) < _SHARED_VALUES_MAX else shared.get(value, value)
-        page = self._pages[number >> _PAGE_BITS]
-        self.size += len(value or b"") - len(page[number & _PAGE_MASK] or b"")
-        page[number & _PAGE_MASK] = value
-
-    def list_values(self, matches: Matches) -> list[bytes | None]:
-        """Return the value of each of `matches`."""
-        pages, numbers = self._pages, matches.list_numbers()
-        if numbers and numbers[-1] >> _PAGE_BITS >= len(pages):  # FT.ALTER has added the field.
-            self.put(numbers[-1], None)
-        return [pages[number >> _PAGE_BITS][number & _PAGE_MASK] for number in numbers]
+        pages, shared = self.pages, self._shared
+        while len(pages) * _PAGE_SIZE <= number:
+            pages.append([None] * _PAGE_SIZE)
+        page, index = pages[number // _PAGE_SIZE], number % _PAGE_SIZE
+        if page[index] == value:
+            return
+        if value in shared:
+            value = shared[value]
+        elif value is not None and len(shared) < _SHARED_VALUES_MAX and len(value) <= _SHARED_VALUE_BYTES_MAX:
+            shared[value] = value
+        elif value is not None:
+            self.has_few_values = False
+        self.size += len(value or b"") - len(page[index] or b"")
+        page[index] = value
 
 
 class IndexingFailures:
@@ -93,22 +97,36 @@ class SearchIndex:
         self.definition, self.schema = definition, parse_schema(definition.arguments)
         self.only_slot = self.schema.only_slot
         self._fields = list(self.schema.fields.values())
-        self._tracks_missing = any(b"INDEXMISSING" in field.flags for field in self._fields)
-        self._has_text = any(field.kind is FieldKind.TEXT for field in self._fields)
         self._analyzers: dict[str, Analyzer] = {}
         self._passes_filter = self._compile_filter() if self.schema.filter else None
-        for field in self._fields:
-            if field.kind is FieldKind.TAG:
-                self.tags.setdefault(field.name, TermTable())
-            elif field.kind in (FieldKind.NUMERIC, FieldKind.GEO):
-                self.numbers.setdefault(field.name, NumberTable())
-            elif (layout := field.vector) is not None:
-                kind, metric = list(VECTOR_TYPES).index(layout.type), METRICS.index(layout.metric)
-                self.vectors.setdefault(
-                    field.name, VectorTable(kind, layout.dimensions, metric, layout.links, layout.build_effort)
-                )
-            if field.is_sortable and field.kind is not FieldKind.NUMERIC:
-                self.columns.setdefault(field.name, SortColumn())
+        numbered = list(enumerate(self._fields))
+        self._text_fields = [(at, field) for at, field in numbered if field.kind is FieldKind.TEXT and field.is_searchable]
+        self._missable_fields = [(at, field.name) for at, field in numbered if b"INDEXMISSING" in field.flags]
+        self._stores = [(at, store) for at, field in numbered for store in self._create_tables(field)]
+        self._has_expiries = bool(len(self.expiries))
+        self._hash_seed = self.version  # Text must be analyzed again, although it has not changed.
+
+    def _create_tables(self, field: SchemaField) -> Iterator[Store]:
+        """Create the tables of `field`, unless it has them, and yield the function that writes to each."""
+        name = field.name
+        if field.kind is FieldKind.NUMERIC:
+            yield self.numbers.setdefault(name, NumberTable()).put
+            return
+        if field.is_sortable:
+            put_value = self.columns.setdefault(name, SortColumn()).put
+            normalize = bytes if b"UNF" in field.flags or field.kind is FieldKind.GEO else fold_case
+            yield lambda number, texts: put_value(number, normalize(texts[0]) if texts else None)
+        if field.kind is FieldKind.TAG:
+            put_tags, split_tags = self.tags.setdefault(name, TermTable()).put, compile_tag_splitter(field)
+            if field.is_searchable:
+                yield lambda number, texts: put_tags(number, [(0, 1, split_tags(texts))])
+        elif field.kind is FieldKind.GEO:
+            put_positions = self.numbers.setdefault(name, NumberTable()).put
+            yield lambda number, texts: put_positions(number, list(map(encode_position, texts)))
+        elif (layout := field.vector) is not None:
+            kind, metric = list(VECTOR_TYPES).index(layout.type), METRICS.index(layout.metric)
+            table = VectorTable(kind, layout.dimensions, metric, layout.links, layout.build_effort)
+            yield self.vectors.setdefault(name, table).put
 
     def _compile_filter(self) -> Callable[[bytes, Document], bool]:
         """Return the function that decides whether a key and its document pass the index's FILTER."""
@@ -146,16 +164,10 @@ class SearchIndex:
         """Index the `document` of `key`, which changes by itself at `expiry_ms`. If it is invalid, remove it instead."""
         if self._passes_filter is not None and not self._passes_filter(key, document):
             return self.remove(key)
-        values = []
         try:
-            for field in self._fields:
-                found = document.read(field)
-                values.append(found)
-                if found and field.kind is FieldKind.GEO:
-                    for text in found:
-                        encode_position(text)
+            values = document.read(self._fields)
         except InvalidField as error:
-            for name in (None, field.name):
+            for name in (None, error.field):
                 failures = self.failures.setdefault(name, IndexingFailures())
                 failures.count, failures.reason, failures.key = failures.count + 1, str(error), key
             return self.remove(key)
@@ -178,34 +190,32 @@ class SearchIndex:
             self._store(number, [[]] * len(self._fields), "", None)
             self.documents.remove(number)
 
-    def _store(self, number: int, values: list[list[Any] | None], language: str, expiry_ms: int | None) -> None:
-        """Replace a document's entries in all tables. `values` has those of each field, or None if it is missing."""
+    def _store(self, number: int, values: list[list[Any]], language: str, expiry_ms: int | None) -> None:
+        """Replace a document's entries in all tables. `values` has those of each field, or `MISSING`."""
         self.version += 1
-        parts: list[Part] = []
-        for field, found in zip(self._fields, values, strict=True):
-            name, kind, found = field.name, field.kind, found or []
-            if kind is FieldKind.NUMERIC:
-                self.numbers[name].put(number, found)
-                continue
-            if name in self.columns:
-                self.columns[name].put(number, normalize_for_sorting(field, found[0]) if found else None)
-            if b"NOINDEX" in field.flags:
-                continue
-            if kind is FieldKind.TAG:
-                self.tags[name].put(number, [(0, 1, found and split_tags(field, found))])
-            elif kind is FieldKind.TEXT:
-                parts += self._analyze(field, found, language) if found else ()
-            elif kind is FieldKind.VECTOR:
-                self.vectors[name].put(number, found)
-            else:
-                self.numbers[name].put(number, list(map(encode_position, found)))
-        if self._has_text and (lengths := self.text.put(number, parts)) is not None:
-            self.documents.set_lengths(number, *lengths)
-        if self._tracks_missing:
-            pairs = zip(self._fields, values, strict=True)
-            lacking = [field.name for field, found in pairs if found is None and b"INDEXMISSING" in field.flags]
-            self.missing.put(number, [(0, 1, lacking)])
-        self.expiries.put(number, [] if expiry_ms is None else [float(expiry_ms)])
+        for position, store in self._stores:
+            store(number, values[position])
+        if self._text_fields:
+            self._store_text(number, values, language)
+        if self._missable_fields:
+            self.missing.put(number, [(0, 1, [name for at, name in self._missable_fields if values[at] is MISSING])])
+        if expiry_ms is not None or self._has_expiries:
+            self._has_expiries = True
+            self.expiries.put(number, [] if expiry_ms is None else [float(expiry_ms)])
+
+    def _store_text(self, number: int, values: list[list[Any]], language: str) -> None:
+        """Replace a document's terms, unless its TEXT fields are the same as before."""
+        documents, parts = self.documents, []
+        text_hash = hash((self._hash_seed, language, *[tuple(values[at]) for at, _ in self._text_fields])) | 1
+        if text_hash == documents.get_text_hash(number):
+            return
+        documents.set_text_hash(number, 0)  # If memory runs out, the old terms may be gone.
+        for position, field in self._text_fields:
+            if texts := values[position]:
+                parts += self._analyze(field, texts, language)
+        if (lengths := self.text.put(number, parts)) is not None or not parts:
+            documents.set_lengths(number, *(lengths or (0, 0)))
+        documents.set_text_hash(number, text_hash)
 
     def _analyze(self, field: SchemaField, texts: list[bytes], language: str) -> list[Part]:
         """Return the terms of the values `texts` of a TEXT `field`."""

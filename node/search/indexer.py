@@ -146,8 +146,7 @@ class Indexer:
 
     def _index_key(self, key: bytes, indexes: Iterable[SearchIndex], cutoff_ms: int) -> None:
         """Make `indexes` agree with the value of `key`, without what has expired by `cutoff_ms`."""
-        database = self.database
-        value, expiry_ms, slot = database.data.peek(key)
+        value, expiry_ms, slot = self.database.data.peek(key)
         if expiry_ms is not None and expiry_ms <= cutoff_ms:
             value, self._latest_lapse_ms = None, max(self._latest_lapse_ms, expiry_ms)
         for index in indexes:
@@ -155,7 +154,11 @@ class Indexer:
             if not key.startswith(schema.prefixes):
                 continue
             document = open_document(value, schema.on_json, cutoff_ms)
-            if document is None or document.is_empty:
+            if document is None:
+                index.remove(key)
+            elif schema.on_json or value.expiries is None:
+                index.put(key, slot, document, expiry_ms)
+            elif document.is_empty:
                 index.remove(key)
             elif (field_expiry_ms := document.find_next_expiry_ms()) is None:
                 index.put(key, slot, document, expiry_ms)
@@ -177,9 +180,12 @@ class Indexer:
 
     def is_current(self, index: SearchIndex) -> bool:
         """Return whether `index` agrees with the keys as they are now."""
+        if self.changed_keys or index in self._scans:
+            return False
+        if not len(index.expiries) and self._latest_lapse_ms < 0:
+            return True
         cutoff_ms = self._context.expired_until_ms
-        is_due = index.expiries.estimate(-math.inf, cutoff_ms) or cutoff_ms < self._latest_lapse_ms
-        return not (self.changed_keys or is_due or index in self._scans)
+        return not index.expiries.estimate(-math.inf, cutoff_ms) and cutoff_ms >= self._latest_lapse_ms
 
     def catch_up(self, name: bytes) -> Steps[SearchIndex | None]:
         """Return the index with the name or alias `name` once it is current, or None if there is none."""

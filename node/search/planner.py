@@ -188,11 +188,8 @@ class QueryPlanner:
                 ]
             )
         elif isinstance(clause, syntax.Word):
-            return self._unite(
-                self._match_terms(
-                    table, None, expand_word(self._index, self._options, words[0], clause.fields), fields, weight
-                )
-            )
+            terms = list(filter(table.count, expand_word(self._index, self._options, words[0], clause.fields)))
+            return self._unite(self._match_terms(table, None, terms, fields, weight))
         operands = self._match_terms(table, None, words, fields, weight)
         if len(operands) == 1:
             return operands[0]

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import chain
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
-from hashslot.node.engine.resp import BulkStrings, EncodedReply, FlatMap, Reply, encode2, encode3
+from hashslot.node.engine.resp import EncodedReply, FlatMap, Reply, encode2, encode3
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.tasks import KeyScope, Steps
 from hashslot.node.search import syntax
@@ -44,6 +46,7 @@ if TYPE_CHECKING:
 RESULTS_MAX, RETURNED_FIELDS_MAX, IN_KEYS_MAX = 1_000_000, 1024, 10_000
 REPLY_BYTES_MAX = 1 << 29
 _LOADED_PER_STEP = 32
+_RANK, _SCORE = attrgetter("rank"), attrgetter("score")
 
 
 class SearchRequest(Struct, omit_defaults=True):
@@ -121,7 +124,7 @@ def _parse_returned(earlier: list[tuple[bytes, bytes]], items: Args) -> list[tup
     return [(source, name) for name, source in sources.items()]
 
 
-class SearchHit(Struct, array_like=True):
+class SearchHit(Struct, array_like=True, gc=False):
     """A document of the reply. `rank` breaks ties, `nearness` is its KNN distance, and `fields` alternate with values."""
 
     key: bytes
@@ -159,6 +162,20 @@ class SearchTask(Struct):
             return ShardHits(total, list(loader.hits.values()))
         if not request.count:
             return ShardHits((yield from selection.visit(lambda matches: None, 1 << 30)), [])
+        if (
+            request.sort_by is None
+            and request.offset + request.count <= _LOADED_PER_STEP
+            and (matches := selection.match_at_once()) is not None
+        ):
+            loader.load(
+                MatchBatch(
+                    selection,
+                    selection.index.documents.select_best(matches, request.offset + request.count, 1, prepared.ties_by_key),
+                )
+            )
+            return ShardHits(
+                len(matches), sorted(sorted(loader.hits.values(), key=_RANK), key=_SCORE, reverse=True)[self.skipped :]
+            )
         total, rows = yield from self._find_best(selection)
         keys = [row[3] for row in rows[self.skipped :]]
         yield from selection.visit_keys(keys, loader.load, _LOADED_PER_STEP)
@@ -243,6 +260,11 @@ class _HitLoader:
     ) -> list[list[bytes]]:
         """Return the names and values to return for each document of `batch`. Distances and the sort value come first."""
         request, columns = self._request, {}
+        if (
+            not (distances or request.sort_by or request.returned or batch.schema.special_fields)
+            and request.highlighted is None
+        ):
+            return batch.load_all()
         returned = None if request.returned is None else {name: source for source, name in request.returned}
         for name, column in distances.items():
             if returned is None or name in returned:
@@ -264,13 +286,22 @@ class _HitLoader:
         payload_path = batch.schema.special_fields.get(b"PAYLOAD_FIELD") if returned is None else None
         if columns or payload_path or request.highlighted is not None:
             for position, stored in enumerate(documents):
-                fields = {name: value for name, column in columns.items() if (value := column[position]) is not None}
-                fields.update(zip(stored[::2], stored[1::2], strict=True))
+                computed = [
+                    item
+                    for name, column in columns.items()
+                    if (value := column[position]) is not None
+                    for item in (name, value)
+                ]
+                if not payload_path and request.highlighted is None and columns.keys().isdisjoint(stored[::2]):
+                    documents[position] = computed + stored
+                    continue
+                items = iter(computed + stored)
+                fields = dict(zip(items, items, strict=True))
                 if payload_path:
                     fields.pop(payload_path, None)
                 if request.highlighted is not None:
                     self._highlight(fields)
-                documents[position] = [item for pair in fields.items() for item in pair]
+                documents[position] = list(chain.from_iterable(fields.items()))
         return documents
 
     def _highlight(self, fields: dict[bytes, bytes]) -> None:
@@ -346,23 +377,18 @@ def _format_sort_key(value: Any) -> bytes | None:
 
 def _format_hits(hits: list[SearchHit], request: SearchRequest, resp: int) -> list[Reply]:
     """Return the elements of the reply for `hits`."""
-    items: list[Reply] = []
-    for hit in hits:
-        result: dict[str, Reply] = {"id": hit.key}
-        if request.with_scores:
-            result["score"] = hit.score
-        if request.with_payloads:
-            result["payload"] = hit.payload
-        if request.with_sort_keys:
-            result["sortkey"] = _format_sort_key(hit.sort_value)
-        if request.has_content:
-            result["extra_attributes"] = FlatMap(hit.fields) if resp == 3 else BulkStrings(hit.fields)
-        if resp == 3:
-            result["values"] = []
-            items.append(result)
-        else:
-            items += result.values()
-    return items
+    columns: dict[str, list[Reply]] = {"id": [hit.key for hit in hits]}
+    if request.with_scores:
+        columns["score"] = [hit.score for hit in hits]
+    if request.with_payloads:
+        columns["payload"] = [hit.payload for hit in hits]
+    if request.with_sort_keys:
+        columns["sortkey"] = [_format_sort_key(hit.sort_value) for hit in hits]
+    if request.has_content:
+        columns["extra_attributes"] = [hit.fields if resp == 2 else FlatMap(hit.fields) for hit in hits]
+    if resp == 2:
+        return list(chain.from_iterable(zip(*columns.values(), strict=True)))
+    return [dict(zip(columns, row, strict=True), values=()) for row in zip(*columns.values(), strict=True)]
 
 
 def _format_reply(total: int, hits: list[SearchHit], request: SearchRequest, resp: int) -> Steps[Reply]:

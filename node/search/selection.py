@@ -18,7 +18,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.tasks import KeyScope, Steps
 from hashslot.node.search import plan, scoring, syntax
-from hashslot.node.search.documents import Document, open_document
+from hashslot.node.search.documents import Document, load_all_fields, open_document
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.kernels import KERNEL_COST, Matches, TermTable
 from hashslot.node.search.options import QueryOptions, show
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
 
 BATCH_SIZE = 256
-_WINDOW_COST = 60_000
+_WINDOW_COST = 100_000
 _GRAPH_COST_MAX = 400_000
 _COMPARISONS_PER_EFFORT = 25
 """About how many vectors a search of the graph compares for each one that it returns."""
@@ -100,11 +100,11 @@ class StatisticsTask(Struct):
 
 
 def select_documents(
-    node: Node, prepared: PreparedQuery, scope: KeyScope, consume: Callable[[MatchBatch], None]
+    node: Node, prepared: PreparedQuery, scope: KeyScope, consume: Callable[[MatchBatch], None], size: int = BATCH_SIZE
 ) -> Steps[int]:
-    """Pass the documents in `scope` that match a query to `consume`, in batches, and return how many there were."""
+    """Pass the documents in `scope` that match a query to `consume`, `size` at a time, and return how many there were."""
     selection = yield from Selection.start(node, prepared, scope, is_scored=prepared.needs_scores)
-    return (yield from selection.visit_batches(consume))
+    return (yield from selection.visit_batches(consume, size))
 
 
 def merge_rows(runs: list[list[Row]], count: int, is_descending: bool = False) -> Steps[list[Row]]:
@@ -164,18 +164,20 @@ class Selection:
     def start(node: Node, prepared: PreparedQuery, scope: KeyScope, *, is_scored: bool) -> Steps[Selection]:
         """Wait until the index is current, and plan the query. Raises: CommandError if there is no such index."""
         indexer, name = node.search.indexer, prepared.options.index
-        if indexer is None or (index := (yield from indexer.catch_up(name))) is None:
+        index = None if indexer is None else indexer.find(name)
+        if indexer is not None and index is not None and not indexer.is_current(index):
+            index = yield from indexer.catch_up(name)
+        if indexer is None or index is None:
             raise CommandError(f"{show(name)}: no such index")
         self, tree = Selection(node, index, prepared, scope, is_scored), prepared.get_tree()
         if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
             self._nearest = tree if find_vector_field(index, tree) else None
             self.planner.yielded += [tree] * (self._nearest is not None)
             tree = tree.filter if self._nearest else syntax.Combination("UNION", [])
-        version = index.version
         self._root = yield from self.planner.plan_query(tree)
         if is_scored:
             yield from self._choose_scoring()
-        if version != index.version or not indexer.is_current(index):
+        if indexer.indexes.get(index.name) is not index or not indexer.is_current(index):
             yield from self._catch_up()
         return self
 
@@ -247,6 +249,11 @@ class Selection:
             self.index.documents.weigh_scores(matches, scoring.DIVISORS[scorer])
         return matches
 
+    def match_at_once(self) -> Matches | None:
+        """Return all matches if one window is enough for them, and otherwise None. KNN is not applied."""
+        root = self._root
+        return self._evaluate(range(self.index.documents.end)) if root.total_cost + root.count <= _WINDOW_COST else None
+
     def visit(self, consume: Callable[[Matches], Steps[None] | None], size: int, extra_cost: int = 0) -> Steps[int]:
         """Pass all matches to `consume`, at most `size` at a time, and return their number. KNN is not applied.
 
@@ -282,7 +289,7 @@ class Selection:
         """Pass all matches to `consume`, or the nearest if there is a KNN clause, and return their number."""
         if self._nearest is None:
             return (yield from self.visit(lambda matches: consume(MatchBatch(self, matches)), size))
-        return (yield from self.visit_keys((yield from self._find_nearest(self._nearest)), consume, size))
+        return (yield from self.visit_keys((yield from self._find_nearest(self._nearest)), consume, min(size, BATCH_SIZE)))
 
     # Nearest neighbours -------------------------------------------------------------------------------------------------
 
@@ -365,6 +372,11 @@ class Selection:
             yield from self.pause()
         return False
 
+    def load_all(self, keys: list[bytes]) -> list[list[bytes]]:
+        """Return the names and values of all fields of each of `keys`."""
+        cutoff_ms, as_array = self._context.expired_until_ms, self.prepared.options.dialect >= 3
+        return [load_all_fields(found[0], cutoff_ms, as_array) for found in map(self._indexer.database.data.peek, keys)]
+
     def open_documents(self, keys: list[bytes]) -> list[Document | None]:
         """Return a reader for each of `keys`."""
         peek, on_json, cutoff_ms = (
@@ -431,7 +443,12 @@ class MatchBatch:
         index = self._selection.index
         if field.kind is FieldKind.NUMERIC:
             return index.numbers[field.name].list_first(self.matches)
-        return index.columns[field.name].list_values(self.matches)
+        return self.matches.take(index.columns[field.name].pages)
+
+    def group_by(self, name: bytes) -> dict[bytes | None, MatchBatch]:
+        """Return the documents that have each value of the SORTABLE field `name`, which is not NUMERIC."""
+        groups = self.matches.group_by(self._selection.index.columns[name].pages)
+        return {value: MatchBatch(self._selection, matches) for value, matches in groups.items()}
 
     def _get_documents(self) -> list[Document | None]:
         """Return a reader for each document."""
@@ -450,5 +467,4 @@ class MatchBatch:
 
     def load_all(self) -> list[list[bytes]]:
         """Return the names and values of all fields, alternating. A JSON document is the one field `$`."""
-        as_array = self._selection.prepared.options.dialect >= 3
-        return [[] if document is None else document.load_all(as_array) for document in self._get_documents()]
+        return self._selection.load_all(self.keys)

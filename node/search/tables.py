@@ -23,6 +23,10 @@ VALUE_GAP = shared_constant("VALUE_GAP", 100)
 FREQUENCY_MAX = shared_constant("FREQUENCY_MAX", 65535)
 """The highest frequency of a term in one field."""
 
+VALUE_PAGE_BITS = shared_constant("VALUE_PAGE_BITS", 10)
+
+Pages = list[list[Any]]
+"""A value for each document number, in lists of 2 ** `VALUE_PAGE_BITS`. Documents beyond the last have None."""
 Scoring = tuple[float, float, float, float]
 """(w, a, b, c): a term that occurs f times in a document of length n scores w f / (a f + b + c n)."""
 Part = tuple[int, int, list[bytes]]
@@ -52,6 +56,18 @@ class Matches:
     def slice(self, start: int, stop: int) -> Matches:
         """Return the documents at the positions from `start` up to `stop`."""
         return _collect(list(self.by_number.items())[start:stop])
+
+    def take(self, pages: Pages) -> list[Any]:
+        """Return the value that `pages` have for each document."""
+        places = [divmod(number, 1 << VALUE_PAGE_BITS) for number in self.by_number]
+        return [pages[page][index] if page < len(pages) else None for page, index in places]
+
+    def group_by(self, pages: Pages) -> dict[Any, Matches]:
+        """Return the documents that have each value in `pages`."""
+        groups: dict[Any, list[tuple[int, float]]] = {}
+        for value, pair in zip(self.take(pages), self.by_number.items(), strict=True):
+            groups.setdefault(value, []).append(pair)
+        return {value: _collect(pairs) for value, pairs in groups.items()}
 
     def subtract(self, other: Matches) -> Matches:
         """Return the documents that are not in `other`."""
@@ -111,11 +127,12 @@ def _score(scoring: Scoring, frequency: int, length: int) -> float:
 class _Document:
     """A row of `DocumentTable`."""
 
-    __slots__ = ("frequency_max", "key", "length", "score", "sequence", "slot")
+    __slots__ = ("frequency_max", "key", "length", "score", "sequence", "slot", "text_hash")
 
     def __init__(self, key: bytes, slot: int) -> None:
         """Create the row of a document without text."""
         self.key, self.slot, self.length, self.frequency_max, self.score, self.sequence = key, slot, 0, 0, 1.0, 0
+        self.text_hash = 0
 
 
 class DocumentTable:
@@ -154,6 +171,14 @@ class DocumentTable:
         self._writes += 1
         self.rows[number].sequence, self.rows[number].score = self._writes, round_to_float32(score)
         return number
+
+    def get_text_hash(self, number: int) -> int:
+        """Return the last argument of `set_text_hash` for a document, or 0."""
+        return self.rows[number].text_hash
+
+    def set_text_hash(self, number: int, text_hash: int) -> None:
+        """Record a 64-bit hash of the text that a document was indexed with."""
+        self.rows[number].text_hash = text_hash
 
     def set_lengths(self, number: int, length: int, frequency_max: int) -> None:
         """Set the weighted count of a document's words, and the frequency of its most frequent term."""

@@ -212,6 +212,8 @@ class Hash(RandomSampling):
         if isinstance(store, bytes):
             items = store.replace(_VALUE, _FIELD).split(_FIELD)[1:-1]
             return items if _ESCAPE not in store else [_unescape(item) for item in items]
+        if not isinstance(store, dict):
+            return store.flatten()
         items = [b""] * (2 * len(store))
         items[::2] = store
         items[1::2] = store.values()

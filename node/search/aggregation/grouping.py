@@ -61,6 +61,13 @@ class Grouper:
             yield from self._append(row_keys, [[column[position]] * len(row_keys) for column in inputs])
             yield None
 
+    def add_group(self, key: Any, count: int, columns: Mapping[bytes, list[Any]]) -> None:
+        """Add `count` rows that all belong to the group `key`. No reducer may depend on their order."""
+        pairs = zip(self._step.reductions, self._reducers, strict=True)
+        self.merge(
+            key, [[count] if each.source is None else reducer.summarize(columns[each.source]) for each, reducer in pairs]
+        )
+
     def _append(self, keys: list[Any], inputs: Sequence[Sequence[Any]]) -> Steps[None]:
         """Append each reducer's `inputs` to the lists of the groups `keys`."""
         if self._counted_inputs is None:

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 COMPUTED_BYTES_MAX = 512 << 20
 """The most bytes of strings that one APPLY may produce with `format`."""
 
+_ORDERLESS_REDUCERS = frozenset(("COUNT", "SUM", "AVG", "MIN", "MAX"))
+_GROUPED_PER_STEP = 16_384
 _TOKENS_PER_STEP = 512
 """The tokens of an expression times the rows for which it is evaluated at once."""
 
@@ -64,6 +66,8 @@ class AggregationTask(Struct, frozen=True):
     def run(self, node: Node, scope: KeyScope) -> Steps[ShardResult]:
         """Return the partial result for the keys of `node` that are in `scope`."""
         position, merge_step = self.plan.find_merge_step()
+        if not position and isinstance(merge_step, Group) and self._groups_by_column(node, merge_step):
+            return ShardResult(groups=(yield from self._group_by_column(node, scope, merge_step)))
         with closing(self._read_matches(node, scope)) as matches:
             stream: Stream = matches
             for step in self.plan.steps[:position]:
@@ -74,6 +78,34 @@ class AggregationTask(Struct, frozen=True):
                 return ShardResult(groups=(yield from grouper.take_states()))
             sorter, count = yield from _fill_sorter(merge_step, stream)
             return ShardResult(count, (yield from sorter.to_list()))
+
+    def _groups_by_column(self, node: Node, step: Group) -> bool:
+        """Return whether `step` groups by one SORTABLE field with few values, and only adds up or compares columns."""
+        index = node.search.indexer and node.search.indexer.find(self.query.options.index)
+        sources = self.plan.sources
+        if not index or len(step.names) != 1 or step.names[0] not in sources or len(step.reductions) > 8:
+            return False
+        column = index.columns.get(sources[step.names[0]].path)
+        is_simple = all(each.function in _ORDERLESS_REDUCERS and each.source in (None, *sources) for each in step.reductions)
+        return (
+            column is not None
+            and column.has_few_values
+            and is_simple
+            and all(each.origin is Origin.INDEX for each in sources.values())
+        )
+
+    def _group_by_column(self, node: Node, scope: KeyScope, step: Group) -> Steps[dict[Any, list[list[Any]]]]:
+        """Return the states of the groups. The index divides the matches, so no Python code runs for each row."""
+        grouper, sources = Grouper(step, self.plan.seed), self.plan.sources
+        inputs = {each.source: sources[each.source] for each in step.reductions if each.source is not None}
+
+        def consume(matches: MatchBatch) -> None:
+            """Add `matches` to their groups."""
+            for key, group in matches.group_by(sources[step.names[0]].path).items():
+                grouper.add_group(key, len(group), {name: _read_source(each, group) for name, each in inputs.items()})
+
+        yield from select_documents(node, self.query, scope, consume, _GROUPED_PER_STEP // (1 + len(inputs)))
+        return (yield from grouper.take_states())
 
     def _read_matches(self, node: Node, scope: KeyScope) -> Generator[Batch | Deferred | None, None, None]:
         """Yield the matches of the query with the plan's sources."""

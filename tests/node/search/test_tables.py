@@ -96,7 +96,12 @@ def play(module, seed, size):
             )
         ]
         found += [documents.select_best(ranked, random.choice((0, 1, 10, size)), random.randrange(3), random.random() < 0.5)]
-        results += map(describe, found)
+        pages = [[number % 3 or None for number in range(1024)]]
+        results += [
+            *map(describe, found),
+            united.take(pages),
+            [(key, describe(group)) for key, group in united.group_by(pages).items()],
+        ]
         results += [terms.list_positions(number, [choose_word(), choose_word()], fields) for number in range(9)]
         results += [
             documents.list_keys(united),

@@ -11,7 +11,7 @@ enum { FLOAT32, FLOAT64, FLOAT16, BFLOAT16, INT8, UINT8 };
 
 enum { L2, IP, COSINE };
 
-enum { CACHE_LINE = 64, PREFETCHED_BYTES = 1024, PREFETCHED_AHEAD = 4 };
+enum { CACHE_LINE = 64, PREFETCHED_BYTES = 1024, PREFETCHED_AHEAD = 6 };
 
 typedef struct {
     double scale; /* 1 divided by the vector's length, or 0 */
@@ -47,39 +47,53 @@ static inline __attribute__((always_inline)) double load_component(int type, con
     return from_bits(bits | ((half & 0x7c00) == 0x7c00 ? 0x7f800000 : 0)) * 0x1p112f;
 }
 
-/* Define `name`, which returns the sum of the squared differences or of the products of two vectors, in `lanes` partial
- * sums of the type `real`. Compilers turn the inner loop into vector instructions. */
-#define DEFINE_SUM(name, real, lanes)                                                                                       \
-    static inline __attribute__((always_inline)) real name(int type, bool is_l2, size_t count, const char *a,               \
-                                                           const char *b) {                                                 \
-        real sums[lanes] = {0}, total = 0;                                                                                  \
-        size_t i = 0;                                                                                                       \
-        for (; i + lanes <= count; i += lanes) {                                                                            \
-            _Pragma("GCC unroll 32") for (size_t lane = 0; lane < lanes; lane++) {                                          \
-                real x = (real)load_component(type, a, i + lane), y = (real)load_component(type, b, i + lane);              \
-                sums[lane] += is_l2 ? (x - y) * (x - y) : x * y;                                                            \
-            }                                                                                                               \
-        }                                                                                                                   \
-        for (; i < count; i++) {                                                                                            \
-            real x = (real)load_component(type, a, i), y = (real)load_component(type, b, i);                                \
-            total += is_l2 ? (x - y) * (x - y) : x * y;                                                                     \
-        }                                                                                                                   \
-        for (size_t lane = 0; lane < lanes / 2; lane++) total += sums[lane] + sums[lane + lanes / 2];                       \
-        return total;                                                                                                       \
+typedef float Floats __attribute__((vector_size(32), aligned(4)));
+typedef double Doubles __attribute__((vector_size(32)));
+
+#define ADD_TERM(sum, x, y) ((sum) += is_l2 ? ((x) - (y)) * ((x) - (y)) : (x) * (y))
+#define LOAD_FOUR(vector, i)                                                                                                \
+    ((Doubles){load_component(type, vector, i), load_component(type, vector, (i) + 1),                                      \
+               load_component(type, vector, (i) + 2), load_component(type, vector, (i) + 3)})
+
+/* Return the sum of the squared differences, or of the products, of the components from `i` up to `count`. */
+static inline __attribute__((always_inline)) double sum_exactly(int type, bool is_l2, size_t i, size_t count, const char *a,
+                                                                const char *b) {
+    Doubles even = {0}, odd = {0};
+    for (; i + 8 <= count; i += 8) {
+        Doubles x = LOAD_FOUR(a, i), y = LOAD_FOUR(b, i), z = LOAD_FOUR(a, i + 4), w = LOAD_FOUR(b, i + 4);
+        ADD_TERM(even, x, y);
+        ADD_TERM(odd, z, w);
     }
-DEFINE_SUM(sum_exactly, double, 8)
-DEFINE_SUM(sum_quickly, float, 16)
+    even += odd;
+    double total = (even[0] + even[1]) + (even[2] + even[3]);
+    for (; i < count; i++) ADD_TERM(total, load_component(type, a, i), load_component(type, b, i));
+    return total;
+}
+
+/* The same for all components of two FLOAT32 vectors, in single precision. */
+static inline __attribute__((always_inline)) double sum_quickly(bool is_l2, size_t count, const char *a, const char *b) {
+    Floats even = {0}, odd = {0};
+    const Floats *x = (const Floats *)a, *y = (const Floats *)b;
+    for (size_t i = 0; i < count / 16 * 2; i += 2) {
+        ADD_TERM(even, x[i], y[i]);
+        ADD_TERM(odd, x[i + 1], y[i + 1]);
+    }
+    even += odd;
+    float total = ((even[0] + even[4]) + (even[1] + even[5])) + ((even[2] + even[6]) + (even[3] + even[7]));
+    return count % 16 ? total + sum_exactly(FLOAT32, is_l2, count / 16 * 16, count, a, b) : total;
+}
 
 static inline __attribute__((always_inline)) double sum_any(int type, bool is_l2, bool is_exact, size_t n, const char *a,
                                                             const char *b) {
-#define SUM_AS(sum, type) (is_l2 ? sum(type, true, n, a, b) : sum(type, false, n, a, b))
+    if (type == FLOAT32 && !is_exact) return is_l2 ? sum_quickly(true, n, a, b) : sum_quickly(false, n, a, b);
+#define SUM_AS(type) (is_l2 ? sum_exactly(type, true, 0, n, a, b) : sum_exactly(type, false, 0, n, a, b))
     switch (type) {
-    case FLOAT32: return is_exact ? SUM_AS(sum_exactly, FLOAT32) : SUM_AS(sum_quickly, FLOAT32);
-    case FLOAT64: return SUM_AS(sum_exactly, FLOAT64);
-    case FLOAT16: return SUM_AS(sum_exactly, FLOAT16);
-    case BFLOAT16: return SUM_AS(sum_exactly, BFLOAT16);
-    case INT8: return SUM_AS(sum_exactly, INT8);
-    default: return SUM_AS(sum_exactly, UINT8);
+    case FLOAT32: return SUM_AS(FLOAT32);
+    case FLOAT64: return SUM_AS(FLOAT64);
+    case FLOAT16: return SUM_AS(FLOAT16);
+    case BFLOAT16: return SUM_AS(BFLOAT16);
+    case INT8: return SUM_AS(INT8);
+    default: return SUM_AS(UINT8);
     }
 #undef SUM_AS
 }

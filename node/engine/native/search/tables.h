@@ -44,6 +44,7 @@ void matches_add_scores(MatchList *list, const MatchList *other);
 typedef struct {
     NameRow key;
     uint64_t sequence;
+    int64_t text_hash;
     uint32_t length, frequency_max;
     float score;
     uint16_t slot;

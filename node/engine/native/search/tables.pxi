@@ -25,6 +25,7 @@ cdef extern from "search/tables.h":
     ctypedef struct DocumentRow:
         NameRow key
         uint64_t sequence
+        int64_t text_hash
         uint32_t length, frequency_max
         float score
         unsigned short slot
@@ -76,6 +77,9 @@ cdef extern from "search/tables.h":
     bint vectors_search_graph(Vectors *v, const char *query, size_t effort, MatchList *out)
     bint vectors_free_some(Vectors *v)
 
+cdef extern from "generated/constants.h":
+    int VALUE_PAGE_BITS
+
 KERNEL_COST = 1
 
 
@@ -110,6 +114,15 @@ cdef Scoring to_scoring(tuple scoring) except *:
     return Scoring(weight, per_frequency, base, per_length)
 
 
+cdef inline object read_page(list pages, uint32_t number):
+    """Return the element of `pages` for a document, or None if it has none."""
+    if number >> VALUE_PAGE_BITS >= len(pages):
+        return None
+    cdef list page = pages[number >> VALUE_PAGE_BITS]
+    cdef Py_ssize_t index = number & (1 << VALUE_PAGE_BITS) - 1
+    return page[index] if index < len(page) else None
+
+
 cdef void load_fields(FieldSet *to, bytes fields) noexcept:
     """Mark the numbered `fields`, or all if there are none."""
     cdef Py_ssize_t i
@@ -122,6 +135,7 @@ cdef void load_fields(FieldSet *to, bytes fields) noexcept:
 @cython.auto_pickle(False)
 cdef class NativeMatches:
     cdef MatchList items
+    cdef size_t expected  # the size of a group, while `group_by` counts it
 
     def __init__(self, list numbers=None):
         if numbers and self.items.scores == NULL:
@@ -148,6 +162,31 @@ cdef class NativeMatches:
         for i in range(start, end):
             matches_append(&found.items, self.items.numbers[i], self.items.scores[i])
         return found
+
+    def take(self, list pages not None):
+        cdef list values = []
+        for number in self.items.numbers[: self.items.count]:
+            values.append(read_page(pages, number))
+        return values
+
+    def group_by(self, list pages not None):
+        cdef dict groups = {}
+        cdef list members = []
+        cdef NativeMatches group
+        cdef size_t i
+        for i in range(self.items.count):
+            value = read_page(pages, self.items.numbers[i])
+            found = groups.get(value)
+            if found is None:
+                found = groups[value] = new_matches()
+            (<NativeMatches>found).expected += 1
+            members.append(found)
+        for i in range(self.items.count):
+            group = <NativeMatches>members[i]
+            if group.items.scores == NULL:
+                check_memory(matches_reserve(&group.items, group.expected))
+            matches_append(&group.items, self.items.numbers[i], self.items.scores[i])
+        return groups
 
     def subtract(self, NativeMatches other not None):
         cdef NativeMatches found = new_matches()
@@ -238,6 +277,12 @@ cdef class NativeDocumentTable:
         self.table.writes += 1
         row.slot, row.score, row.sequence = slot, score, self.table.writes
         return number
+
+    def get_text_hash(self, uint32_t number):
+        return self.get_row(number).text_hash
+
+    def set_text_hash(self, uint32_t number, int64_t text_hash):
+        self.get_row(number).text_hash = text_hash
 
     def set_lengths(self, uint32_t number, uint32_t length, uint32_t frequency_max):
         cdef DocumentRow *row = self.get_row(number)

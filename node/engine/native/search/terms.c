@@ -16,6 +16,8 @@ typedef struct {
     size_t count;
 } Record;
 
+enum { PREFETCHED_TERMS = 128 };
+
 static const ListCursor FIRST = {0, 0};
 
 static inline TermRow *get_term(const Terms *t, uint32_t term) { return names_row(&t->names, term, sizeof(TermRow)); }
@@ -116,6 +118,15 @@ static bool add_postings(Terms *t, uint32_t number, Record record, uint64_t *scr
         }
     }
     const uint64_t *sorted = sort_words(scratch, count);
+    for (int pass = 0; pass < 3 && count > 4; pass++) /* each pass fetches what the one before leads to */
+        for (size_t i = 0; i < Py_MIN(count, PREFETCHED_TERMS); i++) {
+            const SortedList *postings = &get_term(t, (uint32_t)(sorted[i] >> 32))->postings;
+            if (!postings->count) continue;
+            SortedBlock *const *last = sorted_blocks(postings) + postings->count - 1;
+            __builtin_prefetch(pass == 0   ? (const void *)last
+                               : pass == 1 ? (void *)*last
+                                           : (*last)->words + (*last)->count - 1);
+        }
     *length = (uint32_t)Py_MIN(total, UINT32_MAX);
     *frequency_max = 0;
     for (size_t i = 0, in_all_fields = 0; i < count;) {

@@ -78,6 +78,17 @@ cdef class FieldTable(KeyTables):
     def items(self):
         return FieldIterator(self, True, True)
 
+    def flatten(self):
+        """Return all names and values, alternating."""
+        cdef list items = []
+        cdef TableIterator it = iterator_at(&self.slots, 0, 1, 0)
+        cdef uint64_t *bucket = iterator_next(&it)
+        while bucket != NULL:
+            items.append(entry_to_key(bucket_entry(bucket[0])))
+            items.append(entry_to_value(bucket_entry(bucket[0])))
+            bucket = iterator_next(&it)
+        return items
+
     def __reduce__(self):
         return FieldTable, (list(self.items()),)
 
