@@ -354,7 +354,7 @@ class Users:
 
     def can_access_prefixes(self, client: Client, prefixes: Iterable[bytes], access: int) -> bool:
         """Return whether the client's user has `access` (READ and WRITE bits) to all keys that begin with the `prefixes`."""
-        if not client.slow_path_flags & SlowPathFlags.RESTRICTED or client.is_primary:
+        if not client.slow_path_flags & int(SlowPathFlags.RESTRICTED) or client.is_primary:
             return True
         selectors = self.get_permissions(self.by_name[client.user])
         return all(any(selector.allows_prefix(prefix, access) for selector in selectors) for prefix in prefixes)

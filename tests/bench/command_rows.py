@@ -541,6 +541,14 @@ NOT_MEASURED = {
         cluster|myshardid cluster|links cluster|slot-stats command|getkeysandflags command|list function lolwut memory script
         swapdb trimslots json.debug bf.debug cf.debug bf.scandump bf.loadchunk cf.scandump cf.loadchunk
     """,
+    "The benchmark of search measures it, or it defines or describes an index": """
+        ft.search ft.aggregate ft.cursor ft.create ft.alter ft.dropindex ft.drop ft.aliasadd ft.aliasupdate ft.aliasdel
+        ft.synupdate ft.syndump ft._list ft.info ft.tagvals ft.explain ft.explaincli ft._createifnx ft._alterifnx
+        ft._dropindexifx ft._dropifx ft._aliasaddifnx ft._aliasdelifx
+    """,
+    "It always fails, because it is not supported": """
+        ft.add ft.del ft.get ft.mget ft.synadd ft.hybrid ft.profile ft.spellcheck ft.dictadd ft.dictdel ft.dictdump
+    """,
     "It is sent by, or waits for, another server": "migrate restore-asking xidmprecord",
     "It ends the connection, which the benchmark of connections measures": "quit",
 }

@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 import math
 import struct
+import subprocess
+import sys
 
 import pytest
 
 from hashslot.node.engine.errors import CommandError
 from tests.support.harness import Harness
+from tests.support.tools import ROOT
 
 
 def pack(*numbers, code="f"):
@@ -195,3 +198,12 @@ def test_user_needs_read_access_to_the_prefixes():
     redis.run("AUTH", "narrow", "-")
     with pytest.raises(CommandError, match="NOPERM"):
         find(redis, "x")
+
+
+def test_node_without_an_index_imports_no_implementation_of_search():
+    code = (
+        "import sys; from tests.support.harness import Harness; Harness().run('HSET', 'k', 'f', 1);"
+        "print(*sorted(name.rpartition('.')[2] for name in sys.modules if 'node.search.' in name or 'Stemmer' in name))"
+    )
+    imported = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    assert imported.split() == ["aggregation", "cursors", "loading", "state"]

@@ -48,6 +48,12 @@ def test_json_is_parsed_with_orjson_and_matched_with_re2(execute):
     assert execute("JSON.GET", "{k}json", '$[?(@.name =~ "^A")].n') == b"[1.5]"
 
 
+def test_words_are_stemmed_with_pystemmer(execute):
+    execute("FT.CREATE", "words", "PREFIX", 1, "{k}words", "SCHEMA", "text", "TEXT")
+    execute("HSET", "{k}words", "text", "running")
+    assert "{k}words" in str(execute("FT.SEARCH", "words", "runs", "NOCONTENT"))
+
+
 def test_digest_comes_from_xxhash(execute):
     execute("SET", "{k}empty", "")
     assert execute("DIGEST", "{k}empty") == b"2d06800538d394c2"
