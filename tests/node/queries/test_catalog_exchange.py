@@ -77,6 +77,18 @@ def test_no_acknowledged_change_is_lost_or_made_twice_while_slot_0_moves_and_rep
     assert set(created) <= set(list_indexes(cluster.nodes[B]))
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_two_nodes_that_both_claim_slot_0_cannot_both_make_the_same_version(seed):
+    cluster = LinkedNodes(seed)
+    cluster.assign(1, B, B)
+    replies = {node_id.encode(): cluster.start(node_id, *build_creation(node_id)) for node_id in (ME, B)}
+    cluster.run_for(200)
+    created = {name for name, reply in replies.items() if not isinstance(reply.value, CommandError)}
+    assert all(reply.ready for reply in replies.values())
+    assert all(created <= set(list_indexes(cluster.nodes[each])) for each in VOTERS)
+    assert len({cluster.nodes[each].node.search.catalog for each in VOTERS}) == 1
+
+
 def test_change_is_refused_while_a_shard_is_unreachable(cluster):
     cluster.unreachable.add(C)
     with pytest.raises(CommandError, match=r"^CLUSTERDOWN"):

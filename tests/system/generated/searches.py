@@ -19,6 +19,22 @@ _QUERIES = (
     "FT.AGGREGATE * GROUPBY 1 @color REDUCE COUNT 0 AS n REDUCE AVG 1 @price AS mean SORTBY 2 @color ASC",
     "FT.AGGREGATE apple LOAD 2 @__key @price SORTBY 4 @price DESC @__key ASC MAX 9",
 )  # fmt: skip
+_CURSOR_QUERY = (
+    "FT.AGGREGATE",
+    "index",
+    "*",
+    "LOAD",
+    1,
+    "@__key",
+    "SORTBY",
+    1,
+    "@__key",
+    "MAX",
+    99,
+    "WITHCURSOR",
+    "COUNT",
+    5,
+)
 CATALOG_CHANGES = (
     "FT.DROPINDEX index", "FT.DROPINDEX index DD", "FT.DROP index", "FT._DROPIFX index KEEPDOCS", "FT._DROPINDEXIFX index",
     "FT.CREATE index SCHEMA a TAG", "FT._CREATEIFNX index SCHEMA a TAG", "FT.ALTER index SCHEMA ADD {name} TAG",
@@ -77,6 +93,22 @@ class _Searcher:
             raise Finding("different result", f"{request}\n{self._router.last_host.name}: {actual}\noracle: {expected}")
         return expected
 
+    def compare_cursor(self) -> None:
+        """Read a cursor from any nodes, and require the oracle's pages. It may be lost only if a node was absent."""
+        world, oracle, began_s = self._world, self._client.oracle, self._world.now_s
+        (actual, _), (expected,) = self.send(_CURSOR_QUERY), oracle.call_many([_CURSOR_QUERY])
+        while isinstance(expected, list):
+            if not isinstance(actual, list) or _normalize(actual[0]) != _normalize(expected[0]):
+                raise Finding("different page", f"{self._router.last_host.name}: {actual}\noracle: {expected}")
+            if not expected[1]:
+                return
+            world.counts["pages of cursors"] += 1
+            actual, is_repeated = self.send(("FT.CURSOR", "READ", "index", actual[1]))
+            if is_repeated or any(host.was_absent(began_s) for host in world.hosts):
+                oracle.call("FT.CURSOR", "DEL", "index", expected[1])
+                return
+            expected = oracle.call("FT.CURSOR", "READ", "index", expected[1])
+
 
 def _normalize(reply: Any) -> Any:
     """Return `reply` with its errors as text, and with scores rounded, because they are sums in another order."""
@@ -105,6 +137,8 @@ def search_documents(client: Client) -> None:
             searcher.compare(
                 *random.choice(CATALOG_CHANGES).format(name=f"n{random.getrandbits(20)}").split(), is_change=True
             )
+        if random.random() < 0.1:
+            searcher.compare_cursor()
         name, *options = random.choice(_QUERIES).split()
         searcher.compare(name, *[random.choice(("index", "index", "index", "alias"))] * bool(options), *options)
     searcher.close()
