@@ -136,6 +136,9 @@ class Executor:
                         reply = command.handler(context, args)
                         if context.effects is not None or (context.dirty and (replication.is_feeding or ready)):
                             self.finish_write(args)
+                        if reply.__class__ is Deferred:  # A long read continues in slices.
+                            self._end_pipeline(client, command, [*batch, args], began_ns)
+                            return reply
                         append(encode(reply))
                     except Exception as error:
                         append(self.encode_failure(client, command, args, error))
@@ -162,13 +165,17 @@ class Executor:
                 append(self._encode_internal_error(client, args, error))
             if client.closing:
                 return None
-        if batch:
-            self._record_batch(client, last, batch, ticks_ns() - began_ns)
-        if context.dirty:  # Changes that are not propagated are added up once for the whole pipeline.
-            self._flush_changes()
-        if node.search.indexer is not None:
-            node.search.indexer.relieve_backlog()
+        self._end_pipeline(client, last, batch, began_ns)
         return None
+
+    def _end_pipeline(self, client: Client, command: Command, batch: list[Args], began_ns: int) -> None:
+        """Record the last `batch` of calls of `command`, which began at `began_ns`, and the changes not yet counted."""
+        if batch:
+            self._record_batch(client, command, batch, self._ticks_ns() - began_ns)
+        if self._context.dirty:  # Changes that are not propagated are added up once for the whole pipeline.
+            self._flush_changes()
+        if (indexer := self._node.search.indexer) is not None:
+            indexer.relieve_backlog()
 
     def _flush_changes(self) -> None:
         """Add the changes that the context has counted to those since the last save."""

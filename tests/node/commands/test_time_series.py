@@ -161,7 +161,7 @@ def test_suspended_range_does_not_see_later_changes(redis: Harness, monkeypatch:
     for timestamp in range(101, 200):
         redis.run("TS.ADD", "a", timestamp, timestamp / 7)
     monkeypatch.setattr(redis.io, "ticks_ns", count(step=1_000_000).__next__)
-    reply = redis.run("TS.RANGE", "a", "-", "+", "LATEST")
+    reply = redis.node.executor.run(redis.client, iter([b"ts.range a - + LATEST".split()]), [])
     assert isinstance(reply, Deferred)
     for line in b"TS.ADD a 200 1", b"TS.DEL a 0 150":
         redis.node.executor.execute(redis.connect(), line.split())
