@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from array import array
 from enum import IntEnum
+from itertools import compress
 from typing import TypeAlias
 
 from hashslot.node.engine.choice import prefer_native
@@ -109,7 +110,23 @@ def _fold_samples(
     return start
 
 
+def _select_samples(samples: Samples, low: float, high: float) -> Samples:
+    """Return the `samples` whose values are from `low` to `high`."""
+    is_kept = [low <= value <= high for value in samples[1]]
+    return array("q", compress(samples[0], is_kept)), array("d", compress(samples[1], is_kept))
+
+
+def _integrate_samples(samples: Samples, start: int, end: int, area: float) -> float:
+    """Return `area` plus that under the lines between the `samples` from the index `start` to before `end`."""
+    timestamps, values = samples
+    for index in range(start + 1, end):
+        area += (values[index - 1] + values[index]) * (timestamps[index] - timestamps[index - 1]) / 2
+    return area
+
+
 fold_samples = prefer_native("fold_samples", _fold_samples)
+select_samples = prefer_native("select_samples", _select_samples)
+integrate_samples = prefer_native("integrate_samples", _integrate_samples)
 
 
 def interpolate(before: Sample, after: Sample, timestamp: int) -> float:
@@ -139,6 +156,13 @@ class WeightedAverage:
         """Extend the area to the bucket's next `sample`."""
         self.area += (self.last[1] + sample[1]) * (sample[0] - self.last[0]) / 2
         self.last = sample
+
+    def extend(self, samples: Samples, start: int, end: int) -> None:
+        """Extend the area over the bucket's next `samples`, from the index `start` to before `end`."""
+        if start < end:
+            self.add((samples[0][start], samples[1][start]))
+            self.area = integrate_samples(samples, start, end, self.area)
+            self.last = samples[0][end - 1], samples[1][end - 1]
 
     def compute(self, end: int, after: Sample | None) -> float:
         """Return the average of the bucket that ends at `end`. `after` is the next sample, in a later bucket."""

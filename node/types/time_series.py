@@ -36,8 +36,12 @@ from hashslot.node.types.series_labels import LABEL_INDEX, Label
 DEFAULT_CHUNK_BYTES = 4096
 CHUNK_BYTES_MIN, CHUNK_BYTES_MAX = 48, 1 << 20
 CHUNK_SAMPLES_MAX = shared_constant("CHUNK_SAMPLES_MAX", 16385)
-"""The most samples that fit into a chunk of the default size. Larger chunks hold no more, as each is decoded at once."""
+"""The most samples that RedisTimeSeries fits into a default chunk. None holds more, as each is decoded at once."""
 RAW_SAMPLE_BYTES = shared_constant("RAW_SAMPLE_BYTES", 16)
+LARGE_CHUNK_BYTES = shared_constant("LARGE_CHUNK_BYTES", 1024)
+CHUNK_OVERHEAD_BYTES = shared_constant("CHUNK_OVERHEAD_BYTES", 96)
+"""A large chunk leaves this much for its own header and Python's, so that it fits into an allocation of the chunk size."""
+_RUN_SAMPLES = 2048
 _NO_BIT_LIMIT = (1 << 31) - 1
 
 
@@ -73,10 +77,21 @@ def _find_overlap(chunks: Sequence[Chunk], start: int, end: int) -> tuple[int, i
 
 
 def read_samples(chunks: Sequence[Chunk], start: int, end: int, is_reverse: bool = False) -> Iterator[Samples]:
-    """Yield the samples of `chunks` from `start` to `end`, inclusive, in runs of at most one chunk. No run is empty."""
-    indexes = range(*_find_overlap(chunks, start, end))
-    for index in reversed(indexes) if is_reverse else indexes:
-        timestamps, values = decode_chunk(chunks[index])
+    """Yield the samples of `chunks` from `start` to `end`, inclusive, in runs. No run is empty.
+
+    The first run is of one chunk, because many callers need no more. Later ones grow, to a few thousand samples.
+    """
+    low, high = _find_overlap(chunks, start, end)
+    wanted_count = 0
+    while low < high:
+        timestamps, values = decode_chunk(chunks[high - 1 if is_reverse else low])
+        low, high = (low, high - 1) if is_reverse else (low + 1, high)
+        while not is_reverse and low < high and len(timestamps) < wanted_count:
+            more = decode_chunk(chunks[low])
+            timestamps += more[0]
+            values += more[1]
+            low += 1
+        wanted_count = min(4 * len(timestamps), _RUN_SAMPLES)
         if timestamps[0] < start or timestamps[-1] > end:
             wanted = slice(bisect_left(timestamps, start), bisect_right(timestamps, end))
             timestamps, values = timestamps[wanted], values[wanted]
@@ -144,11 +159,11 @@ class Rule:
         for samples in read_samples(chunks, start, start + self.duration - 1):
             fold_samples(samples, Aggregator.SUM, self.duration, self.alignment, start, self.totals, create_samples())
             if self.aggregator is Aggregator.TWA:
-                for sample in zip(*samples, strict=True):
-                    if self.weighted is None:
-                        self.weighted = WeightedAverage(max(start, 0), find_sample(chunks, 0, start - 1, True), sample)
-                    else:
-                        self.weighted.add(sample)
+                is_first = self.weighted is None
+                if self.weighted is None:
+                    first = samples[0][0], samples[1][0]
+                    self.weighted = WeightedAverage(max(start, 0), find_sample(chunks, 0, start - 1, True), first)
+                self.weighted.extend(samples, is_first, len(samples[0]))
         self.bucket_start = start if self.totals[COUNT] else None
 
     def recompute(self, chunks: Sequence[Chunk], start: int) -> Sample | None:
@@ -234,7 +249,8 @@ class TimeSeries:
     def _chunk_limits(self) -> tuple[int, int]:
         """The most bits and the most samples in a chunk."""
         if self.is_compressed:
-            return self.chunk_bytes * 8, CHUNK_SAMPLES_MAX
+            overhead = CHUNK_OVERHEAD_BYTES if self.chunk_bytes >= LARGE_CHUNK_BYTES else 0
+            return (self.chunk_bytes - overhead) * 8, CHUNK_SAMPLES_MAX
         return _NO_BIT_LIMIT, min(self.chunk_bytes // RAW_SAMPLE_BYTES, CHUNK_SAMPLES_MAX)
 
     def count_retained(self) -> int:

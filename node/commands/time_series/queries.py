@@ -33,6 +33,7 @@ from hashslot.node.commands.time_series.ranges import (
     reduce_series,
 )
 from hashslot.node.commands.time_series.rules import find_latest
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
@@ -144,8 +145,9 @@ class _Replier:
         """Prepare to run `task` for the request `args`. `selected` names the labels to reply with; None stands for all."""
         self._node, self._task, self._selected = ctx.node, task, selected
         self._resp, self._encode = ctx.client.resp, ctx.client.encode_reply
-        users = ctx.node.users
-        self._selectors = None if users.can_read_all_keys(ctx.client, args) else users.find_selectors(ctx.client, args)
+        self._no_labels = b"%0\r\n" if self._resp == 3 else b"*0\r\n"
+        is_restricted = ctx.client.slow_path_flags & SlowPathFlags.RESTRICTED
+        self._selectors = ctx.node.users.find_selectors(ctx.client, args) if is_restricted else None
 
     def _find(self) -> Steps[Iterator[FoundSeries]]:
         """Return the matching series of all shards, by key. Raises: CommandError if the user may not read one of them."""
@@ -156,7 +158,7 @@ class _Replier:
                 if self._selectors is not None and not all(self._may_read(found.key) for found in runs[-1]):
                     raise CommandError(_NO_PERMISSION)
                 yield None
-        return heapq.merge(*runs, key=_get_key)
+        return iter(runs[0]) if len(runs) == 1 else heapq.merge(*runs, key=_get_key)
 
     def _may_read(self, key: bytes) -> bool:
         """Return whether a selector that allows the command also allows reading `key`."""
@@ -164,14 +166,18 @@ class _Replier:
 
     def _select_labels(self, labels: Sequence[Label]) -> NamedPairs:
         """Return the `labels` that the request asks for. A selected label that is missing has no value."""
-        if not self._selected:
-            return NamedPairs(labels if self._selected is None else ())
+        if self._selected is None:
+            return NamedPairs(labels)
         by_name = dict(reversed(labels))
         return NamedPairs([(name, by_name.get(name)) for name in self._selected])
 
-    def _encode_row(self, name: bytes, *fields: Reply) -> bytes:
-        """Return the encoded part of the reply for one series or group."""
-        return self._encode(name) + self._encode(fields) if self._resp == 3 else self._encode((name, *fields))
+    def _encode_row(self, name: bytes, labels: Sequence[Label], metadata: Sequence[Reply], samples: bytes) -> bytes:
+        """Return the encoded part of the reply for one series or group. `samples` is encoded already."""
+        shown = self._no_labels if self._selected == [] else self._encode(self._select_labels(labels))
+        if self._resp == 2:
+            return b"*3\r\n$%d\r\n%s\r\n%s%s" % (len(name), name, shown, samples)
+        shown += b"".join(map(self._encode, metadata))
+        return b"$%d\r\n%s\r\n*%d\r\n%s%s" % (len(name), name, 2 + len(metadata), shown, samples)
 
     def _join_rows(self, rows: list[bytes]) -> EncodedReply:
         """Return the reply of `rows`: a map in RESP3, and an array in RESP2."""
@@ -189,9 +195,7 @@ class _Replier:
         """Return the reply of TS.MGET."""
         rows = []
         for found in (yield from self._find()):
-            rows.append(
-                self._encode_row(found.key, self._select_labels(found.labels), encode_sample(found.last, self._resp))
-            )
+            rows.append(self._encode_row(found.key, found.labels, (), encode_sample(found.last, self._resp)))
             yield None
         return self._join_rows(rows)
 
@@ -202,7 +206,7 @@ class _Replier:
         rows = []
         for found in (yield from self._find()):
             samples = yield from encode_samples((found.samples,), self._resp)
-            rows.append(self._encode_row(found.key, self._select_labels(found.labels), *metadata, samples))
+            rows.append(self._encode_row(found.key, found.labels, metadata, samples))
         return self._join_rows(rows)
 
     def list_groups(self, query: RangeQuery, label: bytes, reducer: Aggregator) -> Steps[Reply]:
@@ -217,13 +221,13 @@ class _Replier:
             keys = [found.key for found in groups[value]]
             labels = [(label, value), (b"__reducer__", reducer_name), (b"__source__", b",".join(keys))]
             metadata = [{b"reducers": [reducer_name]}, {b"sources": keys}] if self._resp == 3 else []
-            shown = self._select_labels(labels[:1] if metadata and self._selected is None else labels)
+            shown = labels[:1] if metadata and self._selected is None else labels
             members = [found.samples for found in groups[value]]
             if self._task.query is not None and self._task.query.is_reverse != query.is_reverse:
                 members = [(timestamps[::-1], values[::-1]) for timestamps, values in members]
             reduced = reduce_series(members, reducer, query)
             samples = yield from encode_samples(reduced, self._resp)
-            rows.append(self._encode_row(b"%s=%s" % (label, value), shown, *metadata, samples))
+            rows.append(self._encode_row(b"%s=%s" % (label, value), shown, metadata, samples))
         return self._join_rows(rows)
 
 

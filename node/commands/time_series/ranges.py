@@ -5,6 +5,7 @@ from __future__ import annotations
 import heapq
 import math
 from array import array
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from itertools import compress, groupby
 from operator import itemgetter
@@ -25,13 +26,14 @@ from hashslot.node.types.sample_buckets import (
     find_bucket_start,
     fold_samples,
     interpolate,
+    select_samples,
 )
 from hashslot.node.types.sample_chunks import TIMESTAMP_MAX, Samples, create_chunk, create_samples, summarize_chunk
 from hashslot.node.types.time_series import TimeSeries, find_sample, read_samples
 
 EMPTY_BUCKETS_MAX = 1_000_000
 """The most buckets that a query with EMPTY may span on one node. Other replies are no larger than the data."""
-_RUN_SAMPLES = 512
+_RUN_SAMPLES = 256
 _PLAIN_DIGITS_MAX = 16
 
 
@@ -85,8 +87,7 @@ class SeriesRange:
             if wanted:
                 samples = _select(samples, [timestamp in wanted for timestamp in samples[0]])
             if bounds:
-                low, high = bounds
-                samples = _select(samples, [low <= value <= high for value in samples[1]])
+                samples = select_samples(samples, *bounds)
             yield samples
 
     def _find_before(self, timestamp: int) -> Sample | None:
@@ -100,18 +101,25 @@ class SeriesRange:
     def _weigh(self) -> Iterator[Samples]:
         """Yield the time-weighted average of each bucket that has samples, in ascending order."""
         query, average, start, end = self._query, None, 0, 0
-        for run in _split(self._read(is_reverse=False)):
-            closed = create_samples()
-            for sample in zip(*run, strict=True):
-                if average is not None and sample[0] < end:
-                    average.add(sample)
+        for run in self._read(is_reverse=False):
+            timestamps, closed, index = run[0], create_samples(), 0
+            while index < len(timestamps):
+                if average is not None and timestamps[index] < end:
+                    stop = bisect_left(timestamps, end, index)
+                    average.extend(run, index, stop)
+                    index = stop
                     continue
+                sample = timestamps[index], run[1][index]
                 if average is not None:
                     closed[0].append(start)
                     closed[1].append(average.compute(end, sample))
                 start = find_bucket_start(sample[0], query.duration, query.alignment)
                 since, end = max(start, query.start), start + query.duration
                 average = WeightedAverage(since, self._find_before(since) if average is None else average.last, sample)
+                index += 1
+                if len(closed[0]) == _RUN_SAMPLES:
+                    yield closed
+                    closed = create_samples()
             yield closed
         if average is not None:
             value = average.compute(min(end, query.end), self._find_after(min(end - 1, query.end)))
@@ -129,6 +137,10 @@ class SeriesRange:
                 starts = [find_bucket_start(bound, query.duration, query.alignment) for bound in bounds]
                 expected, stop = reversed(starts) if query.is_reverse else starts
         for run in _split(runs):
+            if run[0] and expected in (None, run[0][0]) and run[0][-1] - run[0][0] == step * (len(run[0]) - 1):
+                expected, previous = run[0][-1] + step, run[1][-1]
+                yield run
+                continue
             filled = create_samples()
             for start, value in zip(*run, strict=True):
                 if expected is not None and expected != start:

@@ -48,6 +48,12 @@ def fold_samples(
 ) -> int:
     """Add `samples` to their buckets, as in node/types/sample_buckets.py."""
 
+def select_samples(samples: tuple[array[int], array[float]], low: float, high: float) -> tuple[array[int], array[float]]:
+    """Return the samples whose values are from `low` to `high`, as in node/types/sample_buckets.py."""
+
+def integrate_samples(samples: tuple[array[int], array[float]], start: int, end: int, area: float) -> float:
+    """Return `area` plus that under a slice of `samples`, as in node/types/sample_buckets.py."""
+
 def format_samples(timestamps: array[int], values: array[float], resp: int) -> bytes | None:
     """Return samples as the pairs of a reply, as in node/commands/time_series/ranges.py, or None if Python must."""
 

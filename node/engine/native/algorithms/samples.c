@@ -308,6 +308,36 @@ PyObject *py_fold_samples(PyObject *samples, int aggregator, int64_t duration, i
     return ok ? PyLong_FromLongLong(buckets.start) : NULL;
 }
 
+PyObject *py_select_samples(PyObject *samples, double low, double high) {
+    const int64_t *timestamps = array_items(PyTuple_GET_ITEM(samples, 0));
+    const double *values = array_items(PyTuple_GET_ITEM(samples, 1));
+    size_t kept = 0, count = (size_t)Py_SIZE(PyTuple_GET_ITEM(samples, 0));
+    for (size_t i = 0; i < count; i++) kept += (values[i] >= low) & (values[i] <= high);
+    PyObject *first = new_array(0, kept), *second = first ? new_array(1, kept) : NULL;
+    if (second) {
+        int64_t *kept_timestamps = array_items(first);
+        double *kept_values = array_items(second);
+        for (size_t i = 0, at = 0; at < kept; i++) {
+            kept_timestamps[at] = timestamps[i];
+            kept_values[at] = values[i];
+            at += (values[i] >= low) & (values[i] <= high);
+        }
+    }
+    PyObject *result = second ? PyTuple_Pack(2, first, second) : NULL;
+    Py_XDECREF(first);
+    Py_XDECREF(second);
+    return result;
+}
+
+PyObject *py_integrate_samples(PyObject *samples, Py_ssize_t start, Py_ssize_t end, double area) {
+    const int64_t *timestamps = array_items(PyTuple_GET_ITEM(samples, 0));
+    const double *values = array_items(PyTuple_GET_ITEM(samples, 1));
+    assert(start >= 0 && end <= Py_SIZE(PyTuple_GET_ITEM(samples, 0)));
+    for (Py_ssize_t i = start + 1; i < end; i++)
+        area += (values[i - 1] + values[i]) * (double)(timestamps[i] - timestamps[i - 1]) / 2;
+    return PyFloat_FromDouble(area);
+}
+
 PyObject *py_format_samples(PyObject *timestamps, PyObject *values, int resp) {
     size_t count = (size_t)Py_SIZE(timestamps);
     char *text = PyMem_Malloc(count * SAMPLE_TEXT_MAX);

@@ -106,6 +106,8 @@ PyObject *py_encode_chunk(PyObject *timestamps, PyObject *values, Py_ssize_t sta
 PyObject *py_decode_chunk(PyObject *chunk);
 PyObject *py_fold_samples(PyObject *samples, int aggregator, int64_t duration, int64_t alignment, int64_t start,
                           PyObject *totals, PyObject *closed);
+PyObject *py_select_samples(PyObject *samples, double low, double high);
+PyObject *py_integrate_samples(PyObject *samples, Py_ssize_t start, Py_ssize_t end, double area);
 PyObject *py_format_samples(PyObject *timestamps, PyObject *values, int resp);
 
 #endif

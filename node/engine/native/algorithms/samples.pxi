@@ -7,6 +7,8 @@ cdef extern from "algorithms/samples.h":
     object py_fold_samples(
         object samples, int aggregator, int64_t duration, int64_t alignment, int64_t start, object totals, object closed
     )
+    object py_select_samples(object samples, double low, double high)
+    object py_integrate_samples(object samples, Py_ssize_t start, Py_ssize_t end, double area)
     object py_format_samples(object timestamps, object values, int resp)
 
 
@@ -28,6 +30,16 @@ def decode_chunk(chunk):
 def fold_samples(tuple samples, int aggregator, int64_t duration, int64_t alignment, int64_t start, totals, tuple closed):
     """Add `samples` to their buckets, as in node/types/sample_buckets.py."""
     return py_fold_samples(samples, aggregator, duration, alignment, start, totals, closed)
+
+
+def select_samples(tuple samples not None, double low, double high):
+    """Return the samples whose values are from `low` to `high`, as in node/types/sample_buckets.py."""
+    return py_select_samples(samples, low, high)
+
+
+def integrate_samples(tuple samples not None, Py_ssize_t start, Py_ssize_t end, double area):
+    """Return `area` plus that under a slice of `samples`, as in node/types/sample_buckets.py."""
+    return py_integrate_samples(samples, start, end, area)
 
 
 def format_samples(timestamps, values, int resp):

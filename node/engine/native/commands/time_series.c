@@ -84,6 +84,7 @@ static bool stage_sample(Call *call, const Series *s, int64_t timestamp, double 
     PyObject *chunk = PyList_GET_ITEM(s->chunks, PyList_GET_SIZE(s->chunks) - 1);
     assert(PyByteArray_CheckExact(chunk) && (size_t)Py_SIZE(chunk) == get_chunk_size(&s->last));
     int64_t chunk_bytes = get_number(s, TIME_SERIES_CHUNK_BYTES), bits_max = chunk_bytes * 8, count_max = CHUNK_SAMPLES_MAX;
+    if (chunk_bytes >= LARGE_CHUNK_BYTES) bits_max -= CHUNK_OVERHEAD_BYTES * 8;
     if (attr_get(s->object, &TIME_SERIES_CLASS, TIME_SERIES_IS_COMPRESSED) != Py_True) {
         bits_max = INT32_MAX;
         if (chunk_bytes / RAW_SAMPLE_BYTES < count_max) count_max = chunk_bytes / RAW_SAMPLE_BYTES;

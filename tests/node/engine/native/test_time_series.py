@@ -60,6 +60,9 @@ def test_aggregates_and_their_text_are_the_same() -> None:
             totals, closed = create_totals(), create_samples()
             results.append(repr((fold(samples, aggregator, duration, alignment, 0, totals, closed), totals, closed)))
         assert results[0] == results[1]
+        assert repr(core.select_samples(samples, 0, 1)) == repr(sample_buckets._select_samples(samples, 0, 1))
+        area = samples, 0, len(samples[0]), 0.5
+        assert repr(core.integrate_samples(*area)) == repr(sample_buckets._integrate_samples(*area))
         for resp in 2, 3:
             assert core.format_samples(*samples, resp) == ranges._format_samples(*samples, resp)
 
