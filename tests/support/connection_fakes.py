@@ -101,6 +101,7 @@ class FakeNode:
     def __init__(self) -> None:
         self.stats = Stats()
         self.blocking = SimpleNamespace(ready_keys=deque())
+        self.search = SimpleNamespace(indexer=None)
         self.expiry = SimpleNamespace(next_field_expiry_ms=1 << 62)
         self.context = SimpleNamespace(now_ms=0, dirty=0, discard_effects=lambda: self.ran.append("abandoned"))
         self.config = SimpleNamespace(
