@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import logging
 import math
-from collections import OrderedDict
-from collections.abc import Iterable
+from collections import OrderedDict, deque
+from collections.abc import Iterable, Iterator
 
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
@@ -28,7 +28,17 @@ log = logging.getLogger("hashslot")
 
 BACKLOG_MAX = shared_constant("INDEXING_BACKLOG_MAX", 32)
 _DELAY_MS = 20
-_KEYS_PER_STEP, _SCANNED_PER_STEP, _DUE_WINDOW = 8, 32, 4096
+_KEYS_PER_STEP, _STEP_NS, _DUE_WINDOW = 64, 300_000, 4096
+_FREED_AT_ONCE_BYTES = 1 << 18
+
+
+class _Scan:
+    """The progress of a new index through the existing keys. `cursor` is None once `keys` are the last."""
+
+    def __init__(self) -> None:
+        """Start at the first key."""
+        self.cursor: int | None = 0
+        self.keys: deque[bytes] = deque()
 
 
 class Indexer:
@@ -50,10 +60,11 @@ class Indexer:
         self.prefixes: tuple[bytes, ...] = ()
         self.changed_keys: OrderedDict[bytes, None] = OrderedDict()
         self.is_scheduled = False
-        self._scans: dict[SearchIndex, int] = {}
-        """The SCAN cursor of each index that has yet to see all keys."""
+        self._scans: dict[SearchIndex, _Scan] = {}
+        """Those of the indexes that have yet to see all keys."""
+        self._lapsed_keys: set[bytes] = set()
+        """The keys that were left out as expired, and that the database still has. They return if the clock goes back."""
         self._latest_lapse_ms = -1
-        """The latest time at which something was left out as expired, although the database still had it."""
 
     # Definitions ------------------------------------------------------------------------------------------------------
 
@@ -82,7 +93,7 @@ class Indexer:
             log.warning("Cannot build the index %r: %s. Drop it, and create it again", name, error.text)
             return
         if scans:
-            self._scans[index] = 0
+            self._scans[index] = _Scan()
             self.schedule()
 
     def _discard(self, indexes: Iterable[SearchIndex]) -> None:
@@ -90,13 +101,14 @@ class Indexer:
         dropped = list(indexes)
         for index in dropped:
             self._scans.pop(index, None)
-        if large := [vars(index) for index in dropped if len(index.documents) > _DUE_WINDOW]:
+        if large := [vars(index) for index in dropped if index.count_bytes() > _FREED_AT_ONCE_BYTES]:
             self._io.free_later([list(tables.values()) for tables in large])
 
     def rebuild(self) -> None:
         """Replace each index with an empty one, which scans all keys."""
         old, self.indexes, self._latest_lapse_ms = self.indexes, {}, -1
         self.changed_keys.clear()
+        self._lapsed_keys = set()
         self._discard(old.values())
         self.define(self.definitions, skips_scan=False)
 
@@ -124,10 +136,22 @@ class Indexer:
             self.index_changed(4 * BACKLOG_MAX)
 
     def index_some(self) -> bool:
-        """Index a few changed keys, or all if those are the usual backlog. Return False if there were none."""
-        count = len(self.changed_keys)
-        self.index_changed(count if count <= BACKLOG_MAX else _KEYS_PER_STEP)
-        return count > 0
+        """Index changed keys for a fraction of a millisecond. Return False if there were none."""
+        if not self.changed_keys:
+            return False
+        for _ in self._count_step():
+            self.index_changed(1)
+            if not self.changed_keys:
+                break
+        return True
+
+    def _count_step(self) -> Iterator[None]:
+        """Yield once for each key that one step has time for."""
+        until_ns = self._io.ticks_ns() + _STEP_NS
+        for _ in range(_KEYS_PER_STEP):
+            yield None
+            if self._io.ticks_ns() >= until_ns:
+                return
 
     def index_changed(self, count: int) -> None:
         """Index up to `count` of the changed keys. A key stays among them if there is no memory for it."""
@@ -149,6 +173,9 @@ class Indexer:
         value, expiry_ms, slot = self.database.data.peek(key)
         if expiry_ms is not None and expiry_ms <= cutoff_ms:
             value, self._latest_lapse_ms = None, max(self._latest_lapse_ms, expiry_ms)
+            self._lapsed_keys.add(key)
+        elif self._lapsed_keys:
+            self._lapsed_keys.discard(key)
         for index in indexes:
             schema = index.schema
             if not key.startswith(schema.prefixes):
@@ -167,15 +194,18 @@ class Indexer:
 
     def _scan_step(self, index: SearchIndex) -> None:
         """Add the next few keys of the database to `index`."""
-        cursor, keys = self.database.data.scan(
-            self._scans[index], _SCANNED_PER_STEP, index.only_slot if self.database.clustered else None, ()
-        )
-        cutoff_ms = self._context.expired_until_ms
-        for key in keys:
-            if key.startswith(index.schema.prefixes) and key not in self.changed_keys and index.documents.find(key) < 0:
-                self._index_key(key, (index,), cutoff_ms)
-        self._scans[index] = cursor
-        if not cursor:
+        scan, database, cutoff_ms = self._scans[index], self.database, self._context.expired_until_ms
+        if not scan.keys and scan.cursor is not None:
+            only_slot = index.only_slot if database.clustered else None
+            cursor, keys = database.data.scan(scan.cursor, _KEYS_PER_STEP, only_slot, ())
+            scan.cursor, scan.keys = cursor or None, deque(key for key in keys if key.startswith(index.schema.prefixes))
+        for _ in self._count_step() if scan.keys else ():
+            if scan.keys[0] not in self.changed_keys and index.documents.find(scan.keys[0]) < 0:
+                self._index_key(scan.keys[0], (index,), cutoff_ms)
+            scan.keys.popleft()
+            if not scan.keys:
+                break
+        if scan.cursor is None and not scan.keys:
             del self._scans[index]
 
     def is_current(self, index: SearchIndex) -> bool:
@@ -192,8 +222,9 @@ class Indexer:
         due_from = 0
         while (index := self.find(name)) is not None and not self.is_current(index):
             cutoff_ms = self._context.expired_until_ms
-            if cutoff_ms < self._latest_lapse_ms:  # A test has turned the clock back.
-                self.rebuild()
+            if cutoff_ms < self._latest_lapse_ms:  # The clock has gone back.
+                self.changed_keys.update(dict.fromkeys(self._lapsed_keys))
+                self._latest_lapse_ms = -1
             elif index in self._scans:
                 self._scan_step(index)
             elif self.changed_keys:

@@ -12,7 +12,7 @@ from hashslot.node.search.text import parse_language
 from hashslot.node.settings.config import Config
 from hashslot.node.text.numbers import parse_int
 
-DIALECT_MAX = 4
+DIALECT_MAX, IN_FIELDS_MAX = 4, 1024
 SCORERS = frozenset(("BM25STD", "BM25", "TFIDF", "TFIDF.DOCNORM", "DISMAX", "DOCSCORE"))
 _UNSUPPORTED_SCORERS = frozenset(("HAMMING", "BM25STD.NORM", "BM25STD.TANH"))
 
@@ -150,6 +150,8 @@ def read_query_option(option: bytes, reader: ArgumentReader, options: QueryOptio
         options.language = parse_language(reader.take(), "No such language")
     elif option == b"INFIELDS":
         options.in_fields = reader.take_list() or None
+        if len(options.in_fields or ()) > IN_FIELDS_MAX:
+            raise CommandError(f"ERR INFIELDS takes at most {IN_FIELDS_MAX} fields")
     elif option == b"INKEYS":
         options.in_keys = reader.take_list()
     elif option == b"EXPANDER":

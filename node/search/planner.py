@@ -59,6 +59,8 @@ class QueryPlanner:
         """Prepare to plan a query on `index`. Its prefixes and patterns may stand for `expansions_max` terms together."""
         self._index, self._options, self._expansions_left = index, options, expansions_max
         self._stop_words = frozenset() if options.keeps_stop_words else index.schema.stop_words
+        self._allowed_fields = None if options.in_fields is None else frozenset(options.in_fields)
+        self._field_numbers: dict[tuple[bytes, ...] | None, bytes | None] = {}
         self.terms: list[plan.TermOperator] = []
         self.wildcards: list[plan.AllOperator] = []
         self.yielded: list[syntax.VectorClause] = []
@@ -73,6 +75,7 @@ class QueryPlanner:
         for name, items in options.filters or ():
             extra = syntax.parse_range(name, *items) if len(items) == 2 else syntax.parse_circle(name, items)
             operands.append(self._plan_field_clause(extra, 0.0))
+            yield None
         if options.in_keys is not None:
             operands.append(plan.KeysOperator(index.documents, options.in_keys, lambda: index.version))
         return plan.IntersectOperator(operands)
@@ -98,7 +101,7 @@ class QueryPlanner:
         for position, each in enumerate(clause.operands, 1):
             if (operand := (yield from self._plan(each, weight))) is not None:
                 operands.append(operand)
-            if not position % 32:
+            if not position % 16:
                 yield None
         if not operands:
             return None
@@ -121,8 +124,17 @@ class QueryPlanner:
             lambda number: plan.are_near(
                 [text.list_positions(number, terms, fields) for terms in groups], slop, is_in_order
             ),
-            plan.PYTHON_COST * len(groups) * KERNEL_COST,
+            self.estimate_position_cost(groups),
         )
+
+    def estimate_position_cost(self, groups: list[list[bytes]]) -> int:
+        """Return the cost of listing where a document of average length has the terms of each of `groups`."""
+        mean_length = self._measure_mean_length()
+        return sum([plan.PYTHON_COST + (len(terms) + 8) * (mean_length // 8 + 8) * KERNEL_COST for terms in groups])
+
+    def _measure_mean_length(self) -> int:
+        """Return the average length of the documents."""
+        return self._index.documents.total_length // (len(self._index.documents) or 1)
 
     def _unite(self, operands: list[Operator]) -> Operator:
         """Return the union of `operands`."""
@@ -135,11 +147,14 @@ class QueryPlanner:
 
     def _number_fields(self, names: tuple[bytes, ...] | None) -> bytes | None:
         """Return the numbers of the TEXT fields among `names` that INFIELDS allows: b"" for all, and None for none."""
-        allowed = self._options.in_fields
+        allowed = self._allowed_fields
         if names is None and allowed is None:
             return b""
-        wanted = [name for name in (allowed or () if names is None else names) if allowed is None or name in allowed]
-        return bytes({field.number for name in wanted if (field := self._find_field(name, FieldKind.TEXT))}) or None
+        if names not in self._field_numbers:
+            wanted = [name for name in (allowed or () if names is None else names) if allowed is None or name in allowed]
+            numbers = {field.number for name in wanted if (field := self._find_field(name, FieldKind.TEXT))}
+            self._field_numbers[names] = bytes(sorted(numbers)) or None
+        return self._field_numbers[names]
 
     def _match_terms(
         self, table: TermTable, field: bytes | None, terms: list[bytes], fields: bytes, weight: float
@@ -194,7 +209,9 @@ class QueryPlanner:
         if len(operands) == 1:
             return operands[0]
         return plan.FilterOperator(
-            plan.IntersectOperator(operands), lambda found: table.keep_phrase(found, words, fields), 20 * KERNEL_COST
+            plan.IntersectOperator(operands),
+            lambda found: table.keep_phrase(found, words, fields),
+            (15 + self._measure_mean_length() // 10) * KERNEL_COST,
         )
 
     @staticmethod
@@ -227,6 +244,8 @@ class QueryPlanner:
         if isinstance(clause, syntax.RangeClause) and self._find_field(clause.field, FieldKind.NUMERIC):
             low = math.nextafter(clause.low, math.inf) if clause.excludes_low else clause.low
             high = math.nextafter(clause.high, -math.inf) if clause.excludes_high else clause.high
+            if (clause.excludes_low and clause.low == math.inf) or (clause.excludes_high and clause.high == -math.inf):
+                return plan.UnionOperator([])
             return plan.RangeOperator(index.numbers[clause.field], low, high, score)
         if isinstance(clause, syntax.GeoClause) and self._find_field(clause.field, FieldKind.GEO):
             circle = Circle(GeoPoint(clause.longitude, clause.latitude), clause.radius, syntax.UNITS_M[clause.unit])

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import chain
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
@@ -158,13 +160,12 @@ class SearchTask(Struct):
         selection = yield from Selection.start(node, prepared, scope, is_scored=prepared.needs_scores)
         loader = _HitLoader(selection, request)
         if prepared.nearest_count is not None:
-            total = yield from selection.visit_batches(loader.load, _LOADED_PER_STEP)
-            return ShardHits(total, list(loader.hits.values()))
+            return (yield from self._find_nearest(selection, loader, node.clustered))
         if not request.count:
             return ShardHits((yield from selection.visit(lambda matches: None, 1 << 30)), [])
         if (
             request.sort_by is None
-            and request.offset + request.count <= _LOADED_PER_STEP
+            and request.offset + request.count <= loader.batch_size
             and (matches := selection.match_at_once()) is not None
         ):
             loader.load(
@@ -178,8 +179,29 @@ class SearchTask(Struct):
             )
         total, rows = yield from self._find_best(selection)
         keys = [row[3] for row in rows[self.skipped :]]
-        yield from selection.visit_keys(keys, loader.load, _LOADED_PER_STEP)
+        yield from selection.visit_keys(keys, loader.load, loader.batch_size)
         return ShardHits(total, [hit for key in keys if (hit := loader.hits.pop(key, None)) is not None])
+
+    def _find_nearest(self, selection: Selection, loader: _HitLoader, has_peers: bool) -> Steps[ShardHits]:
+        """Return the results of a KNN query. If they are many, only those that can be in the reply get their fields."""
+        request, count = self.request, self.prepared.nearest_count or 0
+        is_by_distance = request.sort_by == self.prepared.distance_names[0] and not request.is_descending
+        is_page_known = not has_peers or is_by_distance or not request.count
+        if count <= max(request.count, _LOADED_PER_STEP) or not is_page_known:
+            return ShardHits(
+                (yield from selection.visit_batches(loader.load, loader.batch_size)), list(loader.hits.values())
+            )
+        ranker = _HitLoader(selection, replace(request, has_content=False))
+        total = yield from selection.visit_batches(ranker.load)
+        best = yield from _sort_hits(
+            list(ranker.hits.values()), request.offset + request.count if request.count else 0, request
+        )
+        yield from selection.visit_keys(
+            [hit.key for hit in best[0 if has_peers else request.offset :]], loader.load, loader.batch_size
+        )
+        for key, hit in loader.hits.items():
+            ranker.hits[key].fields = hit.fields
+        return ShardHits(total, list(ranker.hits.values()))
 
     def _find_best(self, selection: Selection) -> Steps[tuple[int, list[Row]]]:
         """Return the number of matches, and the rows (see `_make_rows`) of the best ones."""
@@ -238,6 +260,16 @@ class _HitLoader:
         """Prepare to load the matches of `selection` for `request`."""
         self._selection, self._request, self._size = selection, request, 0
         self.hits: dict[bytes, SearchHit] = {}
+        self.batch_size = (
+            1 if request.highlighted is not None else min(_LOADED_PER_STEP, max(1, 256 // len(request.returned or "*")))
+        )
+        """How many documents to load between two pauses."""
+
+    def _add_size(self, texts: Iterable[bytes | None]) -> None:
+        """Count `texts` as a part of the reply. Raises: CommandError if that is too large."""
+        self._size += sum(map(len, filter(None, texts)))
+        if self._size > REPLY_BYTES_MAX:
+            raise CommandError("ERR The reply would be larger than 512 MB. Lower LIMIT, or RETURN fewer fields")
 
     def load(self, batch: MatchBatch) -> None:
         """Add the documents of `batch`. Raises: CommandError if the reply would be too large."""
@@ -248,10 +280,8 @@ class _HitLoader:
         nearness = nothing if prepared.nearest_count is None else distances[prepared.distance_names[0]]
         fields = self._load_fields(batch, distances, values) if request.has_content else [[]] * len(batch)
         payloads = batch.load(payload_path) if payload_path and request.with_payloads else nothing
-        if len(self.hits) >= _LOADED_PER_STEP or request.returned:
-            self._size += sum([sum(map(len, each)) for each in fields])
-            if self._size > REPLY_BYTES_MAX:
-                raise CommandError("ERR The reply would be larger than 512 MB. Lower LIMIT, or RETURN fewer fields")
+        if self.hits and request.returned is None:
+            self._add_size(chain.from_iterable(fields))
         hits = map(SearchHit, batch.keys, batch.ranks, batch.scores, values, nearness, fields, payloads)
         self.hits.update(zip(batch.keys, hits, strict=True))
 
@@ -282,6 +312,7 @@ class _HitLoader:
                     if is_distance
                     else batch.load(source)
                 )
+                self._add_size(columns[name])
         documents = batch.load_all() if returned is None else [[] for _ in range(len(batch))]
         payload_path = batch.schema.special_fields.get(b"PAYLOAD_FIELD") if returned is None else None
         if columns or payload_path or request.highlighted is not None:

@@ -177,7 +177,7 @@ class Selection:
         self._root = yield from self.planner.plan_query(tree)
         if is_scored:
             yield from self._choose_scoring()
-        if indexer.indexes.get(index.name) is not index or not indexer.is_current(index):
+        if self._is_behind():
             yield from self._catch_up()
         return self
 
@@ -199,7 +199,9 @@ class Selection:
             if len(groups) > 1 and (any(groups) or not is_union):
                 self._spread_groups = groups
                 self._root = plan.FilterOperator(
-                    self._root, lambda found: self._penalize_spread(found, is_union), plan.PYTHON_COST * len(groups)
+                    self._root,
+                    lambda found: self._penalize_spread(found, is_union),
+                    self.planner.estimate_position_cost(groups),
                 )
 
     def _penalize_spread(self, matches: Matches, ignores_absent: bool) -> Matches:
@@ -213,6 +215,10 @@ class Selection:
 
     # Windows ----------------------------------------------------------------------------------------------------------
 
+    def _is_behind(self) -> bool:
+        """Return whether the index lacks a change of the keys, or has been dropped or replaced."""
+        return self._indexer.indexes.get(self.index.name) is not self.index or not self._indexer.is_current(self.index)
+
     def _catch_up(self) -> Steps[None]:
         """Wait until the index is current. Raises: CommandError if it has been dropped or replaced."""
         if (yield from self._indexer.catch_up(self.index.name)) is not self.index:
@@ -221,7 +227,7 @@ class Selection:
     def pause(self) -> Steps[None]:
         """Let the query be suspended, and then wait until the index is current again."""
         yield None
-        if self._indexer.indexes.get(self.index.name) is not self.index or not self._indexer.is_current(self.index):
+        if self._is_behind():
             yield from self._catch_up()
 
     def _split_windows(self, total_cost: int, cost: int) -> Iterator[range]:
@@ -278,7 +284,7 @@ class Selection:
         """Pass those of `keys` that still match to `consume`, in batches of `size`, and return their number."""
         total = 0
         for start in range(0, len(keys), size):
-            if start or not self._indexer.is_current(self.index):
+            if start or self._is_behind():
                 yield from self.pause()
             if matches := self._evaluate(plan.find_documents(self.index.documents, keys[start : start + size])):
                 total += len(matches)
@@ -298,20 +304,24 @@ class Selection:
         documents, table, count = self.index.documents, self.index.vectors[clause.field], clause.count
         best, cost, by_key = BestRows(count), plan.estimate_distance_cost(clause.vector), self.prepared.ties_by_key
 
+        seen: set[bytes] = set()
+
         def consume(matches: Matches) -> Steps[None]:
             """Keep the nearest of `matches`."""
             nearest = documents.select_best(table.measure(clause.vector, matches), count, 0, by_key)
             keys = documents.list_keys(nearest)
-            best.add(zip(nearest.list_scores(), keys if by_key else documents.list_sequences(nearest), keys, strict=True))
+            rows = zip(nearest.list_scores(), keys if by_key else documents.list_sequences(nearest), keys, strict=True)
+            best.add([row for row in rows if row[2] not in seen])  # A vector may be linked, and so found again, meanwhile.
+            seen.update(keys)
             if best.is_crowded:
                 yield from best.reduce()
 
         was_scored, self._is_scored = self._is_scored, False
         if count and not (yield from self._search_graph(clause, consume)):
-            best = BestRows(count)
+            best, seen = BestRows(count), set()
             yield from self.visit(consume, 1 << 30 if count <= BATCH_SIZE else 4 * BATCH_SIZE, cost)
         self._is_scored = was_scored
-        return list({row[2]: None for row in (yield from best.reduce())})
+        return [row[2] for row in (yield from best.reduce())]
 
     def _search_graph(self, clause: syntax.VectorClause, consume: Callable[[Matches], Steps[None]]) -> Steps[bool]:
         """Pass matches from the HNSW graph, and those that are not linked yet, to `consume`. Return False if comparing

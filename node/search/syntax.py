@@ -19,6 +19,7 @@ from hashslot.node.search.text import fold_case, split_words, unescape
 from hashslot.node.text.numbers import parse_double, parse_int
 
 QUERY_BYTES_MAX, NESTING_MAX, OPERANDS_MAX, FUZZY_DISTANCE_MAX = 1 << 17, 64, 2048, 3
+PARAMETER_BYTES_MAX, FIELD_LIST_MAX = 1 << 20, 128
 UNITS_M = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 
 
@@ -167,7 +168,7 @@ class _QueryParser:
         """Prepare to parse `text`."""
         self._tokens, self._dialect, self._params = _TOKEN.finditer(text), dialect, params
         self._kind, self._token, self._offset, self._near = "", b"", 0, b""
-        self._depth = self._operand_count = 0
+        self._depth = self._operand_count = self._resolved_bytes = 0
         self._advance()
 
     def _advance(self) -> bytes:
@@ -197,7 +198,7 @@ class _QueryParser:
         if not self._accept(symbol):
             raise self._fail()
 
-    def _resolve(self, token: bytes) -> bytes:
+    def _resolve(self, token: bytes, is_vector: bool = False) -> bytes:
         """Return the value of `token`: a parameter's if it starts with `$`, and otherwise its own text."""
         if not token.startswith(b"$"):
             return unescape(token)
@@ -205,7 +206,13 @@ class _QueryParser:
             raise self._fail()
         if token[1:] not in self._params:
             raise CommandError(f"No such parameter `{show(token[1:])}`")
-        return self._params[token[1:]]
+        value = self._params[token[1:]]
+        self._resolved_bytes += 0 if is_vector else len(value)
+        if self._resolved_bytes > PARAMETER_BYTES_MAX:
+            raise CommandError(
+                f"ERR The parameters that the query uses, other than vectors, exceed {PARAMETER_BYTES_MAX} bytes"
+            )
+        return value
 
     def _count_operands(self, count: int = 1) -> None:
         """Add `count` operands. Raises: CommandError if there are too many."""
@@ -314,7 +321,7 @@ class _QueryParser:
         if self._token in _COMPARISONS and self._dialect > 1:
             return self._parse_comparison(names[0])
         while self._accept(b"|"):
-            if self._kind not in ("word", "field"):
+            if self._kind not in ("word", "field") or len(names) == FIELD_LIST_MAX:
                 raise self._fail()
             names.append(unescape(self._advance().removeprefix(b"@")))
         self._expect(b":")
@@ -378,7 +385,7 @@ class _QueryParser:
                 raise CommandError(
                     f"Error parsing vector similarity query: invalid radius ({show(items[1])}) in a range query"
                 )
-            clause = VectorClause(field, items[2][1:], self._resolve(items[2]), radius=radius)
+            clause = VectorClause(field, items[2][1:], self._resolve(items[2], True), radius=radius)
         elif len(items) == 4:
             clause = parse_circle(field, list(map(self._resolve_bound, items)))
         elif len(items) == 2 or (len(items) == 1 and self._dialect > 1 and not keyword.startswith(b"(")):
@@ -398,7 +405,7 @@ class _QueryParser:
         count = parse_int(self._resolve(items[1]))
         if count is None or count < 0:
             raise CommandError(f"Invalid numeric value ({show(self._resolve(items[1]))}) for the number of KNN results")
-        clause = VectorClause(unescape(items[2][1:]), items[3][1:], self._resolve(items[3]), filter_clause, count)
+        clause = VectorClause(unescape(items[2][1:]), items[3][1:], self._resolve(items[3], True), filter_clause, count)
         for name, value in zip(items[4::2], items[5::2], strict=True):
             self._set_attribute(clause, b"yield_distance_as" if name.upper() == b"AS" else name.lower(), value)
         self._advance()

@@ -27,7 +27,7 @@ _LANGUAGE_NAMES = """
     lithuanian nepali norwegian portuguese romanian russian serbian spanish swedish tamil turkish yiddish
 """
 _LANGUAGES = frozenset(_LANGUAGE_NAMES.split())
-_CACHED_WORDS_MAX, _CACHED_WORD_BYTES_MAX = 16384, 40
+_CACHED_WORDS_MAX, _CACHED_WORD_BYTES_MAX, _STEMMED_BYTES_MAX = 16384, 40, 256
 
 _SEPARATORS = b" \t" + punctuation.encode().translate(None, b"_\\")
 _CONTROLS = bytes([*range(9), *range(10, 32), 127])
@@ -84,7 +84,9 @@ def _get_stemmer(language: str) -> Callable[[str], str]:
 
 
 def find_stem(word: bytes, language: str) -> bytes:
-    """Return the stem of `word`, or the word itself if it is not UTF-8."""
+    """Return the stem of `word`, or the word itself if it is not UTF-8 or is too long for a word of any language."""
+    if len(word) > _STEMMED_BYTES_MAX:
+        return word
     try:
         return _get_stemmer(language)(word.decode()).encode()
     except UnicodeDecodeError:

@@ -145,3 +145,39 @@ def test_random_definitions_get_a_reply_or_an_error():
         with suppress(CommandError):
             redis.run("FT.DROPINDEX", "i")
     assert created > 300
+
+
+def test_vector_that_is_linked_during_a_query_is_not_found_twice(monkeypatch):
+    monkeypatch.setattr("hashslot.node.queries.runner.SLICE_NS", 1)
+    redis = Harness()
+    redis.run("FT.CREATE", "i", *SCHEMA.split())
+    for number in range(600):
+        redis.run("HSET", f"d{number}", "v", struct.pack("f", 10 + number))
+    while redis.io.timers:
+        redis.io.timers.pop(0)()
+    for number in range(5):
+        redis.run("HSET", f"dnew{number}", "v", struct.pack("f", number))
+    total, *keys = search(redis, "i", "*=>[KNN 10 @v $v]", "NOCONTENT")
+    assert total == len(set(keys)) == 10
+
+
+def test_nearest_documents_are_paged():
+    redis = Harness()
+    redis.run("FT.CREATE", "i", *SCHEMA.split())
+    for number in range(99):
+        redis.run("HSET", f"d{number}", "v", struct.pack("f", 3 + number), "n", -number)
+    page = search(redis, "i", "*=>[KNN 50 @v $v]", "SORTBY", "n", "LIMIT", 1, 2, "RETURN", 1, "n")
+    assert page == [50, b"d48", [b"n", b"-48"], b"d47", [b"n", b"-47"]]
+    assert search(redis, "i", "*=>[KNN 50 @v $v]", "LIMIT", 0, 0) == [50]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [("@g:{" + "|".join(["$p"] * 20) + "}", "PARAMS", 2, "p", "x" * 100_000), ("x", "INFIELDS", 2000, *range(2000))],
+    ids=["parameters", "INFIELDS"],
+)
+def test_excessive_query_is_refused(options):
+    redis = Harness()
+    redis.run("FT.CREATE", "i", *SCHEMA.split())
+    with pytest.raises(CommandError, match=r"exceed 1048576 bytes|at most 1024 fields"):
+        redis.query("FT.SEARCH", "i", *options, "DIALECT", 2)
