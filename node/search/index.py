@@ -96,6 +96,7 @@ class SearchIndex:
         """Adopt a `definition` that has the same fields as before, and perhaps more. The documents stay as they are."""
         self.definition, self.schema = definition, parse_schema(definition.arguments)
         self.only_slot = self.schema.only_slot
+        self.has_document_scores = self.schema.score != 1 or b"SCORE_FIELD" in self.schema.special_fields
         self._fields = list(self.schema.fields.values())
         self._analyzers: dict[str, Analyzer] = {}
         self._passes_filter = self._compile_filter() if self.schema.filter else None

@@ -249,7 +249,7 @@ class Selection:
     def _evaluate(self, within: Domain) -> Matches:
         """Return the documents `within` a domain that match, apart from a KNN clause, with their final scores."""
         matches, scorer = self._keep_scope(self._root.match(within)), self.prepared.options.scorer
-        if self._is_scored and scorer in scoring.DIVISORS:
+        if self._is_scored and scorer in scoring.DIVISORS and (scorer != "BM25STD" or self.index.has_document_scores):
             if scorer == "DOCSCORE":
                 matches.fill_scores(1.0)
             self.index.documents.weigh_scores(matches, scoring.DIVISORS[scorer])

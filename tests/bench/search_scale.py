@@ -1,4 +1,4 @@
-"""`python -m tests.bench.search_scale`: how the costs of search grow up to a million documents, and how long it pauses a node.
+"""`python -m tests.bench.search_scale`: the costs and pauses of search with up to a million documents.
 
 The index is the text index of `search.py`. Each owner has 20 documents, whatever their number.
 """

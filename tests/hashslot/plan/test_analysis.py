@@ -77,7 +77,7 @@ def test_each_operation_counts_once_for_its_problem(tmp_path: Path, requests: li
 
 
 def test_warnings_do_not_keep_a_workload_from_running(tmp_path: Path) -> None:
-    report = plan.run(write_log(tmp_path, "EVAL s 1 {t}a", "[0 lua] GET {t}b", "FT.SEARCH index query"), shards=1)
+    report = plan.run(write_log(tmp_path, "EVAL s 1 {t}a", "[0 lua] GET {t}b", "GRAPH.QUERY graph query"), shards=1)
     assert report.runs_on_cluster and (report.requests, report.distinct_keys) == (2, 2)
     assert [each.kind for each in report.warnings] == ["undeclared-in-slot", "unknown-command"]
 

@@ -38,6 +38,9 @@ def words(text: str, *more: bytes) -> list[bytes]:
 _SETUP = [
     words("MSET big", BIG, b"short", b"x", b"long", b"x" * (5 * MIB)),
     words("HSET hash field", BIG),
+    words("TS.ADD series 1 1"),
+    words("TS.ADD series 1000000000000 1"),
+    words("FT.CREATE index PREFIX 1 indexed: SCHEMA text TEXT"),
     words("SADD set", BIG),
     words("ZADD zset 1", BIG),
     words("ARSET array 0", BIG),
@@ -115,6 +118,15 @@ EXCEEDED: dict[str, list[tuple[list[bytes], str]]] = {
         (words("TOPK.RESERVE k 100000000"), "too much memory"),
         (words("TOPK.RESERVE k 1 100000000 1 0.9"), "too much memory"),
         (words("TOPK.RESERVE k 1 1 30000000 0.9"), "invalid depth"),
+    ],
+    "Time series query with EMPTY": [(words("TS.RANGE series - + AGGREGATION avg 1 EMPTY"), "more than 1000000 buckets")],
+    "Search": [
+        (words("FT.SEARCH index", b"x" * 200_000), "longer than 131072 bytes"),
+        (words("FT.SEARCH index", b"(" * 100_000), "nested more than 64 levels"),
+        (words("FT.SEARCH index", b"x|" * 50_000), "more than 2048 operands"),
+        (words("FT.SEARCH index * LIMIT 0 2000000"), "exceeds maximum"),
+        (words("FT.AGGREGATE index *" + " FILTER 1" * 200), "limited to 128 steps"),
+        (words("FT.CREATE k SCHEMA v VECTOR FLAT 6 TYPE INT8 DIM 40000 DISTANCE_METRIC L2"), "Expected 1 to 32768"),
     ],
     "t-digest compression": [(words("TDIGEST.CREATE k COMPRESSION 5000000"), "allocation failed")],
     "Vector": [

@@ -170,7 +170,7 @@ static bool descend(Graph *g, const char *vector, uint32_t level, NeighborList *
     found->count = 0;
     if (!neighbors_append(found, (Neighbor){distance_to(g, vector, g->entry), g->entry})) return false;
     for (uint32_t upper = g->entry->layers - 1; upper > level; upper--)
-        if (!search_layer(g, vector, found, upper, 1, NULL, NULL, 0)) return false;
+        if (!search_layer(g, vector, found, upper, Py_MAX(g->upper_effort, 1), NULL, NULL, 0)) return false;
     return true;
 }
 
@@ -189,6 +189,9 @@ static size_t point_bytes(const Graph *g, uint32_t layers) { return sizeof(Point
 
 /* Return the maximum number of links per point in a layer. The lowest layer allows twice as many. */
 static size_t max_links(const Graph *g, uint32_t level) { return level ? g->width : 2 * g->width; }
+
+/* Return among how many near points a new one chooses its links. */
+static size_t count_candidates(const Graph *g) { return g->candidates ? g->candidates : CONSIDERED * g->width; }
 
 /* Return the number of links of a point in a layer. */
 static uint32_t links_count(const Point *p, uint32_t level) { return p->links[level] ? p->links[level]->count : 0; }
@@ -289,7 +292,7 @@ static int is_nearer_to_chosen(const Graph *g, Neighbor candidate, Point *const 
 /* Link a new point to some of the candidates in `found`, preferring those in different directions. Return false if out of
  * memory. */
 static bool link_new_point(Graph *g, Point *p, uint32_t level, const NeighborList *found, const LinkObserver *observer) {
-    size_t considered = found->count < CONSIDERED * g->width ? found->count : CONSIDERED * g->width, count = 0, others = 0;
+    size_t considered = found->count < count_candidates(g) ? found->count : count_candidates(g), count = 0, others = 0;
     Point **chosen = malloc((g->width + 1) * sizeof *chosen);
     Neighbor *deferred = malloc((considered + 1) * sizeof *deferred);
     int result = chosen && deferred ? 0 : -1;
@@ -358,9 +361,9 @@ Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, siz
     uint32_t common = !g->entry ? 0 : g->entry->layers < layers ? g->entry->layers : layers;
     int failed = common && !exhaustive && !descend(g, vector, common - 1, &next);
     for (uint32_t level = common; level-- && !failed;) {
-        if (exhaustive) failed = !graph_nearest(g, vector, CONSIDERED * g->width, level, &found[level]);
+        if (exhaustive) failed = !graph_nearest(g, vector, count_candidates(g), level, &found[level]);
         else if (!(failed = !search_layer(g, vector, &next, level, effort, NULL, NULL, 0)))
-            for (size_t i = 0; i < next.count && i < CONSIDERED * g->width && !failed; i++)
+            for (size_t i = 0; i < next.count && i < count_candidates(g) && !failed; i++)
                 failed = !neighbors_append(&found[level], next.items[i]);
     }
     Point *p = failed ? NULL : graph_add_unlinked(g, id, vector, layers);

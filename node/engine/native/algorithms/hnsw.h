@@ -41,6 +41,9 @@ typedef struct Graph {
     float (*measure)(const struct Graph *g, const char *first, const char *second); /* NULL for the distance of `kind` */
     size_t dimensions, size;                                                        /* size: bytes per vector */
     size_t width;
+    /* A new point chooses its links among `candidates` near ones, and a search keeps `upper_effort` points in the upper
+     * layers. More of either help in clustered data. 0 selects what vector sets use. */
+    size_t candidates, upper_effort;
     Point **points;
     size_t count, capacity;
     Point *entry;

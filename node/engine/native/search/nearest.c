@@ -11,6 +11,8 @@ enum { FLOAT32, FLOAT64, FLOAT16, BFLOAT16, INT8, UINT8 };
 
 enum { L2, IP, COSINE };
 
+enum { UPPER_EFFORT = 4 };
+
 enum { CACHE_LINE = 64, PREFETCHED_BYTES = 1024, PREFETCHED_AHEAD = 6 };
 
 typedef struct {
@@ -140,6 +142,8 @@ void vectors_init(Vectors *v, int type, size_t dimensions, int metric, size_t li
     v->graph.dimensions = dimensions;
     v->graph.size = (size + 7) / 8 * 8 + sizeof(Trailer);
     v->graph.width = links;
+    v->graph.candidates = build_effort;
+    v->graph.upper_effort = Py_MIN(UPPER_EFFORT, build_effort);
     v->graph.measure = measure_for_graph;
 }
 

@@ -22,13 +22,33 @@ static const ListCursor FIRST = {0, 0};
 
 static inline TermRow *get_term(const Terms *t, uint32_t term) { return names_row(&t->names, term, sizeof(TermRow)); }
 
-/* Return the record that `cell` stands for. `space` must last as long as the result. */
+/* The items as 7-bit groups, low ones first, after rotating their flags into the lowest bits. */
+typedef struct {
+    uint32_t count, size;
+    unsigned char groups[];
+} StoredRecord;
+
+static uint32_t *decoded; /* has room for the longest record that was ever stored, so that opening one cannot fail */
+static size_t decoded_capacity;
+
+/* Return the record that `cell` stands for. It lasts as long as `space`, and until the next record is opened or stored. */
 static Record open_record(uint64_t cell, uint32_t space[2]) {
-    if (!(cell & 1))
-        return cell ? (Record){(uint32_t *)(uintptr_t)cell + 1, *(uint32_t *)(uintptr_t)cell} : (Record){space, 0};
-    space[0] = HEADER | 1;
-    space[1] = (uint32_t)(cell >> 1);
-    return (Record){space, 2};
+    if (!cell || cell & 1) {
+        space[0] = HEADER | 1;
+        space[1] = (uint32_t)(cell >> 1);
+        return (Record){space, cell ? 2 : 0};
+    }
+    const StoredRecord *stored = (const StoredRecord *)(uintptr_t)cell;
+    uint32_t value = 0, shift = 0, *item = decoded;
+    for (uint32_t i = 0; i < stored->size; i++) { /* without branches, which would be mispredicted */
+        uint32_t group = stored->groups[i], continues = group >> 7;
+        value |= (group & 127) << shift;
+        *item = value >> 2 | value << 30;
+        item += !continues;
+        value &= -continues;
+        shift = (shift + 7) & -continues;
+    }
+    return (Record){decoded, stored->count};
 }
 
 /* Return the entry of `Terms.order` for a term, padding a short one with `fill`. */
@@ -180,15 +200,27 @@ static bool build_record(Terms *t, PyObject *parts, uint32_t *items, Record *rec
 
 /* Replace the record in `cell` with a copy of `record`. If memory runs out, it becomes empty. */
 static bool store_record(Terms *t, uint64_t *cell, Record record) {
-    uint32_t *old = *cell & 1 ? NULL : (uint32_t *)(uintptr_t)*cell;
-    if (old) resize_counted(old, (*old + 1u) * sizeof *old, 0, &t->bytes);
+    StoredRecord *stored = *cell & 1 ? NULL : (StoredRecord *)(uintptr_t)*cell;
+    if (stored) resize_counted(stored, sizeof *stored + stored->size, 0, &t->bytes);
     *cell = record.count == 2 && record.items[0] == (HEADER | 1) ? (uint64_t)record.items[1] << 1 | 1 : 0;
     if (*cell || !record.count) return true;
-    uint32_t *copy = resize_counted(NULL, 0, (record.count + 1) * sizeof *copy, &t->bytes);
-    if (!copy) return false;
-    *copy = (uint32_t)record.count;
-    memcpy(copy + 1, record.items, record.count * sizeof *copy);
-    *cell = (uintptr_t)copy;
+    if (record.count > decoded_capacity) {
+        uint32_t *grown = realloc(decoded, record.count * sizeof *grown);
+        if (!grown) return false;
+        decoded = grown;
+        decoded_capacity = record.count;
+    }
+    size_t size = 0;
+    for (size_t i = 0; i < record.count; i++) size += (size_t)(38 - __builtin_clz(record.items[i] << 2 | 1)) / 7;
+    if (size > UINT32_MAX || !(stored = resize_counted(NULL, 0, sizeof *stored + size, &t->bytes))) return false;
+    *stored = (StoredRecord){(uint32_t)record.count, (uint32_t)size};
+    unsigned char *group = stored->groups;
+    for (size_t i = 0; i < record.count; i++) {
+        uint32_t value = record.items[i] << 2 | record.items[i] >> 30;
+        for (; value > 127; value >>= 7) *group++ = (unsigned char)(value | 128);
+        *group++ = (unsigned char)value;
+    }
+    *cell = (uintptr_t)stored;
     return true;
 }
 
@@ -247,7 +279,12 @@ bool terms_match(const TermRow *row, const FieldSet *fields, Domain within, cons
             frequency += *entry & 0xffff;
             is_in_fields |= fields->has[*entry >> 16 & 0xff];
         }
-        if (is_in_fields) matches_append(out, number, compute_score(scoring, d, number, frequency));
+        if (is_in_fields) matches_append(out, number, frequency);
+    }
+    for (size_t i = 0; i < out->count; i++) { /* in a loop of its own, the reads of the documents overlap */
+        if (scoring->per_length && i + 16 < out->count)
+            __builtin_prefetch(column_find(&d->keys.rows, out->numbers[i + 16], sizeof(DocumentRow)));
+        out->scores[i] = compute_score(scoring, d, out->numbers[i], (uint32_t)out->scores[i]);
     }
     return true;
 }
