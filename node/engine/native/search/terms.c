@@ -31,6 +31,14 @@ typedef struct {
 static uint32_t *decoded; /* has room for the longest record that was ever stored, so that opening one cannot fail */
 static size_t decoded_capacity;
 
+/* Write an item as 7-bit groups, and return their end. */
+static inline unsigned char *encode_item(uint32_t item, unsigned char *group) {
+    uint32_t value = item << 2 | item >> 30;
+    for (; value > 127; value >>= 7) *group++ = (unsigned char)(value | 128);
+    *group = (unsigned char)value;
+    return group + 1;
+}
+
 /* Return the record that `cell` stands for. It lasts as long as `space`, and until the next record is opened or stored. */
 static Record open_record(uint64_t cell, uint32_t space[2]) {
     if (!cell || cell & 1) {
@@ -215,11 +223,7 @@ static bool store_record(Terms *t, uint64_t *cell, Record record) {
     if (size > UINT32_MAX || !(stored = resize_counted(NULL, 0, sizeof *stored + size, &t->bytes))) return false;
     *stored = (StoredRecord){(uint32_t)record.count, (uint32_t)size};
     unsigned char *group = stored->groups;
-    for (size_t i = 0; i < record.count; i++) {
-        uint32_t value = record.items[i] << 2 | record.items[i] >> 30;
-        for (; value > 127; value >>= 7) *group++ = (unsigned char)(value | 128);
-        *group++ = (unsigned char)value;
-    }
+    for (size_t i = 0; i < record.count; i++) group = encode_item(record.items[i], group);
     *cell = (uintptr_t)stored;
     return true;
 }
@@ -342,13 +346,28 @@ static bool continues_phrase(Record record, size_t start, uint32_t field, const 
     return false;
 }
 
+/* Return false if the record in `cell` certainly lacks the phrase that starts with the two `words`, without decoding it. */
+static bool may_have_pair(uint64_t cell, const uint32_t *words) {
+    if (!cell || cell & 1) return false;
+    const StoredRecord *stored = (const StoredRecord *)(uintptr_t)cell;
+    unsigned char pair[10], *second = encode_item(words[0], pair);
+    size_t size = (size_t)(second - pair);
+    encode_item(words[1], second);
+    const unsigned char *at = stored->groups, *end = at + stored->size;
+    for (; (at = memchr(at, pair[0], (size_t)(end - at))) && at + size < end; at++)
+        if ((at[size] == *second || at[size] & 3) && !memcmp(at, pair, size)) return true; /* & 3: a header or a stem */
+    return false;
+}
+
 bool terms_keep_phrase(const Terms *t, const MatchList *list, PyObject *words, const FieldSet *fields, MatchList *out) {
     uint32_t space[2], *wanted = find_numbers(t, words);
     size_t count = (size_t)PyList_GET_SIZE(words);
     if (!wanted) return false;
     if (!matches_reserve(out, list->count)) return free(wanted), PyErr_NoMemory(), false;
     for (size_t n = 0; count && n < list->count; n++) {
-        if (n + 4 < list->count) __builtin_prefetch((void *)(uintptr_t)column_get(&t->records, list->numbers[n + 4]));
+        const char *ahead = n + 8 < list->count ? (char *)(uintptr_t)column_get(&t->records, list->numbers[n + 8]) : NULL;
+        for (int line = 0; ahead && line < 3; line++) __builtin_prefetch(ahead + 64 * line);
+        if (count > 1 && !may_have_pair(column_get(&t->records, list->numbers[n]), wanted)) continue;
         Record record = open_record(column_get(&t->records, list->numbers[n]), space);
         for (uint32_t i = 0, field = 0; i < record.count; i++) {
             if (record.items[i] & HEADER) field = record.items[i] >> 16 & 0xff;
