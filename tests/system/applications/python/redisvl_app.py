@@ -10,7 +10,8 @@ from redisvl.index import SearchIndex
 from redisvl.query import CountQuery, FilterQuery, VectorQuery
 from redisvl.query.filter import Num, Tag, Text
 
-client = (RedisCluster if CLUSTERED else Redis).from_url(URL)
+# Like redisvl's own clients: on a cluster, it cannot read FT.INFO in RESP3.
+client = (RedisCluster if CLUSTERED else Redis).from_url(URL, protocol=2)
 fields = [
     {"name": "id", "type": "tag"},
     {"name": "kind", "type": "tag"},
