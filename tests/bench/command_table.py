@@ -18,6 +18,7 @@ from tests.bench.tables import Cell, ResultTable, rate_against_target
 DEPTH = 16
 CPU = "CPU time"
 MEAN_TARGET, WORST_TARGET, MODULE_TARGET = 0.8, 2.0, 1.5
+MODULE_FAMILIES = ("JSON", "BF", "CF", "CMS", "TOPK", "TS")
 _SLOWEST_SHOWN = 30
 _SLOT_RANGES = ((0, 5460), (5461, 10922), (10923, 16383))
 
@@ -160,7 +161,8 @@ def build_tables(results: Comparison) -> list[ResultTable]:
     if core := [ratio for text, ratio in ratios.items() if text not in MODULE_ROWS]:
         summary.rows.append(_build_summary_row("all but the next", core, MEAN_TARGET, WORST_TARGET))
     if modules := [ratio for text, ratio in ratios.items() if text in MODULE_ROWS]:
-        summary.rows.append(_build_summary_row("JSON, BF, CF, CMS, TOPK and TS", modules, MODULE_TARGET, MODULE_TARGET))
+        measured = [family for family in MODULE_FAMILIES if any(f"{family}." in text for text in ratios)]
+        summary.rows.append(_build_summary_row(", ".join(measured), modules, MODULE_TARGET, MODULE_TARGET))
     if alone := [text.split()[0] for text in results.samples if text not in ratios]:
         summary.note = f"No other server ran these: {', '.join(dict.fromkeys(alone))}."
     slowest = ResultTable("The slowest rows", ["", f"µs: best other / {OURS}", "ratio"])
