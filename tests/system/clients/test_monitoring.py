@@ -71,7 +71,8 @@ def test_gui_tools_can_detect_json_and_probabilistic_types(tmp_path: Path) -> No
     with start("hashslot", tmp_path) as server:
         ask = server.client.execute_command
         assert {module[b"name"] for module in ask("MODULE", "LIST")} >= {b"ReJSON", b"bf"}
-        assert [one is not None for one in ask("COMMAND INFO", "JSON.TYPE", "bf.add", "ft.search")] == [True, True, False]
+        found = ask("COMMAND INFO", "JSON.TYPE", "bf.add", "ft.search", "ts.add", "graph.query")
+        assert [one is not None for one in found] == [True, True, True, True, False]
 
 
 def test_info_has_the_fields_that_datadog_reads(tmp_path: Path) -> None:
