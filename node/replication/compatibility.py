@@ -47,7 +47,7 @@ class FeatureLevel(IntEnum):
     MODULES = 4
     """Module types (JSON, filters, sketches), and arrays, which only Redis 8.8 has."""
     LEGACY_VALUES = 5
-    """What only hashslot supports: filters and sketches with legacy hash functions, and the catalog of search indexes."""
+    """Data specific to hashslot: filters and sketches with legacy hash functions, and the catalog of search indexes."""
 
 
 _NEWER_COMMANDS = frozenset({b"hsetex", b"hgetex", b"hgetdel", b"delifeq", b"msetex"})

@@ -1,4 +1,4 @@
-"""What each command that changes the catalog does to the definitions. Pure functions."""
+"""The effect of each catalog command on the index definitions. Pure functions."""
 
 from __future__ import annotations
 

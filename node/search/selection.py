@@ -133,7 +133,7 @@ class BestRows:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether so many rows are not among the first that `reduce` should be called."""
+        """Whether enough surplus rows have accumulated to call `reduce`."""
         return self._size > 3 * self._count + _MERGED_PER_STEP
 
     def reduce(self) -> Steps[list[Row]]:

@@ -46,7 +46,7 @@ _NO_BIT_LIMIT = (1 << 31) - 1
 
 
 class DuplicatePolicy(IntEnum):
-    """What to do with a second value for one timestamp, numbered as in an RDB file. UNSET acts as BLOCK."""
+    """The handling of a second value for one timestamp, numbered as in an RDB file. UNSET acts as BLOCK."""
 
     UNSET = 0
     BLOCK = 1

@@ -24,7 +24,7 @@ with RedisSaver.from_conn_string(URL) as saver:
     graph.invoke({"steps": []}, thread)
     ok("a thread continues from its checkpoint", graph.invoke({"steps": []}, thread)["steps"] == ["step 0", "step 1"])
     ok(
-        "another thread starts anew",
+        "another thread starts with an empty state",
         graph.invoke({"steps": []}, {"configurable": {"thread_id": "2"}})["steps"] == ["step 0"],
     )
     ok("the history has every checkpoint", len(list(graph.get_state_history(thread))) == 6)
