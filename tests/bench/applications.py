@@ -17,6 +17,7 @@ from tests.bench import (
     libraries,
     mixes,
     search,
+    time_series,
     value_sizes,
 )
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
@@ -32,6 +33,7 @@ PARTS = {
     "connections": connections,
     "features": features,
     "search": search,
+    "series": time_series,
     "values": value_sizes,
     "latency": latency,
     "idle": idle,
@@ -41,6 +43,7 @@ WORKLOADS = (
     *mixes.MIXES,
     *[f"{size}-nodes" for size in idle.SIZES],
     *search.INDEXES,
+    *time_series.WORKLOADS,
     "settings",
     "cluster-publish",
     "connections",
@@ -81,7 +84,7 @@ def build_slower_table(results: Results) -> ResultTable:
     title = f"Results that are more than {_NOTICEABLE - 1:.0%} worse than the best other server's"
     table = ResultTable(title, ["table", "rows"], text_columns=2)
     for part, comparison in results.items():
-        if part in ("commands", "features", "search"):  # Their own tables show the slower rows.
+        if part in ("commands", "features", "search", "series"):  # Their own tables show the slower rows.
             continue
         rows = []
         for workload, metrics in comparison.samples.items():

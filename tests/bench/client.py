@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 from collections.abc import Iterable, Sequence
 from itertools import islice
@@ -49,6 +50,10 @@ class BenchClient:
         """Send encoded requests as one pipeline, and return their replies."""
         self.send_without_waiting(requests)
         return self.read_replies(len(requests), allow_errors=allow_errors)
+
+    def is_readable(self) -> bool:
+        """Return whether the server has begun to send a reply."""
+        return bool(select.select([self._socket], [], [], 0)[0])
 
     def read_replies(self, count: int, *, allow_errors: bool = False) -> list[Any]:
         """Wait for the next `count` replies or messages, and return them."""

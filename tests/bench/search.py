@@ -19,7 +19,7 @@ from typing import Any
 
 from tests.bench.client import BenchClient, encode
 from tests.bench.comparison import BenchPlan, Comparison, require
-from tests.bench.servers import OURS, BenchServer, find_module_reference, start_empty_server
+from tests.bench.servers import OURS, BenchServer, list_module_servers, start_empty_server
 from tests.bench.tables import ResultTable
 
 DOCUMENTS, WORDS, DIMENSIONS, CLUSTERS = 100_000, 30_000, 128, 200
@@ -195,10 +195,7 @@ def _measure_index(plan: BenchPlan, corpus: Corpus, name: str, servers: list[Ben
 
 def measure(plan: BenchPlan) -> Comparison:
     """Return the CPU microseconds of each write and query, the bytes per document, and the recall."""
-    results, reference = Comparison(), find_module_reference()
-    kinds = [kind for kind in plan.kinds if kind.name == OURS] + [reference] * (
-        reference is not None and len(plan.kinds) > 1
-    )
+    results, kinds = Comparison(), list_module_servers(plan.kinds)
     corpus = Corpus(plan.scale(DOCUMENTS)) if plan.select(list(INDEXES)) else None
     for name in plan.select(list(INDEXES)):
         with contextlib.ExitStack() as stack:

@@ -71,6 +71,12 @@ def find_module_reference() -> ServerProgram | None:
     return ServerProgram("Redis Stack 7.4", command, user=None if os.geteuid() else _NOBODY)
 
 
+def list_module_servers(kinds: Sequence[ServerProgram]) -> list[ServerProgram]:
+    """Return hashslot from `kinds`, and Redis Stack in place of the other servers, which lack its modules."""
+    reference = find_module_reference()
+    return [kind for kind in kinds if kind.name == OURS] + ([reference] if reference and len(kinds) > 1 else [])
+
+
 def prepare_hashslot(repository: Path = ROOT, name: str = OURS) -> ServerProgram:
     """Return the program for a hashslot node in `repository`, byte-compiled because startup time is measured too.
 
