@@ -127,7 +127,8 @@ SUPPORTED = {
     "rehearse-sentinel": "Answer as a Sentinel endpoint of a test. `SentinelGroup` sets it.",
     "rehearse-dir": "Where the nodes of a test cluster share their clock and fault counts. `hashslot up` sets it.",
     "foreign-replicas-have-modules": (
-        "Assume that this node's Redis and Valkey replicas support JSON, arrays, vector sets and the probabilistic types."
+        "Assume that this node's Redis and Valkey replicas support JSON, time series, arrays, vector sets and the "
+        "probabilistic types."
     ),
     "hash-max-listpack-entries": "A hash with more fields is stored as a hash table, which is faster but larger.",
     "hash-max-listpack-value": "A hash with a longer field name or value is stored as a hash table.",

@@ -18,8 +18,8 @@ PAGE = Path(__file__).resolve().parents[2] / "docs" / "settings.md"
 _INTRODUCTION = """# Settings (redis.conf and CONFIG SET)
 
 Give a setting in a configuration file, as an option such as `hashslot up --maxmemory 100mb`, or with CONFIG SET. hashslot
-recognizes every setting of Redis 7.2 and 8.2 and of Valkey 8 and 9. `hashslot node --help-settings` also prints each one's
-type and range.
+recognizes every setting of Redis 7.2 and 8.2 and of Valkey 8 and 9, apart from those of their modules.
+`hashslot node --help-settings` also prints each one's type and range.
 
 CONFIG SET cannot change a setting that is marked †, and changes one marked ‡ only if `enable-protected-configs` allows it.
 
@@ -46,7 +46,8 @@ _CLOSING_SECTIONS = """
 - `rename-command NAME OTHER` renames a command for clients, or disables it if `OTHER` is `""`. Replicas and the AOF receive
   the original name. To replicate Redis or Valkey, or to load its AOF, give the node the same lines.
 - `user NAME RULE ...` defines an ACL user ([security.md](security.md)).
-- `loadmodule PATH` is accepted for the JSON and Bloom modules, whose commands are built in. Other modules are rejected.
+- `loadmodule PATH` is accepted for the JSON, search, time series and Bloom modules, whose commands are built in. Other
+  modules are rejected.
 - `sentinel` and `--sentinel` are rejected: Sentinel is not supported.
 - The obsolete `list-max-ziplist-entries`, `list-max-ziplist-value` and `lua-replicate-commands` are ignored in files.
 

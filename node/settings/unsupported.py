@@ -17,7 +17,7 @@ from hashslot.node.settings.descriptions import NO_EFFECT, UNSUPPORTED
 
 log = logging.getLogger("hashslot")
 
-_BUILT_IN_MODULES = ("json", "bloom")
+_BUILT_IN_MODULES = ("json", "bloom", "search", "timeseries")
 """`loadmodule` is accepted if the module's file name contains one of these, because its commands are built in."""
 _SYNC_SETTINGS = ("sync-eligible", "target-sync-replicas", "min-sync-replicas")
 
@@ -49,7 +49,8 @@ def check_line_supported(config: Config, tokens: Sequence[str]) -> str | None:
         return (
             None
             if built_in
-            else "Loadable modules are not supported; JSON and the probabilistic types are built in. Remove this line."
+            else "Loadable modules are not supported; JSON, search, time series and the probabilistic types are built in. "
+            "Remove this line."
         )
     setting = BY_NAME.get(name)
     if setting is not None and name in _SYNC_SETTINGS and config.get(name) != setting.default:

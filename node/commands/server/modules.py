@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 group = CommandGroup("server")
 
 _MODULES_UNSUPPORTED = (
-    "ERR Loadable modules are not supported; JSON and the probabilistic types are built in (see MODULE LIST)"
+    "ERR Loadable modules are not supported; JSON, search, time series and the probabilistic types are built in "
+    "(see MODULE LIST)"
 )
 _LOAD_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING
 
@@ -28,7 +29,7 @@ group.container("MODULE", since="4.0.0", summary="Lists the built-in modules. Lo
     arity=2,
     flags=Flag.ADMIN | Flag.NOSCRIPT,
     since="4.0.0",
-    summary="Lists the modules whose commands are built in: JSON and the probabilistic types.",
+    summary="Lists the modules whose commands are built in, such as JSON and search.",
     complexity="O(N) for N modules.",
     hints=("nondeterministic_output_order",),
     of="MODULE",

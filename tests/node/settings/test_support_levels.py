@@ -101,7 +101,9 @@ def test_config_set_rejects_unsupported_setting(name: str) -> None:
         ("user alice on --aclfile users.acl", "use only one of the two"),
         ("loadmodule /usr/lib/redis/modules/rejson.so", ""),
         ("loadmodule ./modules/redisbloom/redisbloom.so", ""),
-        ("loadmodule /usr/lib/redis/modules/redisearch.so", "Loadable modules are not supported"),
+        ("loadmodule /usr/lib/redis/modules/redisearch.so", ""),
+        ("loadmodule /usr/lib/redis/modules/redistimeseries.so", ""),
+        ("loadmodule /usr/lib/redis/modules/redisgears.so", "Loadable modules are not supported"),
     ],
 )
 def test_directives_are_accepted_or_rejected_with_a_reason(line: str, reason: str) -> None:
