@@ -6,9 +6,11 @@ from collections import Counter
 from dataclasses import dataclass, field
 from heapq import heappush, heappushpop
 
+from hashslot.node.engine.keyspace import Value
 from hashslot.node.persistence.records import AuxField, EndOfFile, FunctionRecord, KeyRecord, RdbHeader, RdbRecord
 from hashslot.node.types import get_type_name
 from hashslot.node.types.string import STRING_TYPES
+from hashslot.node.types.time_series import TimeSeries
 
 
 @dataclass(slots=True)
@@ -60,7 +62,7 @@ class RdbSummary:
     def _add_key(self, record: KeyRecord) -> None:
         """Add the key in `record` to the totals per database and type, and to the list of biggest keys if it qualifies."""
         value, name = record.value, get_type_name(record.value)
-        elements = 1 if type(value) in STRING_TYPES or not hasattr(value, "__len__") else len(value)
+        elements = _count_elements(value)
         self.count += 1
         self.keys[record.db] += 1
         self.expiring[record.db] += record.expire_ms is not None
@@ -75,3 +77,10 @@ class RdbSummary:
             heappush(self.biggest, entry)
         elif entry > self.biggest[0]:
             heappushpop(self.biggest, entry)
+
+
+def _count_elements(value: Value) -> int:
+    """Return the number of elements or samples in `value`. A string or a sketch counts as one."""
+    if isinstance(value, TimeSeries):
+        return value.count
+    return 1 if type(value) in STRING_TYPES or not hasattr(value, "__len__") else len(value)

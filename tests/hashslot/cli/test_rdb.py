@@ -80,6 +80,14 @@ def test_info_names_types_and_the_biggest_keys(tmp_path: Path) -> None:
     assert rows[-2][1:] == ["1", "string", "3", "other"] and ["3", "1", "0"] in rows, result.output
 
 
+def test_info_counts_the_samples_of_a_time_series(tmp_path: Path) -> None:
+    redis, path = Harness(), tmp_path / "dump.rdb"
+    for timestamp in range(4):
+        redis.run("TS.ADD", "series", timestamp, 1)
+    path.write_bytes(save_to_bytes(redis, SaveOptions()))
+    assert [cell.strip() for cell in run("info", path).output.splitlines()[-1].split(" | ")][1:3] == ["4", "TSDB-TYPE"]
+
+
 @pytest.mark.parametrize("pack", [bytes, gzip.compress, bz2.compress, lzma.compress])
 def test_compressed_files_and_standard_input(pack: Any, tmp_path: Path) -> None:
     """The format is detected from the contents, and the file may have any name."""
