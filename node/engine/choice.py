@@ -80,8 +80,13 @@ ENGINE = "native" if NATIVE else f"python ({FALLBACK_REASON})"
 
 
 def prefer_native(name: str, fallback: _T) -> _T:
-    """Return the native engine's function or class `name`, or `fallback` on the Python engine."""
-    chosen: _T = getattr(import_module(_MODULE), name) if NATIVE else fallback
+    """Return the native engine's function or class `name`, or `fallback` on the Python engine.
+
+    Raises: ImportError if the native engine was built before it had `name`.
+    """
+    if NATIVE and not hasattr(_core, name):
+        raise ImportError(f"The native engine was built without {name}. Rebuild it with: python deploy/build_native.py")
+    chosen: _T = getattr(_core, name) if NATIVE else fallback
     return chosen
 
 

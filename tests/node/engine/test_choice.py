@@ -65,3 +65,10 @@ def test_hashslot_native_1_fails_without_the_native_engine(tmp_path: Path) -> No
     with pytest.raises(ImportError, match=r"HASHSLOT_NATIVE=1 is set, .* not been built.* Install again") as raised:
         choice.find_fallback_reason({"HASHSLOT_NATIVE": "1"}, tmp_path, MISSING)
     assert raised.value.name == MISSING
+
+
+def test_outdated_build_is_reported_with_the_command_that_rebuilds_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(choice, "NATIVE", True)
+    monkeypatch.setattr(choice, "_core", object(), raising=False)
+    with pytest.raises(ImportError, match=r"built without newer_function\. Rebuild it"):
+        choice.prefer_native("newer_function", len)
