@@ -86,8 +86,8 @@ class ReplicaSide:
         self._read_rest: Callable[[], bytes] = bytes
         self._temp_databases: list[Database] = []
         self._library_sources: list[bytes] = []
-        self._catalog = Catalog()
         """The function libraries in the payload."""
+        self._catalog = Catalog()
         self._imports: list[SlotImport] = []
         self._sync: sync_session.FullResync | None = None
         self._sync_read = 0
