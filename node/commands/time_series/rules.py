@@ -69,9 +69,11 @@ def get_source_key(ctx: Context, series: TimeSeries) -> bytes | None:
 def find_latest(node: Node, database: Database, series: TimeSeries, expired_until_ms: int) -> Sample | None:
     """Return the sample that the open bucket of the source would add to `series` (LATEST), if there is one.
 
+    As in RedisTimeSeries, there is none outside database 0.
+
     Raises: CommandError (TRYAGAIN) if the source may be on another node.
     """
-    if series.source is None:
+    if series.source is None or database.index:
         return None
     slot = database.get_slot(series.key)
     source = database.slots[slot].get(series.source)
