@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from array import array
+from bisect import bisect_left
 from enum import IntEnum
 from itertools import compress
 from typing import TypeAlias
@@ -171,3 +172,24 @@ class WeightedAverage:
             area += (value + interpolate(self.last, after, end)) * (end - until) / 2
             until = end
         return area / (until - self.since) if until > self.since else value
+
+
+def _weigh_inner_buckets(samples: Samples, index: int, duration: int, alignment: int, closed: Samples) -> int:
+    """Append to `closed` the start and the TWA of each bucket from `index` on, but the last. Return the last's first index.
+
+    The sample at `index` is the first of its bucket, and not the first of the ascending `samples`.
+    """
+    timestamps, values = samples
+    while True:
+        start = find_bucket_start(timestamps[index], duration, alignment)
+        stop = bisect_left(timestamps, start + duration, index)
+        if stop == len(timestamps):
+            return index
+        average = WeightedAverage(start, (timestamps[index - 1], values[index - 1]), (timestamps[index], values[index]))
+        average.extend(samples, index + 1, stop)
+        closed[0].append(start)
+        closed[1].append(average.compute(start + duration, (timestamps[stop], values[stop])))
+        index = stop
+
+
+weigh_inner_buckets = prefer_native("weigh_inner_buckets", _weigh_inner_buckets)

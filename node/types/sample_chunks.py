@@ -44,6 +44,11 @@ def summarize_chunk(chunk: Chunk) -> tuple[int, int, float, int]:
     return _SUMMARY.unpack_from(chunk)
 
 
+def _count_samples(chunks: list[Chunk]) -> int:
+    """Return the number of samples in `chunks`."""
+    return sum([summarize_chunk(chunk)[3] for chunk in chunks])
+
+
 def create_chunk(timestamp: int, value: float) -> bytearray:
     """Return a chunk of one sample."""
     (bits,) = _WORD.unpack(_DOUBLE.pack(value))
@@ -135,6 +140,7 @@ def _decode_chunk(chunk: Chunk) -> Samples:
     return timestamps, array("d", words.tobytes())
 
 
+count_samples = prefer_native("count_samples", _count_samples)
 append_sample = prefer_native("append_sample", _append_sample)
 encode_chunk = prefer_native("encode_chunk", _encode_chunk)
 decode_chunk = prefer_native("decode_chunk", _decode_chunk)

@@ -27,6 +27,7 @@ from hashslot.node.types.sample_buckets import (
     fold_samples,
     interpolate,
     select_samples,
+    weigh_inner_buckets,
 )
 from hashslot.node.types.sample_chunks import TIMESTAMP_MAX, Samples, create_chunk, create_samples, summarize_chunk
 from hashslot.node.types.time_series import TimeSeries, find_sample, read_samples
@@ -102,24 +103,24 @@ class SeriesRange:
         """Yield the time-weighted average of each bucket that has samples, in ascending order."""
         query, average, start, end = self._query, None, 0, 0
         for run in self._read(is_reverse=False):
-            timestamps, closed, index = run[0], create_samples(), 0
+            (timestamps, values), closed, index = run, create_samples(), 0
             while index < len(timestamps):
                 if average is not None and timestamps[index] < end:
                     stop = bisect_left(timestamps, end, index)
                     average.extend(run, index, stop)
                     index = stop
                     continue
-                sample = timestamps[index], run[1][index]
+                before = None if average is None else average.last
                 if average is not None:
                     closed[0].append(start)
-                    closed[1].append(average.compute(end, sample))
-                start = find_bucket_start(sample[0], query.duration, query.alignment)
+                    closed[1].append(average.compute(end, (timestamps[index], values[index])))
+                if index:
+                    index = weigh_inner_buckets(run, index, query.duration, query.alignment, closed)
+                    before = timestamps[index - 1], values[index - 1]
+                start = find_bucket_start(timestamps[index], query.duration, query.alignment)
                 since, end = max(start, query.start), start + query.duration
-                average = WeightedAverage(since, self._find_before(since) if average is None else average.last, sample)
+                average = WeightedAverage(since, before or self._find_before(since), (timestamps[index], values[index]))
                 index += 1
-                if len(closed[0]) == _RUN_SAMPLES:
-                    yield closed
-                    closed = create_samples()
             yield closed
         if average is not None:
             value = average.compute(min(end, query.end), self._find_after(min(end - 1, query.end)))

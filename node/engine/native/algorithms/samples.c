@@ -153,6 +153,11 @@ double compute_aggregate(const Buckets *buckets) {
     return aggregator == AGGREGATE_STD_P || aggregator == AGGREGATE_STD_S ? sqrt(variance) : variance;
 }
 
+static inline int64_t find_bucket_start(int64_t timestamp, int64_t duration, int64_t alignment) {
+    int64_t offset = (timestamp - alignment) % duration;
+    return timestamp - (offset < 0 ? offset + duration : offset);
+}
+
 size_t fold_into_buckets(Buckets *buckets, const int64_t *timestamps, const double *values, size_t count, int64_t *starts,
                          double *aggregates) {
     size_t closed = 0;
@@ -168,14 +173,34 @@ size_t fold_into_buckets(Buckets *buckets, const int64_t *timestamps, const doub
                 aggregates[closed++] = compute_aggregate(buckets);
                 totals = NO_TOTALS;
             }
-            int64_t offset = (timestamp - buckets->alignment) % duration;
-            start = timestamp - (offset < 0 ? offset + duration : offset);
+            start = find_bucket_start(timestamp, duration, buckets->alignment);
         }
         add_to_totals(&totals, value);
     }
     buckets->start = start;
     buckets->totals = totals;
     return closed;
+}
+
+/* Return the value at `timestamp` on the line from the sample before `index` to that at `index`. */
+static inline double interpolate(const int64_t *timestamps, const double *values, size_t index, int64_t timestamp) {
+    double rise = (double)(timestamp - timestamps[index - 1]) * (values[index] - values[index - 1]);
+    return values[index - 1] + rise / (double)(timestamps[index] - timestamps[index - 1]);
+}
+
+/* Compute the time-weighted average of the bucket at `start`, whose first sample is at `index`. Return the index of the next
+ * bucket's first sample. Without one, return `count` and compute nothing. */
+static size_t weigh_bucket(const int64_t *timestamps, const double *values, size_t index, size_t count, int64_t start,
+                           int64_t duration, double *average) {
+    double area = 0;
+    area += (interpolate(timestamps, values, index, start) + values[index]) * (double)(timestamps[index] - start) / 2;
+    while (++index < count && timestamps[index] - start < duration)
+        area += (values[index - 1] + values[index]) * (double)(timestamps[index] - timestamps[index - 1]) / 2;
+    if (index == count) return count;
+    int64_t end = start + duration;
+    area += (values[index - 1] + interpolate(timestamps, values, index, end)) * (double)(end - timestamps[index - 1]) / 2;
+    *average = area / (double)duration;
+    return index;
 }
 
 /* Replies --------------------------------------------------------------------------------------------------------------- */
@@ -231,6 +256,13 @@ char *write_samples(char *to, const int64_t *timestamps, const double *values, s
 
 /* Functions for Python, whose callers pass arrays of the right types and of equal lengths ------------------------------- */
 
+PyObject *py_count_samples(PyObject *chunks) {
+    size_t count = 0;
+    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(chunks); i++)
+        count += read_chunk_header(get_chunk_bytes(PyList_GET_ITEM(chunks, i))).count;
+    return PyLong_FromSize_t(count);
+}
+
 PyObject *py_append_sample(PyObject *chunk, int64_t timestamp, double value, int64_t bits_max, int64_t count_max) {
     Appendage appendage;
     if (!prepare_appendage(PyByteArray_AS_STRING(chunk), timestamp, value, bits_max, count_max, &appendage)) Py_RETURN_FALSE;
@@ -271,8 +303,7 @@ static PyObject *new_array(int is_double, size_t count) {
 }
 
 PyObject *py_decode_chunk(PyObject *chunk) {
-    assert((PyBytes_Check(chunk) || PyByteArray_Check(chunk)) && (size_t)Py_SIZE(chunk) >= sizeof(ChunkHeader));
-    const char *bytes = PyBytes_Check(chunk) ? PyBytes_AS_STRING(chunk) : PyByteArray_AS_STRING(chunk);
+    const char *bytes = get_chunk_bytes(chunk);
     size_t count = read_chunk_header(bytes).count;
     assert(count);
     PyObject *timestamps = new_array(0, count), *values = timestamps ? new_array(1, count) : NULL, *result = NULL;
@@ -336,6 +367,27 @@ PyObject *py_integrate_samples(PyObject *samples, Py_ssize_t start, Py_ssize_t e
     for (Py_ssize_t i = start + 1; i < end; i++)
         area += (values[i - 1] + values[i]) * (double)(timestamps[i] - timestamps[i - 1]) / 2;
     return PyFloat_FromDouble(area);
+}
+
+PyObject *py_weigh_inner_buckets(PyObject *samples, Py_ssize_t first, int64_t duration, int64_t alignment,
+                                 PyObject *closed) {
+    const int64_t *timestamps = array_items(PyTuple_GET_ITEM(samples, 0));
+    const double *values = array_items(PyTuple_GET_ITEM(samples, 1));
+    size_t index = (size_t)first, count = (size_t)Py_SIZE(PyTuple_GET_ITEM(samples, 0)), closed_count = 0;
+    assert(index > 0 && index < count);
+    int64_t *starts = PyMem_Malloc(count * 16);
+    if (!starts) return PyErr_NoMemory();
+    double *averages = (double *)(void *)(starts + count);
+    for (;; closed_count++) {
+        int64_t start = starts[closed_count] = find_bucket_start(timestamps[index], duration, alignment);
+        size_t next = weigh_bucket(timestamps, values, index, count, start, duration, &averages[closed_count]);
+        if (next == count) break;
+        index = next;
+    }
+    bool ok = extend_array(PyTuple_GET_ITEM(closed, 0), starts, closed_count)
+              && extend_array(PyTuple_GET_ITEM(closed, 1), averages, closed_count);
+    PyMem_Free(starts);
+    return ok ? PyLong_FromSize_t(index) : NULL;
 }
 
 PyObject *py_format_samples(PyObject *timestamps, PyObject *values, int resp) {

@@ -52,6 +52,11 @@ typedef struct {
     uint64_t words[1 + SAMPLE_WORDS_MAX];
 } Appendage;
 
+static inline const char *get_chunk_bytes(PyObject *chunk) {
+    assert((PyBytes_Check(chunk) || PyByteArray_Check(chunk)) && (size_t)Py_SIZE(chunk) >= sizeof(ChunkHeader));
+    return PyBytes_Check(chunk) ? PyBytes_AS_STRING(chunk) : PyByteArray_AS_STRING(chunk);
+}
+
 static inline ChunkHeader read_chunk_header(const char *chunk) {
     ChunkHeader header;
     memcpy(&header, chunk, sizeof header);
@@ -101,6 +106,7 @@ size_t fold_into_buckets(Buckets *buckets, const int64_t *timestamps, const doub
 char *write_samples(char *to, const int64_t *timestamps, const double *values, size_t count, int resp);
 
 /* The native forms of the Python functions with these names. Each returns a new reference, or NULL with an exception. */
+PyObject *py_count_samples(PyObject *chunks);
 PyObject *py_append_sample(PyObject *chunk, int64_t timestamp, double value, int64_t bits_max, int64_t count_max);
 PyObject *py_encode_chunk(PyObject *timestamps, PyObject *values, Py_ssize_t start, int64_t bits_max, int64_t count_max);
 PyObject *py_decode_chunk(PyObject *chunk);
@@ -108,6 +114,7 @@ PyObject *py_fold_samples(PyObject *samples, int aggregator, int64_t duration, i
                           PyObject *totals, PyObject *closed);
 PyObject *py_select_samples(PyObject *samples, double low, double high);
 PyObject *py_integrate_samples(PyObject *samples, Py_ssize_t start, Py_ssize_t end, double area);
+PyObject *py_weigh_inner_buckets(PyObject *samples, Py_ssize_t index, int64_t duration, int64_t alignment, PyObject *closed);
 PyObject *py_format_samples(PyObject *timestamps, PyObject *values, int resp);
 
 #endif

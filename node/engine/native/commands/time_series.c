@@ -13,10 +13,6 @@ typedef struct {
     ChunkHeader last; /* that of the last chunk */
 } Series;
 
-static const char *get_chunk_bytes(PyObject *chunk) {
-    return PyBytes_CheckExact(chunk) ? PyBytes_AS_STRING(chunk) : PyByteArray_AS_STRING(chunk);
-}
-
 static ChunkHeader get_header(const Series *s, Py_ssize_t index) {
     return read_chunk_header(get_chunk_bytes(PyList_GET_ITEM(s->chunks, index)));
 }
@@ -250,6 +246,13 @@ static int64_t reply_chunk(Call *call, PyObject *chunk, Range *range, int64_t wa
     return reply_samples(call, timestamps, values, count) ? (int64_t)count : -1;
 }
 
+/* Return whether the chunks from `low` to before `high` have more samples than a fast path may read. */
+static bool has_too_many_samples(const Series *s, Py_ssize_t low, Py_ssize_t high) {
+    int64_t count = 0;
+    while (low < high && count <= RANGE_READ_MAX) count += get_header(s, low++).count;
+    return count > RANGE_READ_MAX;
+}
+
 /* Fast path for TS.RANGE and TS.REVRANGE with the options of parse_range. Declines if the range is long. */
 static int reply_range(Call *call, Request *r, int is_reverse) {
     Series s;
@@ -259,6 +262,7 @@ static int reply_range(Call *call, Request *r, int is_reverse) {
     int64_t retention_ms = get_number(&s, TIME_SERIES_RETENTION_MS), read = 0, replied = 0;
     if (retention_ms && s.last.last - retention_ms > range.start) range.start = s.last.last - retention_ms;
     Py_ssize_t low = count_chunks_before(&s, range.start, 0), high = count_chunks_before(&s, range.end, 1);
+    if (range.count == INT64_MAX && has_too_many_samples(&s, low, high)) return DECLINED; /* before decoding them in vain */
     for (Py_ssize_t i = low; i < high && replied < range.count; i++) {
         Py_ssize_t index = is_reverse ? high - 1 - (i - low) : i;
         if ((read += get_header(&s, index).count) > RANGE_READ_MAX || replied > RANGE_REPLY_MAX) return DECLINED;

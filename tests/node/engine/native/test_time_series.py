@@ -42,6 +42,7 @@ def test_chunks_are_the_same_and_so_is_the_verdict_on_a_damaged_one() -> None:
         chunk = core.encode_chunk(*samples, 0, *limits)
         assert chunk == sample_chunks._encode_chunk(*samples, 0, *limits)
         size = sample_chunks.summarize_chunk(chunk)[3]
+        assert core.count_samples([chunk, bytearray(chunk)]) == sample_chunks._count_samples([chunk] * 2) == 2 * size
         expected = [numbers[:size].tobytes() for numbers in samples]
         assert decode(core.decode_chunk, chunk) == decode(sample_chunks._decode_chunk, chunk) == expected
         if size > 1:
@@ -63,6 +64,11 @@ def test_aggregates_and_their_text_are_the_same() -> None:
         assert repr(core.select_samples(samples, 0, 1)) == repr(sample_buckets._select_samples(samples, 0, 1))
         area = samples, 0, len(samples[0]), 0.5
         assert repr(core.integrate_samples(*area)) == repr(sample_buckets._integrate_samples(*area))
+        weighed = []
+        for weigh in (core.weigh_inner_buckets, sample_buckets._weigh_inner_buckets) * (len(samples[0]) > 1):
+            closed, step = create_samples(), min(duration, samples[0][1] - samples[0][0])
+            weighed.append(repr((weigh(samples, 1, step, alignment, closed), closed)))
+        assert weighed[:1] == weighed[1:]
         for resp in 2, 3:
             assert core.format_samples(*samples, resp) == ranges._format_samples(*samples, resp)
 
