@@ -2,7 +2,7 @@
 
 Commands are used because the target may be a Valkey node, which cannot read our RDB, and because a large value can be
 sent and applied incrementally. RESTORE is used for values that commands cannot recreate (filters, sketches), for small
-JSON documents, and for small streams, which it preserves in every detail.
+JSON documents and time series, and for small streams, which it preserves in every detail.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from itertools import islice
 
 from hashslot.node.engine.keyspace import Value
 from hashslot.node.engine.resp import encode_request
-from hashslot.node.migration import json_commands
+from hashslot.node.migration import json_commands, series_commands
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump
 from hashslot.node.types.array import INDEX_MAX, Array
@@ -24,6 +24,7 @@ from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import ConsumerGroup
 from hashslot.node.types.stream_id import format_id
 from hashslot.node.types.string_snapshot import LONG_STRING_BYTES, StringSnapshot
+from hashslot.node.types.time_series import TimeSeries
 from hashslot.node.types.zset import ZSet
 
 LARGE_VALUE_ELEMENTS = 1024
@@ -46,6 +47,8 @@ def count_elements(value: Value) -> int:
         return len(value) + sum(len(group.pending) for group in value.groups.values())
     if kind is List or kind is Set or kind is ZSet or kind is Array:
         return len(value)
+    if kind is TimeSeries:
+        return series_commands.count_series_elements(value.count, len(value.chunks))
     if kind is Hash:  # A packed hash is small, and counting its fields would need a scan.
         return 1 if isinstance(value.store, bytes) else len(value.store)
     return count_values_up_to(value.root, LARGE_VALUE_ELEMENTS) if kind is Json and value.text is None else 1
@@ -81,6 +84,8 @@ def encode_as_commands(key: bytes, value: Value, expire_ms: int | None, options:
         yield from _encode_stream(key, value)
     elif kind is Json and count_elements(value) > LARGE_VALUE_ELEMENTS:
         yield from json_commands.encode_document(key, value.root)
+    elif kind is TimeSeries and count_elements(value) > LARGE_VALUE_ELEMENTS:
+        yield from series_commands.encode_series(key, value, _CHUNK_ELEMENTS // 2, options)
     else:
         payload = dump(value, options)
         yield encode_request([b"RESTORE", key, b"%d" % (expire_ms or 0), payload, b"REPLACE", b"ABSTTL"])

@@ -46,8 +46,8 @@ class FeatureLevel(IntEnum):
     """Commands that Valkey 9 has and Redis 7.0 lacks."""
     MODULES = 4
     """Module types (JSON, filters, sketches), and arrays, which only Redis 8.8 has."""
-    LEGACY_VALUES = 5
-    """Data specific to hashslot: filters and sketches with legacy hash functions, and the catalog of search indexes."""
+    HASHSLOT_ONLY = 5
+    """Filters and sketches with legacy hash functions, and hashslot's internal commands."""
 
 
 _NEWER_COMMANDS = frozenset({b"hsetex", b"hgetex", b"hgetdel", b"delifeq", b"msetex"})
@@ -64,6 +64,8 @@ _LEVEL_IN_TRANSACTION = {
 _ARRAY_COMMANDS = frozenset({b"arset", b"armset", b"ardel", b"ardelrange", b"arinsert", b"arring", b"arseek"})
 
 _VECTOR_COMMANDS = frozenset({b"vadd", b"vrem", b"vsetattr"})
+
+_INTERNAL_COMMANDS = frozenset({b"ft._setcatalog", b"ts._insertchunks"})
 
 _LEVEL_BY_COMMAND = {
     **dict.fromkeys(_ARRAY_COMMANDS | _VECTOR_COMMANDS, FeatureLevel.MODULES),
@@ -88,7 +90,7 @@ def required_level(args: Args) -> FeatureLevel:
     if level is None:
         if len(args) < 4 or not args[3].startswith(_MODULE_PAYLOAD_PREFIXES):
             return FeatureLevel.BASIC
-        return FeatureLevel.LEGACY_VALUES if args[3].startswith(LEGACY_PAYLOAD_PREFIXES) else FeatureLevel.MODULES
+        return FeatureLevel.HASHSLOT_ONLY if args[3].startswith(LEGACY_PAYLOAD_PREFIXES) else FeatureLevel.MODULES
     return level
 
 
@@ -99,8 +101,8 @@ def _required_level_by_name(name: bytes) -> FeatureLevel | None:
     Returns None for RESTORE, where it depends on the payload.
     """
     name = name.lower()
-    if name == b"ft._setcatalog":
-        return FeatureLevel.LEGACY_VALUES
+    if name in _INTERNAL_COMMANDS:
+        return FeatureLevel.HASHSLOT_ONLY
     if b"." in name:  # Only module commands have a dot in their name.
         return FeatureLevel.MODULES
     return None if name in _RESTORE_COMMANDS else _LEVEL_BY_COMMAND.get(name, FeatureLevel.BASIC)
@@ -154,7 +156,7 @@ def supported_level(capabilities: ReplicaCapabilities, foreign_have_modules: boo
     A client that announced no port, or wants only the RDB, is taken to be a tool that accepts any data.
     """
     if capabilities.is_hashslot or capabilities.rdb_only or not capabilities.port:
-        return FeatureLevel.LEGACY_VALUES
+        return FeatureLevel.HASHSLOT_ONLY
     if foreign_have_modules:
         return FeatureLevel.MODULES
     return FeatureLevel.NEWER_COMMANDS if supports_field_expiry(capabilities.rdb_version) else FeatureLevel.BASIC
@@ -191,7 +193,7 @@ class UnsupportedKeyTracker:
             self._last_key = None
             return ""
         is_legacy = is_legacy_value(value)
-        if level >= (FeatureLevel.LEGACY_VALUES if is_legacy else FeatureLevel.MODULES):
+        if level >= (FeatureLevel.HASHSLOT_ONLY if is_legacy else FeatureLevel.MODULES):
             return ""
         hint = ", which only hashslot can read until it is recreated" if is_legacy else ""
         return f"{VALUE_TYPES[type(value)].name} at '{key.decode('utf-8', 'backslashreplace')}'{hint}"

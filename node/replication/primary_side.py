@@ -93,7 +93,7 @@ class PrimarySide:
         replica = ConnectedReplica(client, self.get_capabilities(client), psync_request, self._node.io.monotonic_ms())
         replica.link = client.disable_write_buffering()
         self.replicas[client.id] = replica
-        if self.accepts_module_commands and not self.all_support(FeatureLevel.LEGACY_VALUES):
+        if self.accepts_module_commands and not self.all_support(FeatureLevel.HASHSLOT_ONLY):
             self.accepts_module_commands = False
             self._last_offset_by_level[FeatureLevel.MODULES] = self._replication.offset  # Any command may have been one.
         self.refresh()
@@ -178,7 +178,7 @@ class PrimarySide:
                     replica, f"it does not support {args[0].decode('utf-8', 'backslashreplace')}, so it would lose data"
                 )
         if level >= FeatureLevel.MODULES:
-            self.accepts_module_commands = self.all_support(FeatureLevel.LEGACY_VALUES)
+            self.accepts_module_commands = self.all_support(FeatureLevel.HASHSLOT_ONLY)
 
     def reset_required_levels(self) -> None:
         """Forget the offsets of commands that some replicas cannot apply, which block those replicas' partial resyncs.
@@ -316,9 +316,9 @@ class PrimarySide:
         """
         node, replication = self._node, self._replication
         level = (
-            max(map(self.replica_level, replicas), default=FeatureLevel.LEGACY_VALUES)
+            max(map(self.replica_level, replicas), default=FeatureLevel.HASHSLOT_ONLY)
             if keys
-            else FeatureLevel.LEGACY_VALUES
+            else FeatureLevel.HASHSLOT_ONLY
         )
         if reason := self._unsupported_key.describe_blocking_key(node.databases, level):
             for replica in replicas:
@@ -364,7 +364,7 @@ class PrimarySide:
             hash_max_listpack_entries=config.hash_max_listpack_entries,
             hash_max_listpack_value=config.hash_max_listpack_value,
         )
-        modules, legacy_values = level >= FeatureLevel.MODULES, level >= FeatureLevel.LEGACY_VALUES
+        modules, legacy_values = level >= FeatureLevel.MODULES, level >= FeatureLevel.HASHSLOT_ONLY
         return SaveOptions(
             limits=limits, compress=config.rdbcompression, version=version, modules=modules, legacy_values=legacy_values
         )

@@ -25,6 +25,7 @@ from hashslot.node.types.sample_chunks import (
     Chunk,
     Samples,
     append_sample,
+    count_samples,
     create_chunk,
     create_samples,
     decode_chunk,
@@ -257,10 +258,8 @@ class TimeSeries:
         """Return the number of samples within the retention period."""
         since = self.retained_since
         whole = bisect_left(self.chunks, since, key=_get_last_timestamp)
-        expired = sum([summarize_chunk(chunk)[3] for chunk in self.chunks[:whole]])
-        return (
-            self.count - expired - sum([len(run[0]) for run in read_samples(self.chunks[whole : whole + 1], 0, since - 1)])
-        )
+        partly_expired = read_samples(self.chunks[whole : whole + 1], 0, since - 1)
+        return self.count - count_samples(self.chunks[:whole]) - sum([len(run[0]) for run in partly_expired])
 
     def snapshot_chunks(self, start: int = 0, end: int = TIMESTAMP_MAX) -> list[Chunk]:
         """Return the chunks from `start` to `end` and one more on each side, in a form that later changes do not affect."""
@@ -340,14 +339,28 @@ class TimeSeries:
         """Give an empty series its `chunks`."""
         self._replace_chunks(0, 0, chunks)
 
+    def insert_chunks(self, chunks: list[Chunk]) -> bool:
+        """Insert `chunks` before the last chunk. Return False, and change nothing, unless they fit into a gap."""
+        low, high = _find_overlap(self.chunks, _get_first_timestamp(chunks[0]), _get_last_timestamp(chunks[-1]))
+        if not low == high < len(self.chunks):
+            return False
+        self._replace_chunks(low, high, chunks)
+        return True
+
     def _replace_chunks(self, low: int, high: int, new: list[Chunk]) -> None:
         """Replace a slice of the chunks with the `new` ones, which are bytes."""
         chunks = self.chunks
-        self.count += sum([summarize_chunk(chunk)[3] for chunk in new])
-        self.count -= sum([summarize_chunk(chunk)[3] for chunk in chunks[low:high]])
+        self.count += count_samples(new) - count_samples(chunks[low:high])
         chunks[low:high] = new
         if chunks and isinstance(chunks[-1], bytes):
             chunks[-1] = bytearray(chunks[-1])
+
+    def copy_with_chunks(self, chunks: list[Chunk]) -> TimeSeries:
+        """Return an independent copy that has `chunks`, which are bytes, instead of this series' own."""
+        clone = self.copy()
+        clone.chunks, clone.count = [], 0
+        clone.extend(chunks)
+        return clone
 
     def copy(self) -> TimeSeries:
         """Return an independent copy."""

@@ -24,7 +24,9 @@ _LINEAR_COMMANDS = frozenset(
 """Commands that, in Redis too, traverse a whole value or the whole keyspace, or shift everything after an element."""
 
 _EXCLUDED_COMMANDS = frozenset(
-    "DEL UNLINK RESTORE RESTORE-ASKING MIGRATE WAIT WAITAOF OBJECT|FREQ EVAL_RO EVAL EVALSHA EVALSHA_RO".split()  # noqa: SIM905
+    """
+    DEL UNLINK RESTORE RESTORE-ASKING TS._INSERTCHUNKS MIGRATE WAIT WAITAOF OBJECT|FREQ EVAL_RO EVAL EVALSHA EVALSHA_RO
+    """.split()  # noqa: SIM905
 )
 """Commands that involve another server or settings, or that are in `_LAST`."""
 

@@ -30,6 +30,8 @@ from hashslot.node.engine.registry import (
 )
 from hashslot.node.engine.resp import OK, NamedPairs, Reply
 from hashslot.node.engine.value_size import estimate_value_size
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.payload import restore
 from hashslot.node.queries.runner import run_query
 from hashslot.node.types.sample_buckets import Sample
 from hashslot.node.types.sample_chunks import HEADER, TIMESTAMP_MAX, summarize_chunk
@@ -325,6 +327,29 @@ def ts_deleterule(ctx: Context, args: Args) -> Reply:
     destination.source = None
     ctx.modified("ts.deleterule:src", args[1])
     ctx.modified("ts.deleterule:dest", args[2])
+    return OK
+
+
+@group.command(
+    "TS._INSERTCHUNKS key payload",
+    arity=3,
+    flags=_WRITE | Flag.ADMIN | Flag.NOSCRIPT,
+    keys=KEY_UPDATE,
+    since="0.2.0",
+    is_always_accepted=True,
+    summary="Internal: adds earlier samples to a time series whose slot is being imported.",
+    complexity="O(N) for N samples in the payload.",
+)
+def ts_insertchunks(ctx: Context, args: Args) -> Reply:
+    """Handle TS._INSERTCHUNKS: insert the chunks of a series' DUMP payload into a gap, without applying any rule."""
+    series = _require_series(ctx.write(args[1]))
+    try:
+        carrier = restore(args[2])
+    except PayloadError as error:
+        raise build_error(str(error)) from None
+    if not (isinstance(carrier, TimeSeries) and carrier.chunks and series.insert_chunks(carrier.snapshot_chunks())):
+        raise build_error("the payload has no samples that fit between two chunks")
+    ctx.modified("ts.add", args[1])
     return OK
 
 

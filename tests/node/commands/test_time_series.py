@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from itertools import count
+from itertools import accumulate, count
+from random import Random
 from typing import Any
 
 import pytest
@@ -183,6 +184,21 @@ def test_rule_equals_a_range_query_after_changes_and_reloading(aggregator: Aggre
         assert read(redis, "TS.RANGE d - + LATEST") == read(redis, f"TS.RANGE s - + ALIGN 3 {aggregation}"), line
 
 
+@pytest.mark.parametrize("chunk_bytes", [48, 4096])
+def test_time_weighted_range_equals_the_rule_that_saw_each_sample(chunk_bytes: int) -> None:
+    redis, random = Harness(), Random(1)
+    run(redis, f"TS.CREATE s CHUNK_SIZE {chunk_bytes}|TS.CREATE d|TS.CREATERULE s d AGGREGATION twa 40 7")
+    for timestamp in accumulate(random.choice((1, 3, 40, 95)) for _ in range(3000)):
+        redis.run("TS.ADD", "s", timestamp, random.random())
+    assert run(redis, "TS.RANGE s - + ALIGN 7 AGGREGATION twa 40") == run(redis, "TS.RANGE d - + LATEST")
+
+
+@pytest.mark.parametrize(("database", "expected"), [(0, "0:1 10:2"), (2, "0:1")])
+def test_latest_has_an_effect_only_in_database_0(redis: Harness, database: int, expected: str) -> None:
+    run(redis, f"SELECT {database}|TS.CREATE s|TS.CREATE d|TS.CREATERULE s d AGGREGATION sum 10|TS.MADD s 1 1 s 11 2")
+    assert read(redis, "TS.RANGE d - + LATEST") == expected
+
+
 def test_closing_a_bucket_notifies_observers_of_the_destination(redis: Harness) -> None:
     run(redis, "TS.CREATE d|TS.CREATERULE a d AGGREGATION sum 10|TS.ADD a 105 1")
     observer = RecordingObserver()
@@ -304,3 +320,12 @@ def test_payload_of_redis_is_restored(redis: Harness, encoding: str) -> None:
     redis.run("RESTORE", "k", 0, _PAYLOADS[encoding])
     assert read(redis, "TS.ADD k 3002 1|TS.RANGE k - +") == "10:1.5 20:2.25 35:1e+20 3000:-0.1 3001:7 3002:1"
     assert get_info(redis, "k")["chunkType"] == encoding
+
+
+@pytest.mark.parametrize("filling", ["TS.CREATE k", "SET k 1", "TS.ADD k 50 1", "TS.ADD k 101 1"])
+def test_chunks_are_refused_unless_they_fit_before_the_last(redis: Harness, filling: str) -> None:
+    run(redis, filling)
+    before = redis.run("DUMP", "a")
+    assert "no samples that fit" in redis.error("TS._INSERTCHUNKS", "a", redis.run("DUMP", "k"))
+    assert "checksum" in redis.error("TS._INSERTCHUNKS", "a", "damaged")
+    assert redis.run("DUMP", "a") == before

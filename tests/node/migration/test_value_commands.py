@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from hashslot.node.migration import json_commands, value_commands
 from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from hashslot.node.types.json import PACKED_BYTES_MAX
 from tests.support.harness import Harness
 
@@ -69,6 +70,22 @@ def test_large_value_is_sent_in_small_chunks(kind: str) -> None:
     target, sent = rebuild_on_other_node(get_value(node))
     assert target.run(*READ[kind]) == node.run(*READ[kind])
     assert len(sent) > 10 and max(map(len, sent)) < CHUNK_BYTES
+
+
+@pytest.mark.parametrize("options", ["", "CHUNK_SIZE 48", "ENCODING UNCOMPRESSED", "RETENTION 100000"])
+def test_long_series_is_sent_in_small_chunks_with_its_rules(options: str) -> None:
+    node = Harness()
+    node.run("TS.CREATE", "k", *options.split(), "LABELS", "unit", "C")
+    for aggregator in "avg", "twa":
+        node.run("TS.CREATE", aggregator)
+        node.run("TS.CREATERULE", "k", aggregator, "AGGREGATION", aggregator, 10**9)
+    for start in range(0, 40_000, 1000):
+        node.run("TS.MADD", *[part for number in range(start, start + 1000) for part in ("k", number * 3, number / 7)])
+    target, sent = rebuild_on_other_node(get_value(node))
+    assert target.run("DUMP", "k") == node.run("DUMP", "k")
+    assert target.run("TS.QUERYINDEX", "unit=C") == [b"k"]
+    assert len(sent) > 5 and max(map(len, sent)) < CHUNK_BYTES
+    assert required_level([b"TS._INSERTCHUNKS", b"k", b""]) is FeatureLevel.HASHSLOT_ONLY
 
 
 texts = st.text(st.sampled_from("ab\"\\'.[]$null é\n\0"), max_size=6)

@@ -7,6 +7,8 @@ from pathlib import Path
 from random import Random
 
 from hashslot.cluster.slots import key_slot
+from hashslot.node.migration import series_commands
+from hashslot.node.migration.value_commands import LARGE_VALUE_ELEMENTS
 from tests.support.certificates import CertificateSet
 from tests.system.generated import clients, searches, subscribers
 from tests.system.generated.actors import Finding
@@ -118,6 +120,7 @@ class _Run:
 
 def play(plan: Plan, directory: Path, certificates: CertificateSet) -> Result:
     """Play `plan` with its files in `directory`. This patches the process, which cannot play another."""
+    series_commands._ELEMENTS_PER_CHUNK = LARGE_VALUE_ELEMENTS  # Simulated nodes then migrate short series as long ones.
     platform = ProcessPlatform(directory) if plan.features.processes else SimulatedPlatform(plan.seed)
     world = World(plan.features, platform, directory, certificates)
     actors = platform.actors
