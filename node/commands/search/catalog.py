@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING
 from hashslot.node.access.selectors import READ, WRITE
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.context import Context
+from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.queries.gathering import gather
@@ -74,7 +76,7 @@ def change_catalog(ctx: Context, args: Args) -> Reply:
     if ctx.database.index:
         raise CommandError("Cannot create index on db != 0")
     if not ctx.client.is_primary and (node.clustered or deletes_documents(args)):
-        return run_query(ctx, _change_in_steps(node, ctx.client, args))
+        return _start_change(ctx, args)
     _check_change_access(node, ctx.client, args)
     if deletes_documents(args) and node.search.indexer is not None:  # A primary's stream cannot wait.
         delete_keys(node, node.search.indexer.list_keys_now(args[1]))
@@ -98,6 +100,26 @@ def _change_locally(node: Node, args: Args) -> None:
     """Apply the command `args` to this node's catalog alone, without propagating it."""
     data, skips_scan = edit_catalog(node.search.catalog.data, args)
     node.search.install(node.search.catalog.build_next(data), skips_scan=skips_scan)
+
+
+def _start_change(ctx: Context, args: Args) -> Reply:
+    """Start `_change_in_steps`, and return its reply or a `Deferred` for it.
+
+    If a failover demotes this node meanwhile, success means that its shard's new primary has the change too. The reply then
+    waits for no commit here, which in a synchronous shard would replace it with UNCOMMITTED.
+    """
+    node, client = ctx.node, ctx.client
+    reply: Reply = None
+
+    def change() -> Steps[Reply]:
+        """Make the change, and relabel its deferred reply if this node has become a replica."""
+        result = yield from _change_in_steps(node, client, args)
+        if isinstance(reply, Deferred) and node.cluster is not None and node.cluster.myself.is_replica:
+            reply.reveals = Reveals.NOTHING
+        return result
+
+    reply = run_query(ctx, change())
+    return reply
 
 
 def _change_in_steps(node: Node, client: Client, args: Args) -> Steps[Reply]:
