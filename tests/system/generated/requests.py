@@ -36,7 +36,8 @@ _MORE_TEMPLATES = {
         VSETATTR {v} {member} [2]|VCARD {v}|VEMB {v} {member}""",
     "u": "FT.SUGADD {u} {member} {small}|FT.SUGADD {u} {member} 1 INCR|FT.SUGDEL {u} {member}|FT.SUGGET {u} {member} FUZZY",
     "w": """TS.CREATE {w} CHUNK_SIZE 48 DUPLICATE_POLICY SUM|TS.ALTER {w} RETENTION {offset} LABELS a {letter}
-        TS.ADD {w} {offset} {score}|TS.ADD {w} {offset} {small} ON_DUPLICATE LAST|TS.MADD {w} {offset} 1 {w} {offset} {small}
+        TS.ADD {w} {offset} {score} CHUNK_SIZE 48 ENCODING UNCOMPRESSED|TS.ADD {w} {offset} {small} ON_DUPLICATE LAST
+        TS.MADD {w} {offset} 1 {w} {offset} {small}
         TS.INCRBY {w} {small} TIMESTAMP {offset}|TS.DECRBY {w} 0.5 TIMESTAMP {offset}|TS.DEL {w} {small} {offset}
         TS.CREATERULE {w} {w} AGGREGATION avg 5|TS.CREATERULE {w} {w} AGGREGATION twa 7 2|TS.DELETERULE {w} {w}
         TS.GET {w} LATEST|TS.RANGE {w} - + LATEST|TS.REVRANGE {w} - + AGGREGATION max 4""",

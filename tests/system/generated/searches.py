@@ -156,7 +156,8 @@ def query_time_series(client: Client) -> None:
     random, searcher = client.random, _Searcher(client)
     for turn, _ in enumerate(client.world.take_turns(0.08)):
         key, labels = client.choose_key(b"series%d" % random.randrange(3)), ("kind", "generated", "color")
-        addition = ("TS.ADD", key, turn, random.randrange(100), "LABELS", *labels, random.choice(_WORDS[:3]))
-        client.execute(build_single(*(("DEL", key) if random.random() < 0.1 else addition)))
+        options = ("CHUNK_SIZE", 48, "ENCODING", "UNCOMPRESSED", "LABELS", *labels, random.choice(_WORDS[:3]))
+        additions = [("TS.ADD", key, turn * 4 + index, random.randrange(100), *options) for index in range(4)]  # two chunks
+        client.execute(*(build_single(*request) for request in ([("DEL", key)] if random.random() < 0.1 else additions)))
         searcher.compare(*random.choice(_SERIES_QUERIES).split())
     searcher.close()
