@@ -48,7 +48,7 @@ CHANNEL_ARGS = {
     "psubscribe": slice(1, None),
 }
 """The positions of the channel arguments in pub/sub commands."""
-_ALL_DATABASE_COMMANDS = frozenset(("flushall", "cluster|flushslot", "cluster|migrateslots", "cluster|cancelslotmigrations"))
+_ALL_DATABASE_COMMANDS = frozenset(("flushall", "cluster|migrateslots", "cluster|cancelslotmigrations"))
 _DATA_CATEGORIES = frozenset(("@keyspace", "@read", "@write"))
 _SHARD_CHANNEL_COMMANDS = frozenset(("spublish", "ssubscribe", "sunsubscribe"))
 """These commands have channels in their key positions, and channels belong to no database."""
