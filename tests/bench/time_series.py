@@ -52,11 +52,18 @@ LONG_REQUESTS = {
     "TS.INFO": "TS.INFO long",
     "BGSAVE": "BGSAVE",
     "COPY": "COPY long copy",
-    "DUMP": "DUMP copy",
     "TS.DEL of nearly all, with a rule": "TS.DEL long 10000 +",
     "DEL": "DEL copy",
+    "DUMP": "DUMP original",
 }
 """These run in this order on the long series, which has an hourly compaction rule."""
+_PREPARATION = (
+    "DEL long hours",
+    "COPY original long",
+    "TS.ALTER long LABELS size long",
+    "TS.CREATE hours",
+    f"TS.CREATERULE long hours AGGREGATION avg {_HOUR}",
+)
 WORKLOADS = ("writes", "ranges", "pauses")
 
 
@@ -150,15 +157,17 @@ def _measure_pause_ms(server: BenchServer, request: bytes) -> float:
 
 
 def _measure_pauses(plan: BenchPlan, servers: list[BenchServer], results: Comparison) -> None:
+    size = plan.scale(LONG_HISTORY)
+    plan.show_status("loading the long series")
+    for server in servers:
+        server.execute("TS.CREATE", "original")
+    _load(servers, "original", "random doubles", size)
     for _ in range(plan.rounds):
-        plan.show_status("loading the long series")
         for server in servers:
             with server.connect() as client:
-                client.execute("FLUSHALL")
-                client.execute("TS.CREATE", "long", "LABELS", "size", "long")
-                client.execute("TS.CREATE", "hours")
-                client.execute("TS.CREATERULE", "long", "hours", "AGGREGATION", "avg", _HOUR)
-        _load(servers, "long", "random doubles", plan.scale(LONG_HISTORY))
+                client.execute_all([encode(*line.split()) for line in _PREPARATION])
+                client.execute("TS.ADD", "long", size * 1000, 1)  # This opens the rule's bucket.
+        time.sleep(2)  # The previous round's memory is released in the background.
         for row, line in LONG_REQUESTS.items():
             plan.show_status(row)
             for server in servers:
