@@ -2,12 +2,15 @@
 
 For each size, it creates a node with that many keys and one value of each type with that many elements, and sends it
 the requests from `typical_requests.py`. It prints the cost and the reply of each as JSON.
+
+valgrind slows even the set-up down ten times, so `write_setup` prepares it in DIRECTORY before this process starts.
 """
 
 from __future__ import annotations
 
 import gc
 import json
+import marshal
 import sys
 from collections.abc import Iterator
 from itertools import islice
@@ -19,6 +22,7 @@ from tests.support.instruction_counts import InstructionCounter
 from tests.support.typical_requests import build_requests
 
 _AT_A_TIME = 500
+_WARM_UP_SIZE = 100
 
 
 def setup_requests(size: int) -> Iterator[list[bytes]]:
@@ -40,7 +44,8 @@ def setup_requests(size: int) -> Iterator[list[bytes]]:
     for at in range(0, size, _AT_A_TIME):
         some = numbers[at : at + _AT_A_TIME]
         names = [b"m" + number for number in some]
-        yield from ([b"SET", b"key:" + number, b"value", b"EX", b"9999"] for number in some)
+        pairs = [argument for number in some for argument in (b"key:" + number, b"value")]
+        yield [b"MSETEX", b"%d" % len(some), *pairs, b"EX", b"9999"]
         yield [b"RPUSH", b"list", *names]
         yield [b"ARINSERT", b"array", *names]
         yield [b"TS.MADD", *(word for number in some for word in (b"ts", number, number))]
@@ -63,17 +68,41 @@ def setup_requests(size: int) -> Iterator[list[bytes]]:
     yield [b"XREADGROUP", b"GROUP", b"g", b"c", b"COUNT", b"%d" % (size // 2), b"STREAMS", b"stream", b">"]
 
 
-class PopulatedNode:
-    """A node without sockets that holds data of a given size."""
+def _restore_series_in_bulk(requests: Iterator[list[bytes]]) -> Iterator[list[bytes]]:
+    """Yield `requests`, with one RESTORE in place of those that fill the time series, which takes a tenth of the time."""
+    builder = PopulatedNode([])
+    for request in requests:
+        if request[0].startswith(b"TS."):
+            builder.execute(resp.encode_request(request))
+        else:
+            yield request
+    payload = builder.execute(resp.encode_request([b"DUMP", b"ts"])).partition(b"\r\n")[2].removesuffix(b"\r\n")
+    yield [b"RESTORE", b"ts", b"0", payload]
 
-    def __init__(self, size: int) -> None:
+
+def write_setup(directory: Path, sizes: list[int]) -> None:
+    """Write the encoded requests that create the data of each of `sizes` to `directory`, for `main`."""
+    for size in _WARM_UP_SIZE, *sizes:
+        requests = map(resp.encode_request, _restore_series_in_bulk(setup_requests(size)))
+        chunks = list(iter(lambda requests=requests: b"".join(islice(requests, 100)), b""))
+        (directory / f"setup-{size}").write_bytes(marshal.dumps(chunks))
+
+
+class PopulatedNode:
+    """A node without sockets that has executed `setup`, a list of chunks of requests."""
+
+    def __init__(self, setup: list[bytes]) -> None:
         self._stage = SocketlessServer(None, 1_000)
         self._client = ClientTransport(self._stage)
-        setup = setup_requests(size)
-        while chunk := b"".join(map(resp.encode_request, islice(setup, 100))):
-            self.send(chunk)
-            reply = self.take_reply()
-            assert b"-ERR" not in reply, reply[:200]
+        for chunk in setup:
+            self.execute(chunk)
+
+    def execute(self, chunk: bytes) -> bytes:
+        """Send a chunk of requests that must succeed, and return the replies."""
+        self.send(chunk)
+        reply = self.take_reply()
+        assert b"-ERR" not in reply, reply[:200]
+        return reply
 
     def send(self, chunk: bytes) -> None:
         """Send a chunk. This is the measured operation."""
@@ -86,14 +115,16 @@ class PopulatedNode:
 
 
 def main(directory: Path, sizes: list[int]) -> None:
+    def populate(size: int) -> PopulatedNode:
+        return PopulatedNode(marshal.loads((directory / f"setup-{size}").read_bytes()))
+
+    gc.disable()
     by_name = build_requests()
-    first = PopulatedNode(100)
+    first = populate(_WARM_UP_SIZE)
     for request in by_name.values():  # One-time initialization must not be counted.
         first.send(resp.encode_request(request))
         first.take_reply()
-    nodes = [PopulatedNode(size) for size in sizes]
-    gc.collect()
-    gc.disable()
+    nodes = [populate(size) for size in sizes]
     counter = InstructionCounter(directory)
     found = {}
     for name, request in by_name.items():

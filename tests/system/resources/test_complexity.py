@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.command_work import write_setup
 from tests.support.instruction_counts import valgrind_command
 from tests.support.tools import ROOT
 
@@ -28,17 +29,25 @@ KNOWN = {"native": set[str](), "python": {"HRANDFIELD", "SPOP"}}
 """On the Python engine, these rebuild the member list of a large hash or set after it has changed."""
 
 
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The directory of the measured process, with the requests that create its data."""
+    path = tmp_path_factory.mktemp("complexity")
+    write_setup(path, SIZES)
+    return path
+
+
 @pytest.mark.real
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("engine", ["native", "python"])
-def test_command_cost_does_not_grow_with_the_data(engine: str, tmp_path: Path) -> None:
+def test_command_cost_does_not_grow_with_the_data(engine: str, directory: Path) -> None:
     if shutil.which("valgrind") is None:
         text = "valgrind is missing: apt-get install valgrind"
         pytest.fail(text) if os.environ.get("CI") else pytest.skip(text)
-    program = [sys.executable, "-m", "tests.support.command_work", str(tmp_path), *map(str, SIZES)]
+    program = [sys.executable, "-m", "tests.support.command_work", str(directory), *map(str, SIZES)]
     environment = {**os.environ, "HASHSLOT_NATIVE": str(int(engine == "native")), "PYTHONHASHSEED": "1"}
     output = subprocess.run(
-        valgrind_command(program, tmp_path), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
+        valgrind_command(program, directory), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
     ).stdout
     found: dict[str, tuple[list[int], list[str]]] = json.loads(output)
     assert len(found) > 200
