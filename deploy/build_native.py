@@ -45,6 +45,8 @@ NOT_BUILT = "not_built.txt"
 """Written instead of the module if it cannot be built. It holds the reason, which node/engine/choice.py reports."""
 CYTHON = "cython>=3.1,<3.3"
 """In code from Cython 3.3.2, a list comprehension that runs out of memory frees its last element twice."""
+RUN_CYTHON = "import gc, runpy; gc.disable(); runpy.run_module('cython', run_name='__main__', alter_sys=True)"
+"""Like `python -m cython`, but without the garbage collector, which would take a third of the time."""
 PYTHON_DIRECTIVES = ("-X", "annotation_typing=False,auto_pickle=False,binding=False")
 """How Cython compiles a Python module. To Cython, the annotation `bytes` would exclude subclasses."""
 
@@ -54,7 +56,8 @@ FLAGS = (
 )
 WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
 SANITIZE = (
-    *("-O1", "-g", "-UNDEBUG", "-fno-omit-frame-pointer", "-fsanitize=address,undefined", "-fno-sanitize-recover"),
+    *("-Og", "-g1"),  # Compiles three times as fast as -O1 -g. Reports still name each file and line.
+    *("-UNDEBUG", "-fno-omit-frame-pointer", "-fsanitize=address,undefined", "-fno-sanitize-recover"),
     "--param=asan-stack=0",  # greenlet copies the stack of a script, which would be reported as reading its red zones.
 )
 SKIP_REASONS = {
@@ -236,7 +239,7 @@ def cythonize(source: Path, objects: Path) -> Path:
         shutil.copy(source.with_suffix(".pxd"), package)
     if needs_rebuild(result, inputs):
         options += ["--module-name", _name_module(source), "-o", str(result)]
-        _run([sys.executable, "-m", "cython", "-3", *options, str(source.relative_to(ROOT))])
+        _run([sys.executable, "-c", RUN_CYTHON, "-3", *options, str(source.relative_to(ROOT))])
     return result
 
 
