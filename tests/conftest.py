@@ -1,9 +1,11 @@
 """Shared by all test directories: common fixtures, parallel runs, and checks of which engine is being tested."""
 
 import gc
+from functools import cache
 from pathlib import Path
 
 import pytest
+import redis.utils
 
 from deploy.build_native import is_outdated
 from hashslot.node.engine.choice import ENGINE, NATIVE
@@ -17,8 +19,9 @@ __all__ = ["good", "six_nodes"]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the option with which CI runs the tests that the README's command has not."""
+    """Add the options with which CI runs the tests that the README's command has not."""
     parser.addoption("--skip-quick", action="store_true", help="Leave out the tests that plain `pytest` runs.")
+    parser.addoption("--last-worker-after", metavar="FILE", help="Keep one worker idle until FILE exists.")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -32,6 +35,8 @@ def pytest_configure() -> None:
     if NATIVE and is_outdated():
         raise pytest.UsageError("the native engine is older than its sources: python deploy/build_native.py")
     gc.set_threshold(20_000, 10, 10)
+    # redis-py parses its own package metadata for each new client, which costs as much as connecting does.
+    redis.utils.get_lib_version = cache(redis.utils.get_lib_version)
 
 
 @pytest.fixture(scope="module", autouse=True)
