@@ -28,6 +28,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 from tests.support.closing import ClosedOnExit
+from tests.support.forked import ForkedProcess
 from tests.support.namespaces import NamespaceHosts
 from tests.support.polling import until
 from tests.support.ports import free_port
@@ -346,7 +347,9 @@ class NamespaceCluster(ProcessCluster):
         return self.hosts.ip(key), PORT
 
     def _choose_spawn(self, key: Key) -> Spawn:
-        def spawn(kind: str, options: Sequence[str], log_path: Path) -> subprocess.Popen[bytes]:
+        def spawn(kind: str, options: Sequence[str], log_path: Path) -> subprocess.Popen[bytes] | ForkedProcess:
+            if kind == "hashslot":
+                return self.hosts.fork(key, ["node", *options], log_path)
             with log_path.open("wb") as log:
                 return self.hosts.popen(key, [*program(kind), *options], log, str(ROOT))
 

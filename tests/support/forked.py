@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import ctypes
 import itertools
 import json
 import os
@@ -17,13 +18,14 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from tests.support.tools import ROOT
 
 _POLL_S = 0.002
+_CLONE_NEWNET = 0x40000000
 
 
 class _ForkServer:
@@ -48,12 +50,9 @@ class _ForkServer:
 class ForkedProcess:
     """A forked process, with the part of the `subprocess.Popen` interface that tests need."""
 
-    def __init__(
-        self, parent: _ForkServer, command: Sequence[str], output: Path, directory: Path, environment: Mapping[str, str]
-    ) -> None:
+    def __init__(self, parent: _ForkServer, **request: Any) -> None:
         self._parent = parent
-        request = {"command": list(command), "output": str(output), "directory": str(directory)}
-        self.pid: int = parent.request(**request, environment=dict(environment))
+        self.pid: int = parent.request(**request)
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
@@ -93,16 +92,30 @@ _turns = itertools.cycle(range(2))
 _starting = threading.Lock()
 
 
-def fork(command: Sequence[str], output: Path, directory: Path = ROOT, **environment: str) -> ForkedProcess:
-    """Start `hashslot` with the arguments `command`, such as `["node", "--port", "7000"]`, in a new process group.
-
-    Its output goes to the file `output`, it starts in `directory`, and `environment` is added to the tests' variables.
-    """
+def start_fork_servers() -> None:
+    """Start the parents unless they are running. They stay in the network namespace of the calling thread."""
     with _starting:
         if not _parents:
             _parents.extend((_ForkServer(), _ForkServer()))
-        parent = _parents[next(_turns)]
-    return ForkedProcess(parent, command, output, directory, environment)
+
+
+def enter_network_namespace(fd: int) -> None:
+    """Move only the calling thread to the network namespace that `fd` refers to."""
+    if ctypes.CDLL(None, use_errno=True).setns(fd, _CLONE_NEWNET):
+        raise OSError(ctypes.get_errno(), "setns")
+
+
+def fork(
+    command: Sequence[str], output: Path, directory: Path = ROOT, *, namespace: str = "", **environment: str
+) -> ForkedProcess:
+    """Start `hashslot` with the arguments `command`, such as `["node", "--port", "7000"]`, in a new process group.
+
+    Its output goes to the file `output`, it starts in `directory`, and `environment` is added to the tests' variables.
+    `namespace` is the path of the network namespace in which it runs.
+    """
+    start_fork_servers()
+    paths = {"output": str(output), "directory": str(directory), "namespace": namespace}
+    return ForkedProcess(_parents[next(_turns)], command=list(command), environment=environment, **paths)
 
 
 # The fork server ------------------------------------------------------------------------------------------------------
@@ -142,6 +155,9 @@ def _run_in_child(request: dict[str, Any], main: Any) -> None:
             os.dup2(source, stream)
         os.close(nowhere)
         os.close(output)
+        if request["namespace"]:
+            with open(request["namespace"], "rb") as namespace:
+                enter_network_namespace(namespace.fileno())
         signal.signal(signal.SIGINT, signal.default_int_handler)
         os.environ.update(request["environment"])
         os.chdir(request["directory"])

@@ -11,19 +11,18 @@ Example:
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import itertools
 import os
 import shutil
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import IO, Self
 
 from tests.support.closing import ClosedOnExit
+from tests.support.forked import ForkedProcess, enter_network_namespace, fork, start_fork_servers
 
-_CLONE_NEWNET = 0x40000000
 _TOGETHER, _APART = "together", "apart"
-_libc = ctypes.CDLL(None, use_errno=True)
 _network_numbers = itertools.count()
 
 
@@ -46,12 +45,6 @@ def _ip(*args: str) -> None:
         raise OSError(f"ip {' '.join(args)}: {done.stderr.strip()}")
 
 
-def _enter(fd: int) -> None:
-    """Move only the calling thread to the network namespace that `fd` refers to."""
-    if _libc.setns(fd, _CLONE_NEWNET):
-        raise OSError(ctypes.get_errno(), "setns")
-
-
 class NamespaceHosts(ClosedOnExit):
     """`count` hosts in private network namespaces, with the addresses 10.77.0.1, 10.77.0.2 and so on."""
 
@@ -70,6 +63,7 @@ class NamespaceHosts(ClosedOnExit):
         return f"10.77.0.{host + 1}"
 
     def __enter__(self) -> Self:
+        start_fork_servers()  # Before any thread enters a host, because other tests use them too.
         try:
             self._create_namespace(self._switch)
             for bridge in (_TOGETHER, _APART):
@@ -103,16 +97,20 @@ class NamespaceHosts(ClosedOnExit):
         args = ["ip", "netns", "exec", self.name(host), *command]
         return subprocess.Popen(args, stdout=output, stderr=subprocess.STDOUT, cwd=cwd)
 
+    def fork(self, host: int, command: Sequence[str], output: Path) -> ForkedProcess:
+        """Start `hashslot` with the arguments `command` on `host`, as `forked.fork` does."""
+        return fork(command, output, namespace=f"/run/netns/{self.name(host)}")
+
     @contextlib.contextmanager
     def entered(self, host: int) -> Iterator[None]:
         """Run the calling thread on `host` inside the `with` block. Its new sockets and threads belong to that host."""
         back = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         there = os.open(f"/run/netns/{self.name(host)}", os.O_RDONLY)
         try:
-            _enter(there)
+            enter_network_namespace(there)
             yield
         finally:
-            _enter(back)
+            enter_network_namespace(back)
             os.close(back)
             os.close(there)
 
