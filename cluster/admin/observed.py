@@ -263,7 +263,8 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         """The owner of each slot, indexed by slot: the claimant with the highest config epoch, then the
         lowest ID, or None.
         """
-        return [min(claim, key=self._claim_priority) if claim else None for claim in self.claims]
+        priority = self._claim_priority
+        return [claim[0] if len(claim) == 1 else min(claim, key=priority, default=None) for claim in self.claims]
 
     def _claim_priority(self, node: NodeId) -> tuple[int, NodeId]:
         """Return the sort key of `node` among the nodes that claim the same slot. The winner sorts first.
