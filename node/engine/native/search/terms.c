@@ -178,7 +178,7 @@ static bool add_postings(Terms *t, uint32_t number, Record record, uint64_t *scr
 static Py_ssize_t count_items(PyObject *parts) {
     Py_ssize_t count = 0;
     for (Py_ssize_t n = 0; n < PyList_GET_SIZE(parts); n++) {
-        PyObject *part = PyList_GET_ITEM(parts, n), *terms;
+        PyObject *part = PyList_GET_ITEM(parts, n), *terms = NULL;
         bool is_valid = PyTuple_Check(part) && PyTuple_GET_SIZE(part) == 3 && PyList_Check(terms = PyTuple_GET_ITEM(part, 2))
                         && PyLong_Check(PyTuple_GET_ITEM(part, 0)) && PyLong_Check(PyTuple_GET_ITEM(part, 1));
         for (Py_ssize_t i = 0; is_valid && i < PyList_GET_SIZE(terms); i++)
