@@ -467,11 +467,12 @@ class MemoryLimiter:
     def _schedule_eviction(self) -> None:
         """Schedule a round of background key eviction, to run after waiting clients have been served.
 
-        Does nothing if one is already scheduled, or under `noeviction`.
+        Does nothing if one is already scheduled, or under `noeviction`. While a thread works on the AOF, the round waits for
+        a millisecond: an event loop that never sleeps keeps the GIL from that thread, and replies wait for its writes.
         """
         if not self._eviction_scheduled and self._policy.native_code:
             self._eviction_scheduled = True
-            self._node.io.call_later(0, self._continue_eviction)
+            self._node.io.call_later(1 if self._node.aof.writer.is_using_thread else 0, self._continue_eviction)
 
     def _continue_eviction(self) -> None:
         """Evict keys for half a millisecond if `maxmemory` is still exceeded, and schedule more if that is not enough."""
