@@ -91,7 +91,7 @@ class Persist(Struct, frozen=True):
 
     durable: bool = True
     """The write must survive a power loss (fsync). If false, it need only survive a crash of this process, and is made
-    durable soon after."""
+    durable soon after. Until then, a power loss may bring back an earlier version."""
 
 
 class Log(Struct, frozen=True):

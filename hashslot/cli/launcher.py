@@ -46,7 +46,7 @@ from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.engine.choice import preload_engine
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.engine.rehearse_dir import RehearseDirectory
-from hashslot.node.persistence.files import LockHeldError, acquire_lock, fsync_directory, write_atomically
+from hashslot.node.persistence.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.runtime.hidden_passwords import mask_passwords
 from hashslot.node.runtime.node import warm_command_reply
 from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
@@ -209,7 +209,7 @@ class Launcher(NodeSupervisor):
                 RehearseDirectory(self.directory / REHEARSE_DIR).mark_temporary()
         if needs_launcher_login(self.settings):
             self.secret = os.urandom(20).hex()
-            write_atomically(self.directory / _SECRET_FILE, self.secret.encode(), 0o600, fsync=False)
+            write_atomically(self.directory / _SECRET_FILE, self.secret.encode(), 0o600, durability=Durability.NONE)
         if skipped := self.settings.skipped_settings:
             notices.append(
                 f"Skipping these included settings, which `hashslot up` chooses for each node: {', '.join(skipped)}."
@@ -360,7 +360,8 @@ class Launcher(NodeSupervisor):
         for child in children:
             child.directory.mkdir(exist_ok=True)
             text = format_nodes_conf(build_saved_state(planned, NodeId(child.id)))
-            write_atomically(child.directory / cluster_dir.NODES_CONF, text, fsync=not self._temporary)
+            durability = Durability.NONE if self._temporary else Durability.NEW
+            write_atomically(child.directory / cluster_dir.NODES_CONF, text, durability=durability)
 
     def _load_existing_cluster(self) -> list[str]:
         """Fill `self.children` with the nodes stored in the cluster directory, plus new ones if `--nodes` has grown.

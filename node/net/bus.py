@@ -30,7 +30,7 @@ from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.hostname_resolver import HostnameResolver
 from hashslot.node.net.sockets import open_listeners
 from hashslot.node.net.transports import TransportFactory, get_bus_port, get_replication_port
-from hashslot.node.persistence.files import write_atomically
+from hashslot.node.persistence.files import Durability, write_atomically
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.settings.config import Config
@@ -530,9 +530,10 @@ class ClusterBus:
     # Other effects ------------------------------------------------------------------------------------------------
 
     def _persist(self, effect: events.Persist) -> None:
-        """Write nodes.conf atomically, with fsync if the effect requires durability."""
+        """Write nodes.conf atomically. Unless the effect is durable, a power loss may bring back an earlier version."""
         text = format_nodes_conf(self._cluster.saved_state(), tls_cluster=self._node.config.tls_cluster)
-        write_atomically(self._nodes_conf, text, fsync=effect.durable and self._needs_fsync)
+        durability = Durability.NEW if effect.durable else Durability.OLD_OR_NEW
+        write_atomically(self._nodes_conf, text, durability=durability if self._needs_fsync else Durability.NONE)
         self._unsynced_ms = None if effect.durable else self._unsynced_ms or monotonic_ms()
 
     def _log(self, effect: events.Log) -> None:

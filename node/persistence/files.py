@@ -9,6 +9,7 @@ import errno
 import os
 import shutil
 import tempfile
+from enum import Enum
 from pathlib import Path
 from typing import IO
 
@@ -19,6 +20,14 @@ except ImportError:  # Windows
 
 _UNSUPPORTED = frozenset((errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY))
 """The errors with which a file system says that it lacks an operation."""
+
+
+class Durability(Enum):
+    """The content that a file has after a power loss, once `write_atomically` has replaced it."""
+
+    NEW = "the new content"
+    OLD_OR_NEW = "the new content or an earlier one, complete"
+    NONE = "any content, or none; only for files that are not read after a reboot"
 
 
 class LockHeldError(Exception):
@@ -53,11 +62,11 @@ def sync_file(descriptor: int, *, data_only: bool = False) -> None:
         os.fsync(descriptor)
 
 
-def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, fsync: bool = True) -> None:
+def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, durability: Durability = Durability.NEW) -> None:
     """Replace the file at `path` with `data`, so that after a crash it has either the old or the new content.
 
     Writes a temporary file with permissions `mode`, fsyncs it, renames it, and fsyncs the directory to make the rename
-    durable. With `fsync=False` the result survives a process crash but not a power loss.
+    durable. A lower `durability` skips the second fsync or both. The new content always survives a process crash.
 
     Raises: OSError if the file cannot be written.
     """
@@ -66,14 +75,14 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, fsync: bool 
         with os.fdopen(handle, "wb") as file:
             file.write(data)
             file.flush()
-            if fsync:
+            if durability is not Durability.NONE:  # Otherwise the rename can reach the disk before the data.
                 sync_file(file.fileno())
         _set_permissions(name, mode)
         os.replace(name, path)
     except BaseException:
         Path(name).unlink(missing_ok=True)
         raise
-    if fsync:
+    if durability is Durability.NEW:
         fsync_directory(path.parent)
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.persistence.files import write_atomically
+from hashslot.node.persistence.files import Durability, write_atomically
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from tests.node.persistence.saving import info, saving_node, wait_for_save
 from tests.support.disk_faults import Crash, FaultCase, FaultyDisk, every_fault
@@ -90,7 +90,8 @@ def test_rdb_file_survives_a_fault_in_any_disk_call(tmp_path: Path) -> None:
     assert cases > 40
 
 
-def test_nodes_conf_survives_a_fault_in_any_disk_call(tmp_path: Path) -> None:
+@pytest.mark.parametrize("second", [Durability.NEW, Durability.OLD_OR_NEW])
+def test_nodes_conf_survives_a_fault_in_any_disk_call(tmp_path: Path, second: Durability) -> None:
     """Saves one state, then one with a new epoch. The caller continues only once the file is written."""
     cluster = make_single_node_cluster()
     states = [cluster.saved_state()]
@@ -100,13 +101,14 @@ def test_nodes_conf_survives_a_fault_in_any_disk_call(tmp_path: Path) -> None:
     assert texts[0] != texts[1]
 
     def save(disk: FaultyDisk, progress: SaveProgress) -> None:
-        for version, text in enumerate(texts):
+        for version, durability in enumerate((Durability.NEW, second)):
             progress.tried = version
             try:
-                write_atomically(disk.directory / "nodes.conf", text)
+                write_atomically(disk.directory / "nodes.conf", texts[version], durability=durability)
             except OSError:
                 return
-            progress.acknowledged = version
+            if durability is Durability.NEW:
+                progress.acknowledged = version
 
     for case in every_fault(tmp_path, save, SaveProgress):
         progress: SaveProgress = case.notes
