@@ -616,8 +616,8 @@ class Executor:
         if slow_path_flags & _EXPORTING and node.migrations.must_postpone(client, command, args):
             raise Postponed(args)
         if slow_path_flags & _PAUSED and node.pause.should_postpone(client, command, flags):
-            if node.pause.until_ms and not node.pause.admitted_client_id:
-                self._redirect_early(client, command, args, slow_path_flags)  # CLIENT PAUSE does not delay redirects.
+            if node.pause.allows_redirects:
+                self._redirect_early(client, command, args, slow_path_flags)
             raise Postponed(args)
         if slow_path_flags & _FAULT_INJECTION:
             node.fault_injection.inject_fault(client, command, args)

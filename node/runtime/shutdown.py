@@ -19,7 +19,6 @@ from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import NO_REPLY, Reply
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage
-from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -76,20 +75,13 @@ class ShutdownController:
         # The latest request decides, except that only NOSAVE cancels the save that a waiting client has asked for.
         keeps_save = self.is_pending and "save" in self._flags and "nosave" not in flags
         self._flags = frozenset({*flags, "save"} if keeps_save else flags)
-        if not self.is_pending:
-            node.replication.flush()
-            self._offset = node.replication.offset
-            if "failover" in flags and "now" not in flags:
+        if not self.is_pending and "now" not in flags:
+            if "failover" in flags:
                 self._start_failover()
+            if not self._is_failing_over:
+                self._wait_for_replicas()
         if "now" in flags or (not self._is_failing_over and self._have_replicas_caught_up()):
             return self._save_and_exit()
-        if not self.is_pending:
-            lagging = sum(acked_offset < self._offset for acked_offset in node.reply_gate.acknowledged.values())
-            log.warning("Waiting for %d lagging replicas before shutting down.", lagging)
-            wait_ms = node.config.shutdown_timeout * 1000
-            self._deadline_ms = node.io.monotonic_ms() + wait_ms
-            node.pause.pause_clients(node.now_ms + wait_ms, only_writes=True)
-            node.replication.request_acks()
         deferred = Deferred(blocks_client=True)
         self._pending_replies.append(deferred)
         return deferred
@@ -99,7 +91,7 @@ class ShutdownController:
 
         Raises: CommandError if no shutdown is pending.
         """
-        if not self.is_pending:
+        if not self.is_pending or self.is_exiting:
             raise CommandError("ERR No shutdown in progress.")
         self._cancel()
 
@@ -111,6 +103,9 @@ class ShutdownController:
             self._has_failed_over, self._deadline_ms = True, now_ms + _LINGER_AFTER_FAILOVER_MS
         if self._is_failing_over and now_ms < self._deadline_ms:
             return
+        if self._is_failing_over and not self._has_failed_over and not self.is_exiting:
+            log.warning("The failover has timed out.")
+            self._wait_for_replicas()
         if self.is_pending and not self.is_exiting and (now_ms >= self._deadline_ms or self._have_replicas_caught_up()):
             try:
                 self._save_and_exit()
@@ -144,9 +139,22 @@ class ShutdownController:
         """Handle the replica's reply to CLUSTER FAILOVER. If `error` is not empty, continue the shutdown without a
         failover.
         """
-        if error and self._is_failing_over:
+        if error and self._is_failing_over and not self.is_exiting:
             log.warning("The replica could not start the failover: %s", error)
-            self._is_failing_over = False
+            self._wait_for_replicas()
+
+    def _wait_for_replicas(self) -> None:
+        """Stop waiting for a failover. Unless the node can exit at once, pause writes until the replicas have them all."""
+        node, self._is_failing_over = self._node, False
+        node.replication.flush()
+        self._offset = node.replication.offset
+        lagging = sum(acked_offset < self._offset for acked_offset in node.reply_gate.acknowledged.values())
+        if lagging:
+            log.warning("Waiting for %d lagging replicas before shutting down.", lagging)
+            self._deadline_ms = node.io.monotonic_ms() + node.config.shutdown_timeout * 1000
+            node.replication.request_acks()
+        if self.is_pending:
+            node.pause.pause_for_shutdown(True)
 
     @property
     def _is_voter(self) -> bool:
@@ -155,7 +163,7 @@ class ShutdownController:
         return cluster is not None and cluster.myself.is_primary and cluster.myself.slot_count > 0
 
     def _have_replicas_caught_up(self) -> bool:
-        """Return whether every replica has acknowledged the offset at which the shutdown began."""
+        """Return whether every replica has acknowledged the offset at which writes were paused."""
         return all(acked_offset >= self._offset for acked_offset in self._node.reply_gate.acknowledged.values())
 
     def _save_and_exit(self, restart: bool = False) -> Reply:
@@ -189,7 +197,7 @@ class ShutdownController:
         self.is_exiting = True
         if storage and is_flushed and not is_loading and node.replication.synchronous is not None:
             node.replication.synchronous.set_storage(" ".join(storage))
-        node.pause.pause_clients(LLONG_MAX, only_writes=True)
+        node.pause.pause_for_shutdown(True)
         node.io.shut_down(restart=restart)
         for deferred in self._pending_replies:
             deferred.resolve(NO_REPLY)
@@ -217,6 +225,6 @@ class ShutdownController:
         self._is_failing_over = self._has_failed_over = False
         if self._deadline_ms:
             self._deadline_ms = 0
-            self._node.pause.unpause_clients()
+            self._node.pause.pause_for_shutdown(False)
         for deferred in waiting:
             deferred.resolve(CommandError(SHUTDOWN_FAILED))
