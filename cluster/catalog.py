@@ -5,7 +5,15 @@ catalog of all primaries with slots, and then offers them the next version. The 
 so it is lost only if every shard loses it.
 
 A primary accepts one offer per version. If two nodes both believe that they own slot 0, at most one of their changes
-succeeds. A change that fails midway may still spread, because a node adopts any newer catalog that it sees.
+succeeds. A change that fails midway may still spread from the voters that have stored it.
+
+Versions order only the changes of one cluster. Two rules keep any other catalog from replacing its definitions:
+
+- A node adopts a catalog only from a voter that every other voter regards as one (`CatalogRound`). A primary that has been
+  replaced may hold changes, such as a FLUSHALL, that are lost with its last writes.
+- A data file may come from another server or cluster, so nodes.conf records the newest catalog that the node has had in
+  this one. Any newer catalog in a data file gets version 0 (`admit_loaded_catalog`), as does that of a node without a
+  cluster. Such definitions last only if the cluster has committed none.
 """
 
 from __future__ import annotations
@@ -35,6 +43,11 @@ class Catalog(Struct, frozen=True):
         """The value by which nodes compare their catalogs without sending them."""
         return self.version, _compute_checksum(self.data)
 
+    @property
+    def is_provisional(self) -> bool:
+        """Whether it has definitions that this cluster has not committed."""
+        return not self.version and bool(self.data)
+
     def is_newer_than(self, other: Catalog) -> bool:
         """Return whether a node that has `other` should adopt this catalog."""
         return self.stamp > other.stamp
@@ -54,12 +67,38 @@ def _compute_checksum(data: bytes) -> int:
     return crc32(data)
 
 
+def admit_loaded_catalog(loaded: Catalog, recorded: Stamp | None, shard_has_slots: bool) -> Catalog:
+    """Return the catalog with which a cluster node starts, if its data files hold `loaded` and nodes.conf has `recorded`.
+
+    There is no record if the node has never had an index in this cluster, or an older version wrote nodes.conf.
+    """
+    is_committed = shard_has_slots if recorded is None else loaded.stamp <= recorded
+    return loaded if is_committed else Catalog(0, loaded.data)
+
+
+def choose_catalog_without_slots(own: Catalog, *, is_alone: bool, is_joining_empty: bool) -> Catalog:
+    """Return the catalog that a primary without slots keeps of its `own`.
+
+    A node that `is_alone` may join any cluster. One that `is_joining_empty` has no keys, and knows nodes with slots.
+    """
+    if is_alone:
+        return Catalog(0, own.data)
+    return Catalog() if is_joining_empty and own.is_provisional else own
+
+
+class VoterAnswer(Struct, frozen=True):
+    """A voter's `catalog`, and the `voters` that it knows. The latter are empty if it runs an older version."""
+
+    catalog: Catalog
+    voters: Collection[NodeId]
+
+
 class CatalogRound:
     """One request to all primaries with slots. If they change meanwhile, as in a failover, the new ones are asked too."""
 
     def __init__(self) -> None:
         """Begin a round in which no node has been asked."""
-        self._answered: set[NodeId] = set()
+        self._answers: dict[NodeId, VoterAnswer] = {}
         self._awaited: set[NodeId] = set()
         self._retry_ms: dict[NodeId, int] = {}
 
@@ -70,10 +109,10 @@ class CatalogRound:
         self._awaited.update(due)
         return due
 
-    def on_answer(self, node: NodeId) -> None:
-        """Record that `node` has answered as a primary."""
+    def on_answer(self, node: NodeId, answer: VoterAnswer) -> None:
+        """Record the `answer` that `node` has given as a primary."""
         self._awaited.remove(node)
-        self._answered.add(node)
+        self._answers[node] = answer
 
     def on_failure(self, node: NodeId, now_ms: int) -> None:
         """Record that `node` is unreachable, or cannot answer now."""
@@ -82,4 +121,15 @@ class CatalogRound:
 
     def list_missing(self, voters: Collection[NodeId]) -> list[NodeId]:
         """Return the `voters` that have not answered. The round is complete when there are none."""
-        return [node for node in voters if node not in self._answered]
+        return [node for node in voters if node not in self._answers]
+
+    def is_disputed(self, node: NodeId) -> bool:
+        """Return whether some answer does not count `node` among the voters."""
+        return any(answer.voters and node not in answer.voters for answer in self._answers.values())
+
+    def choose_newest(self, voters: Collection[NodeId]) -> Catalog | None:
+        """Return the newest catalog that the `voters` have sent, or None if all that hold it may have been replaced."""
+        catalogs = {node: answer.catalog for node, answer in self._answers.items() if node in voters}
+        newest = max(catalogs.values(), key=lambda catalog: catalog.stamp, default=Catalog())
+        holders = [node for node, catalog in catalogs.items() if catalog == newest]
+        return None if newest != Catalog() and all(map(self.is_disputed, holders)) else newest

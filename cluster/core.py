@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.events import Effect, ResumeWrites, RoleChanged
 from hashslot.cluster.failover_state import (
     NO_LINK,
@@ -80,6 +81,8 @@ class ClusterCore:
         self.offset_is_comparable = True
         """Whether `offset` reflects how much data this node has."""
         self.history = DataHistory()
+        self.catalog_stamp: Stamp | None = None
+        """See `SavedState.catalog_stamp`."""
         self.capabilities = int(MessageFlag.EXTENSIONS | MessageFlag.HASHSLOT)
         """The flags that every message carries."""
         self.election = Election()

@@ -15,6 +15,7 @@ from functools import lru_cache
 
 from msgspec import Struct, field
 
+from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync, SavedVote
 from hashslot.cluster.slotmap import SlotGrant, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, format_range, ranges_to_bitmap
@@ -34,6 +35,7 @@ _TAKEN = "taken"
 _UNCLAIMED = "unclaimed"
 _VOTES = "votes"
 _SYNC = "sync"
+_CATALOG = "catalog"
 _HEIR = "heir"
 _STORAGE = "storage"
 _OTHER_STORAGE = "otherStorage"
@@ -77,7 +79,7 @@ def _format_extra_vars(state: SavedState) -> str:
     """Return hashslot's own ` name value` pairs for the `vars` line of nodes.conf, or "" if there are none.
 
     They record unfinished slot handovers, slots that their owner has stopped claiming, unresolved failover votes, the
-    state of synchronous replication, and where the data is stored.
+    state of synchronous replication, where the data is stored, and the version of the index definitions.
     """
     # Redis and Valkey skip variables that they do not know.
     unclaimed = bitmap_to_ranges(state.unclaimed)
@@ -91,6 +93,7 @@ def _format_extra_vars(state: SavedState) -> str:
         _HEIR: [] if state.sync is None else [state.sync.heir],
         _STORAGE: state.storage.split()[:1],
         _OTHER_STORAGE: state.storage.split()[1:],
+        _CATALOG: [":".join(map(str, state.catalog_stamp or ()))],
     }
     return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
 
@@ -189,6 +192,7 @@ class _ParsedNodesConf(Struct):
     votes: dict[NodeId, SavedVote] = field(default_factory=dict)
     sync: SavedSync | None = None
     storage: str = ""
+    catalog_stamp: Stamp | None = None
 
 
 def parse_nodes_conf(data: bytes) -> SavedState:
@@ -232,6 +236,7 @@ def parse_nodes_conf(data: bytes) -> SavedState:
         votes=parsed.votes,
         sync=parsed.sync,
         storage=parsed.storage,
+        catalog_stamp=parsed.catalog_stamp,
     )
 
 
@@ -276,6 +281,9 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
     parsed.vars = epochs[0], epochs[1]
     parsed.sync = _parse_sync(values[_SYNC], values.get(_HEIR, "")) if _SYNC in values else None
     parsed.storage = " ".join(values[name] for name in (_STORAGE, _OTHER_STORAGE) if name in values)
+    if _CATALOG in values:
+        version, _, checksum = values[_CATALOG].partition(":")
+        parsed.catalog_stamp = _parse_number(version, _CATALOG, _EPOCH_MAX), _parse_number(checksum, _CATALOG, _EPOCH_MAX)
     if _GRANTS in values:
         parsed.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
     if _ACCEPTED in values:

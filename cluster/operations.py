@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from msgspec import Struct
 
 from hashslot.cluster import epochs, lease, manual_failover, roles, sync_epochs
+from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DataDropped, Effect, Level
 from hashslot.cluster.manual_failover import FailoverMode
@@ -540,6 +541,11 @@ class ClusterOperations:
         core.outbox.log(Level.NOTICE, f"configEpoch set to {epoch} via CLUSTER SET-CONFIG-EPOCH")
         core.outbox.mark_changed()
         return self._finish_step(now_ms)
+
+    def record_catalog(self, stamp: Stamp, now_ms: int) -> list[Effect]:
+        """Save `stamp` as that of the newest catalog that this node has had in this cluster."""
+        self._core.catalog_stamp = stamp
+        return self.save_config(now_ms)
 
     def save_config(self, now_ms: int) -> list[Effect]:
         """CLUSTER SAVECONFIG: request a save of nodes.conf."""

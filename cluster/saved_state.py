@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
+from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
@@ -80,3 +81,5 @@ class SavedState(Struct, frozen=True):
     """None unless the cluster has used synchronous replication."""
     storage: str = ""
     """Where the node's data is stored, if a restart must know that (`SyncState.storage`)."""
+    catalog_stamp: Stamp | None = None
+    """The stamp of the newest catalog of search indexes that the node has had in this cluster, if any."""

@@ -165,6 +165,12 @@ def get_request_flags(node: Node, client: Client, command: Command, args: Args) 
     return some & (_REPLICATES | _DENYOOM | _READS) | every
 
 
+def check_writable(node: Node) -> None:
+    """Check a deletion that the node makes on a client's behalf. Raises: CommandError if it would refuse DEL."""
+    if forbidding := _find_forbidding_states(node, None, _WRITE, node.flags.mask & _UNWRITABLE):
+        raise CommandError(_get_error(node, _get_first_state(forbidding, _REQUEST_ORDER)))
+
+
 def check_client(node: Node, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
     """Check what does not depend on the node's state. `slow_path_flags` combines the client's and the node's.
 

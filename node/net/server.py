@@ -179,6 +179,7 @@ class NodeServer:
             self.node.replication.synchronous.on_loading_done(self._list_data_sources(), self.node.aof.storage)
         self._loader = None
         self._drop_foreign_slots()
+        self.node.catalog_keeper.on_data_loaded()
         self.node.replication.on_loading_done()
         gc.freeze()  # Loaded data is not garbage, so the collector need not scan it.
         trim_heap()

@@ -16,6 +16,7 @@ from hashslot.cluster.slots import bits_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.queries.catalog_exchange import fetch_newest_catalog
 from hashslot.node.queries.peers import decode_request
 from hashslot.node.queries.tasks import ALL_KEYS, TASK_MODULES, KeyScope, ShardTask, Steps, T
 
@@ -40,7 +41,7 @@ class GatherRequest(Struct, frozen=True, omit_defaults=True):
 class GatherReply(Struct, Generic[T], frozen=True, omit_defaults=True):
     """The reply to FT._GATHER: a `ShardAnswer`, or the task's `error`.
 
-    `catalog` is the shard's, if that is newer. With `needs_catalog` it is older, and the shard has done nothing.
+    `catalog` is the shard's, if that is newer. A shard of an older version answers `needs_catalog` if it is older.
     """
 
     served: bytes = b""
@@ -72,10 +73,8 @@ def serve_request(node: Node, message: GatherRequest) -> Steps[bytes]:
     if message.task_name not in TASK_MODULES or (message.role is Role.OWNER) != (message.peer is None):
         raise CommandError("ERR Invalid internal request: unknown task. Do all nodes run the same version?")
     task = decode_request(bytes(message.task), getattr(import_module(TASK_MODULES[message.task_name]), message.task_name))
-    if message.catalog is not None:
-        node.catalog_keeper.adopt(message.catalog)
     if message.stamp > node.search.catalog.stamp:
-        return msgpack.encode(GatherReply(needs_catalog=True))
+        yield from fetch_newest_catalog(node, skips_foreign=True)
     request = ShardRequest(message.node, unpack_slots(message.slots), message.role, message.peer, message.keys)
     error, answer = b"", ShardAnswer[Any]()
     try:

@@ -7,16 +7,17 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, msgpack
 
-from hashslot.cluster.catalog import Catalog, CatalogRound
+from hashslot.cluster.catalog import RETRY_DELAY_MS, Catalog, CatalogRound, VoterAnswer
 from hashslot.cluster.routing import UNBOUND
+from hashslot.cluster.sync_queries import is_foreign
+from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.node_io import PeerFailure
 from hashslot.node.queries.catalog_keeper import CatalogRequest
-from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, pause
+from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, pause, wait_until_revealable
 from hashslot.node.queries.tasks import Steps
 
 if TYPE_CHECKING:
-    from hashslot.gossip.ids import NodeId
     from hashslot.node.runtime.node import Node
 
 Editor = Callable[[bytes, list[bytes]], tuple[bytes, bool]]
@@ -31,6 +32,7 @@ class CatalogReply(Struct, frozen=True, omit_defaults=True):
 
     catalog: Catalog | None = None
     error: bytes = b""
+    voters: list[NodeId] = []
 
 
 def serve_request(node: Node, request: CatalogRequest, edit: Editor) -> Steps[bytes]:
@@ -49,30 +51,50 @@ def serve_request(node: Node, request: CatalogRequest, edit: Editor) -> Steps[by
             has_run, error = True, failure.text
         if not has_run:
             raise CommandError(_NOT_NOW)
+    elif request.catalog is not None and not request.is_offer:
+        yield from _follow_announcement(node, request.catalog, request.is_committed)
+    elif request.catalog is not None and not node.search.catalog.accepts_offer(request.catalog):
+        error = "another node has changed the indexes at the same time"
     elif request.catalog is not None:
-        if request.is_offer and not node.search.catalog.accepts_offer(request.catalog):
-            error = "another node has changed the indexes at the same time"
-        else:
-            keeper.adopt(request.catalog, skips_scan=request.skips_scan)
-    own = node.search.catalog
-    return msgpack.encode(CatalogReply(own if own.stamp > request.stamp else None, error.encode("utf-8", "surrogateescape")))
+        keeper.adopt(request.catalog, skips_scan=request.skips_scan)
+    newer = node.search.catalog if node.search.catalog.stamp > request.stamp else None
+    return msgpack.encode(CatalogReply(newer, error.encode("utf-8", "surrogateescape"), [*node.cluster.slotmap.owners()]))
 
 
-def fetch_newest_catalog(node: Node) -> Steps[None]:
-    """Wait until this cluster node's catalog is as new as that of every primary with slots.
+def _follow_announcement(node: Node, announced: Catalog, is_committed: bool) -> Steps[None]:
+    """Fetch the voters' catalog if another node has `announced` a different one.
 
     Raises: CommandError if a shard is unavailable.
     """
+    keeper, generation = node.catalog_keeper, node.catalog_keeper.generation
+    if is_committed:
+        keeper.adopt(announced)
+    if announced != node.search.catalog:
+        keeper.on_stamp_seen(announced.stamp)
+        yield from fetch_newest_catalog(node, skips_foreign=True)
+    if node.search.catalog == Catalog() and keeper.generation == generation:
+        keeper.adopt(announced)  # No voter has one, as when the only voter has just given away all its slots.
+
+
+def fetch_newest_catalog(node: Node, *, skips_foreign: bool = False) -> Steps[None]:
+    """Wait until this cluster node's catalog is as new as that of every primary with slots.
+
+    Raises: CommandError if a shard is unavailable, or runs another server and `skips_foreign` is false.
+    """
     cluster, keeper = node.cluster, node.catalog_keeper
     assert cluster is not None
-    newest = yield from _ask_voters(node, CatalogRequest(node.search.catalog.stamp))
-    began_ms = node.io.monotonic_ms()
-    while not keeper.adopt(newest):
+    own, is_spare = node.search.catalog, cluster.myself.is_primary and not cluster.myself.is_voter
+    newest, _ = yield from _compare_catalogs(node, Catalog() if is_spare else own, skips_foreign=skips_foreign)
+    if is_spare and node.search.catalog is own and 0 < newest.version <= own.version and newest != own and keeper.can_write:
+        keeper.store(newest)  # All voters have lost the versions that this node has seen, and have made others.
+    began_ms, generation = node.io.monotonic_ms(), keeper.generation
+    while keeper.generation == generation and not keeper.adopt(newest):
         check_patience(cluster, node.io.monotonic_ms() - began_ms)
         if cluster.myself.primary is not None:  # A replica takes the catalog only from its primary's stream.
             keeper.announce([cluster.myself.primary.id], newest)
         yield from pause(node.io, 5)
-    keeper.on_compared()
+    if not skips_foreign:
+        keeper.on_compared()
 
 
 def submit_change(node: Node, args: list[bytes], edit: Editor) -> Steps[None]:
@@ -114,8 +136,12 @@ def _make_change(node: Node, args: list[bytes], edit: Editor) -> Steps[bool]:
         yield from pause(node.io, 5)
     keeper.set_changing(True)
     try:
-        newest = yield from _ask_voters(node, CatalogRequest(node.search.catalog.stamp))
-        if not (cluster.ok and cluster.slot_owner(0) is cluster.myself and keeper.can_write):
+        own = node.search.catalog  # It may come from a flush that this shard can still lose.
+        if cluster.slotmap.owner_count > 1 and not (yield from wait_until_revealable(node)):
+            return False
+        newest, answers = yield from _compare_catalogs(node, own)
+        is_owner = cluster.ok and cluster.slot_owner(0) is cluster.myself and not answers.is_disputed(cluster.myself.id)
+        if not (is_owner and keeper.can_write and node.search.catalog is own):
             return False
         keeper.adopt(newest)
         keeper.on_compared()
@@ -141,17 +167,39 @@ def _offer(node: Node, catalog: Catalog, skips_scan: bool) -> Steps[None]:
             node.catalog_keeper.announce(node.cluster.slotmap.owners())
 
 
-def _ask_voters(node: Node, request: CatalogRequest) -> Steps[Catalog]:
-    """Send `request` to all other primaries with slots, and return the newest catalog that this node has then seen.
+def _compare_catalogs(node: Node, known: Catalog, *, skips_foreign: bool = False) -> Steps[tuple[Catalog, CatalogRound]]:
+    """Return the other voters' newest catalog, or an empty one if none is newer than `known`, and their answers.
+
+    Raises: CommandError if a shard is unavailable.
+    """
+    cluster, began_ms = node.cluster, node.io.monotonic_ms()
+    assert cluster is not None
+    while True:
+        generation = node.catalog_keeper.generation
+        answers = yield from _ask_voters(node, CatalogRequest(known.stamp), skips_foreign=skips_foreign)
+        newest = answers.choose_newest(cluster.slotmap.owners())
+        if newest is not None and generation == node.catalog_keeper.generation:
+            return newest, answers
+        check_patience(cluster, node.io.monotonic_ms() - began_ms)
+        yield from pause(node.io, RETRY_DELAY_MS)
+
+
+def _ask_voters(node: Node, request: CatalogRequest, *, skips_foreign: bool = False) -> Steps[CatalogRound]:
+    """Send `request` to all other primaries with slots, and return their answers.
 
     Raises: CommandError if one of them refuses, or does not answer in time.
     """
     cluster, read_clock_ms = node.cluster, node.io.monotonic_ms
     assert cluster is not None
-    newest, current_round, began_ms = node.search.catalog, CatalogRound(), read_clock_ms()
+    current_round, began_ms = CatalogRound(), read_clock_ms()
     args = [b"FT._CATALOG", msgpack.encode(request)]
-    with PeerCalls["NodeId"](node.io, cluster) as calls:
-        while current_round.list_missing(voters := [each for each in cluster.slotmap.owners() if each != cluster.myself.id]):
+
+    def is_asked(voter: NodeId) -> bool:
+        """Return whether the round needs the answer of `voter`."""
+        return voter != cluster.myself.id and not (skips_foreign and is_foreign(cluster.members[voter]))
+
+    with PeerCalls[NodeId](node.io, cluster) as calls:
+        while current_round.list_missing(voters := list(filter(is_asked, cluster.slotmap.owners()))):
             check_patience(cluster, read_clock_ms() - began_ms, writes=request.is_offer)
             for node_id in current_round.choose_receivers(voters, read_clock_ms()):
                 calls.send(node_id, node_id, args)
@@ -163,7 +211,5 @@ def _ask_voters(node: Node, request: CatalogRequest) -> Steps[Catalog]:
                     continue
                 if answer.error:
                     raise CommandError(answer.error.decode("utf-8", "surrogateescape"))
-                current_round.on_answer(node_id)
-                if answer.catalog is not None and answer.catalog.is_newer_than(newest):
-                    newest = answer.catalog
-    return newest
+                current_round.on_answer(node_id, VoterAnswer(answer.catalog or Catalog(), answer.voters))
+    return current_round

@@ -1,4 +1,4 @@
-"""Store a cluster node's catalog of search indexes, and pass it to the primaries that may lack it. No I/O.
+"""Store a cluster node's catalog of search indexes, and announce it to the primaries that may lack it. No I/O.
 
 `cluster/catalog.py` has the rules, and `catalog_exchange.py` the requests between nodes. A cluster that has never had an
 index sends none of them.
@@ -6,13 +6,15 @@ index sends none of them.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec import Struct, msgpack
 
-from hashslot.cluster.catalog import Catalog, Stamp
+from hashslot.cluster.catalog import Catalog, Stamp, admit_loaded_catalog, choose_catalog_without_slots
 from hashslot.cluster.sync_queries import is_foreign
 from hashslot.node.engine.client import SlowPathFlags
 
@@ -20,6 +22,8 @@ if TYPE_CHECKING:
     from hashslot.gossip.ids import NodeId
     from hashslot.node.engine.node_io import PeerReply
     from hashslot.node.runtime.node import Node
+
+log = logging.getLogger("hashslot")
 
 _UNWRITABLE = int(SlowPathFlags.REPLICA | SlowPathFlags.LOADING)
 _ANNOUNCE_ATTEMPTS = 8
@@ -31,10 +35,11 @@ class CatalogRequest(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         stamp: That of the sender's catalog. The reply includes the receiver's if it is newer.
-        catalog: A catalog for the receiver to adopt if it is newer.
+        catalog: The sender's catalog. Unless it is an offer, it only makes the receiver ask the voters for theirs.
         is_offer: `catalog` is the result of a change, which the receiver must accept or refuse.
         skips_scan: That change has the option SKIPINITIALSCAN.
         change: A command such as FT.CREATE, for the owner of slot 0 to run.
+        is_committed: The sender is the only voter, and may be none by the time the receiver asks.
     """
 
     stamp: Stamp
@@ -42,6 +47,7 @@ class CatalogRequest(Struct, frozen=True, omit_defaults=True):
     is_offer: bool = False
     skips_scan: bool = False
     change: list[bytes] = []
+    is_committed: bool = False
 
 
 class CatalogKeeper:
@@ -50,16 +56,20 @@ class CatalogKeeper:
     Attributes:
         is_current: Every successful change has reached this node: it has compared catalogs since it became a voter.
         is_changing: This node is making a change, so the next one must wait.
+        generation: Rises when the catalog is reset, which makes the answers to earlier requests obsolete.
+        loaded: The catalog with which the node has started.
     """
 
     def __init__(self, node: Node) -> None:
         """Start with a catalog that may be outdated."""
         self._node = node
         self.is_current = self.is_changing = False
+        self.generation = 0
+        self.loaded = Catalog()
         self._holders: list[NodeId] = []
         """The nodes that needed the catalog when the slots last changed."""
-        self._announcements: dict[NodeId, Catalog] = {}
-        """The catalog that is on its way to each node."""
+        self._announcements: dict[NodeId, CatalogRequest] = {}
+        """The request that is on its way to each node."""
 
     @property
     def can_write(self) -> bool:
@@ -70,9 +80,50 @@ class CatalogKeeper:
         """Record that a change begins or has ended."""
         self.is_changing = is_changing
 
+    def on_data_loaded(self) -> None:
+        """Keep the version of the loaded catalog only if this cluster has committed it, and record all later ones."""
+        search, cluster = self._node.search, self._node.cluster
+        self.loaded = search.catalog
+        if cluster is None:
+            return
+        self.loaded = admit_loaded_catalog(
+            self.loaded, cluster.catalog_stamp, cluster.shard_primary(cluster.myself).is_voter
+        )
+        if self.loaded != search.catalog:
+            if self.loaded.data:
+                log.warning("The loaded search indexes are not from this cluster. Its own definitions will replace them.")
+            search.install(self.loaded)
+            self._record(cluster.catalog_stamp or Catalog().stamp)
+        search.watch_catalog(lambda: self._node.io.call_later(0, self._record_if_newer))
+        self._record_if_newer()
+        self._holders = []
+        self.on_slots_changed()
+
+    def _record_if_newer(self) -> None:
+        """Record the catalog in nodes.conf, unless the node has had a newer one."""
+        catalog, cluster = self._node.search.catalog, self._node.cluster
+        assert cluster is not None
+        if catalog.version and catalog.stamp > (cluster.catalog_stamp or Catalog().stamp):
+            self._record(catalog.stamp)
+
+    def _record(self, stamp: Stamp) -> None:
+        """Save in nodes.conf that a catalog with a higher stamp than `stamp` in a data file is not this cluster's."""
+        io, cluster = self._node.io, self._node.cluster
+        assert cluster is not None
+        with suppress(OSError):  # The node has logged it, and is shutting down.
+            io.apply_effects(cluster.operations.record_catalog(stamp, io.monotonic_ms()))
+
     def on_compared(self) -> None:
-        """Record that this node has a catalog as new as that of every voter."""
-        self.is_current = self._node.cluster is not None and self._node.cluster.myself.is_voter
+        """Record that this node has a catalog as new as that of every voter. If that is provisional, a voter commits it."""
+        catalog, cluster = self._node.search.catalog, self._node.cluster
+        assert cluster is not None
+        self.is_current = cluster.myself.is_voter
+        if self.is_current and catalog.is_provisional and self.can_write:
+            self.store(catalog.build_next(catalog.data))
+
+    def on_stamp_seen(self, stamp: Stamp) -> None:
+        """Compare catalogs before the next query if another node's `stamp` is newer."""
+        self.is_current &= stamp <= self._node.search.catalog.stamp
 
     def store(self, catalog: Catalog, *, skips_scan: bool = False) -> None:
         """Install `catalog` on this primary, and send it to the replicas and the AOF."""
@@ -90,13 +141,34 @@ class CatalogKeeper:
         return not catalog.is_newer_than(self._node.search.catalog)
 
     def on_slots_changed(self) -> None:
-        """Pass the catalog to the nodes that have become voters or are about to, if this node is or just was a voter."""
+        """Announce the catalog to the nodes that have become voters or are about to, if this node is or just was a voter.
+
+        A new voter announces it to all, in case its predecessor has failed before it could.
+        """
         cluster = self._node.cluster
         assert cluster is not None
-        self.is_current &= cluster.myself.is_voter
+        if self._node.flags.mask & SlowPathFlags.LOADING:
+            return
+        myself = cluster.myself
+        self.is_current &= myself.is_voter
         earlier, self._holders = self._holders, [*cluster.slotmap.owners(), *cluster.slotmap.migrating.values()]
-        if self._node.search.catalog.version and cluster.myself.id in (*earlier, *self._holders):
+        if myself.is_primary and not myself.is_voter:
+            self._give_up_foreign_catalog()
+        if myself.id in earlier:
             self.announce(node_id for node_id in self._holders if node_id not in earlier)
+        elif myself.is_voter:
+            self.announce(self._holders)
+
+    def _give_up_foreign_catalog(self) -> None:
+        """On a primary without slots, make sure that its catalog cannot replace that of a cluster that it joins."""
+        node, cluster = self._node, self._node.cluster
+        assert cluster is not None
+        is_joining_empty = bool(self._holders) and not len(node.databases[0])
+        own = node.search.catalog
+        kept = choose_catalog_without_slots(own, is_alone=len(cluster.members) == 1, is_joining_empty=is_joining_empty)
+        if kept != own:
+            self.store(kept)
+            self._record(Catalog().stamp)
 
     def on_flush(self) -> None:
         """Drop all definitions after FLUSHALL or FLUSHDB, unless that is another node's task."""
@@ -114,35 +186,46 @@ class CatalogKeeper:
 
     def on_cluster_reset(self) -> None:
         """Forget the catalog of the cluster that this node has left."""
-        self._announcements.clear()
-        if self._node.search.catalog.version:
+        self.cancel_exchanges()
+        if self._node.search.catalog != Catalog():
             self.store(Catalog())
+            self._record(Catalog().stamp)
+
+    def cancel_exchanges(self) -> None:
+        """Stop announcing, and discard the answers that other nodes have given, because the catalog is being reset."""
+        self.generation += 1
+        self._announcements.clear()
 
     def announce(self, node_ids: Iterable[NodeId], catalog: Catalog | None = None) -> None:
-        """Send `catalog`, by default this node's, to the other hashslot nodes among `node_ids`, in the background."""
-        catalog = catalog or self._node.search.catalog
-        for node_id in node_ids if catalog.version else ():
-            if self._announcements.get(node_id) != catalog:
-                self._announcements[node_id] = catalog
-                self._send_announcement(node_id, catalog, 0)
+        """Announce `catalog`, by default this node's, to the other hashslot nodes among `node_ids`, in the background."""
+        catalog, cluster = catalog or self._node.search.catalog, self._node.cluster
+        assert cluster is not None
+        if catalog == Catalog():
+            return
+        is_only_voter = cluster.myself.is_voter and cluster.slotmap.owner_count == 1
+        request = CatalogRequest(catalog.stamp, catalog, is_committed=is_only_voter)
+        for node_id in node_ids:
+            if node_id not in self._announcements or self._announcements[node_id].catalog != catalog:
+                self._announcements[node_id] = request
+                self._send_announcement(node_id, request, 0)
 
-    def _send_announcement(self, node_id: NodeId, catalog: Catalog, attempt: int) -> None:
-        """Send `catalog` to `node_id`, unless another has superseded it or there is no point in trying."""
+    def _send_announcement(self, node_id: NodeId, request: CatalogRequest, attempt: int) -> None:
+        """Send `request` to `node_id`, unless another has superseded it or there is no point in trying."""
         cluster = self._node.cluster
         assert cluster is not None
-        if self._announcements.get(node_id) is not catalog:
+        if self._announcements.get(node_id) is not request:
             return
         member = cluster.members.get(node_id)
         if member is None or member is cluster.myself or is_foreign(member) or attempt == _ANNOUNCE_ATTEMPTS:
             del self._announcements[node_id]
             return
-        request = [b"FT._CATALOG", msgpack.encode(CatalogRequest(catalog.stamp, catalog))]
-        self._node.io.send_to_peer(node_id, request, partial(self._on_announced, node_id, catalog, attempt))
+        args = [b"FT._CATALOG", msgpack.encode(request)]
+        self._node.io.send_to_peer(node_id, args, partial(self._on_announced, node_id, request, attempt))
 
-    def _on_announced(self, node_id: NodeId, catalog: Catalog, attempt: int, reply: PeerReply) -> None:
+    def _on_announced(self, node_id: NodeId, request: CatalogRequest, attempt: int, reply: PeerReply) -> None:
         """End an announcement that has succeeded, or repeat it after a growing delay."""
         if not isinstance(reply, bytes):
-            retry = partial(self._send_announcement, node_id, catalog, attempt + 1)
+            retry = partial(self._send_announcement, node_id, request, attempt + 1)
             self._node.io.call_later(_FIRST_RETRY_DELAY_MS << attempt, retry)
-        elif self._announcements.get(node_id) is catalog:
+        elif self._announcements.get(node_id) is request:
             del self._announcements[node_id]

@@ -86,7 +86,7 @@ def _encode_request(node: Node, request: ShardRequest, task: ShardTask[Any], inc
 def _read_reply(
     node: Node, request: ShardRequest, task: ShardTask[T], reply: PeerReply, outdated: set[NodeId]
 ) -> ShardAnswer[T]:
-    """Return the answer in another node's `reply`. Adopt its catalog, or add it to `outdated` if it needs this node's.
+    """Return the answer in another node's `reply`. Add that node to `outdated` if it needs this node's catalog.
 
     Raises: CommandError if the task has failed there, or the node refuses the request for good.
     """
@@ -96,7 +96,7 @@ def _read_reply(
     if message.needs_catalog:
         outdated.add(request.node)
     if message.catalog is not None:
-        node.catalog_keeper.adopt(message.catalog)
+        node.catalog_keeper.on_stamp_seen(message.catalog.stamp)
     if message.error:
         raise CommandError(message.error.decode("utf-8", "surrogateescape"))
     return ShardAnswer(

@@ -5,7 +5,11 @@ A definition is kept as the arguments of FT.CREATE, so the stored form does not 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec import DecodeError, Struct, msgpack
+
+from hashslot.node.text.quoting import quote_bytes
 
 
 class IndexDefinition(Struct, frozen=True, omit_defaults=True):
@@ -36,3 +40,12 @@ def decode_definitions(data: bytes) -> Definitions:
         return msgpack.decode(data, type=Definitions) if data else Definitions()
     except DecodeError as error:
         raise ValueError(f"the index definitions are malformed: {error}") from None
+
+
+def describe_dropped_indexes(old: Definitions, new: Definitions) -> Iterator[str]:
+    """Yield the FT.CREATE command, as redis-cli reads it, of each index of `old` that `new` neither keeps nor extends."""
+    for name, definition in old.indexes.items():
+        arguments, successor = definition.arguments, new.indexes.get(name)
+        if successor is None or successor.arguments[: len(arguments)] != arguments:
+            quoted = [argument if argument.isalnum() else quote_bytes(argument) for argument in (name, *arguments)]
+            yield b" ".join([b"FT.CREATE", *quoted]).decode()

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from msgspec import Struct
 
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.errors import READ_ONLY, CommandError
+from hashslot.node.engine.admission import check_writable
 from hashslot.node.queries.peers import pause
 from hashslot.node.queries.tasks import KeyScope, Steps
 from hashslot.node.search.index import SearchIndex
@@ -46,15 +45,14 @@ class DeleteDocuments(Struct):
 
 
 def wait_until_writable(node: Node) -> Steps[None]:
-    """Wait while writes are paused. Raises: CommandError if the node has become a read-only replica."""
+    """Wait while writes are paused. Raises: CommandError if the node refuses writes."""
     while _must_wait(node, ()):
         yield from pause(node.io)
 
 
 def _must_wait(node: Node, keys: Sequence[bytes]) -> bool:
-    """Return whether `keys` may not be written now. Raises: CommandError if the node has become a read-only replica."""
-    if node.flags.mask & SlowPathFlags.REPLICA and node.config.replica_read_only:
-        raise CommandError(READ_ONLY)
+    """Return whether `keys` may not be written now. Raises: CommandError if the node refuses writes."""
+    check_writable(node)
     return node.pause.is_active or any(map(node.key_transit.is_in_transit, keys))
 
 

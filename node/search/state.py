@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
@@ -9,9 +11,12 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.observers import KeyspaceObservers
+from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
     from hashslot.node.search.indexer import Indexer
+
+log = logging.getLogger("hashslot")
 
 
 class SearchState:
@@ -22,6 +27,11 @@ class SearchState:
         self._context, self._database, self._observers, self._io = context, database, observers, io
         self.catalog = Catalog()
         self.indexer: Indexer | None = None
+        self._on_installed: Callable[[], None] | None = None
+
+    def watch_catalog(self, on_installed: Callable[[], None]) -> None:
+        """Call `on_installed` whenever a catalog has been installed."""
+        self._on_installed = on_installed
 
     def install(self, catalog: Catalog, *, skips_scan: bool = False) -> None:
         """Make `catalog` the current one, without propagating it. New indexes get the existing keys, unless `skips_scan`.
@@ -29,14 +39,18 @@ class SearchState:
         Raises: ValueError if its data is malformed.
         """
         if catalog.data != self.catalog.data:
-            from hashslot.node.search.definitions import decode_definitions
+            from hashslot.node.search.definitions import decode_definitions, describe_dropped_indexes
             from hashslot.node.search.indexer import Indexer
 
             definitions = decode_definitions(catalog.data)
             self.indexer = self.indexer or Indexer(self._context, self._database, self._io)
+            for command in describe_dropped_indexes(self.indexer.definitions, definitions):
+                log.log(NOTICE, "Dropping a search index, which this command would create again: %s", command)
             self.indexer.define(definitions, skips_scan)
         self.catalog = catalog
         self._observe()
+        if self._on_installed is not None:
+            self._on_installed()
 
     def rebuild(self) -> None:
         """Index all keys again. Call this after keys were stored without notifying the observers."""

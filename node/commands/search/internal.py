@@ -58,8 +58,6 @@ def gather(ctx: Context, args: Args) -> Reply:
     require_cluster(ctx)
     _require_all_keys(ctx)
     request: GatherRequest = decode_request(args[1], GatherRequest)
-    if request.catalog is not None:
-        _check_catalog(request.catalog)
     return run_query(ctx, serve_request(ctx.node, request))
 
 

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import logging
+
 import pytest
 
 from hashslot.cluster.catalog import Catalog
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.queries.runner import CANNOT_WAIT
 from hashslot.node.search.definitions import decode_definitions
@@ -157,6 +162,108 @@ def test_flushall_drops_the_indexes_only_on_the_owner_of_slot_0(cluster):
     assert cluster.query(B, "FT._LIST") == []
     cluster.run_for(20)
     assert list_indexes(cluster.nodes[C]) == []
+
+
+def load_catalog(harness, catalog):
+    """Have the node find `catalog` in its data files."""
+    harness.node.search.install(catalog)
+    harness.node.catalog_keeper.on_data_loaded()
+
+
+def build_foreign_catalog(*names):
+    redis = Harness()
+    for _ in range(5):
+        redis.query(*build_creation("old"))
+        redis.run("FLUSHALL")
+    for name in names:
+        redis.query(*build_creation(name))
+    return redis.node.search.catalog
+
+
+def assert_all_have_only_the_first_index(cluster, node_ids=VOTERS):
+    cluster.run_for(2000)
+    for node_id in node_ids:
+        assert cluster.query(node_id, "FT.SEARCH", "first", "*") == [0]
+    assert all(list_indexes(cluster.nodes[each]) == [b"first"] for each in node_ids)
+
+
+@pytest.mark.parametrize("names", [(), ("foreign",)])
+@pytest.mark.parametrize("slots", [0b1, 0b10])
+def test_node_that_was_used_before_takes_the_definitions_of_the_cluster_that_it_joins(cluster, names, slots):
+    load_catalog(cluster.nodes[E], build_foreign_catalog(*names))
+    assert list_indexes(cluster.nodes[E]) == []
+    cluster.assign(slots, E)
+    assert_all_have_only_the_first_index(cluster, (E, *VOTERS))
+    load_catalog(cluster.nodes[E], build_foreign_catalog(*names))  # It is killed before it has saved.
+    assert_all_have_only_the_first_index(cluster, (E, *VOTERS))
+
+
+def test_data_file_of_another_server_does_not_replace_the_definitions(cluster):
+    cluster.nodes[B].node.catalog_keeper.on_data_loaded()
+    saved = parse_nodes_conf(format_nodes_conf(cluster.nodes[B].node.cluster.saved_state()))
+    assert saved.catalog_stamp == cluster.nodes[ME].node.search.catalog.stamp
+    load_catalog(cluster.nodes[B], build_foreign_catalog("foreign"))
+    assert_all_have_only_the_first_index(cluster)
+
+
+@pytest.mark.parametrize("recorded", [None, (0, 0)])
+def test_restored_definitions_last_in_a_cluster_that_has_none(recorded):
+    cluster = LinkedNodes()
+    cluster.nodes[B].node.cluster.catalog_stamp = recorded
+    load_catalog(cluster.nodes[B], build_foreign_catalog("first"))
+    assert_all_have_only_the_first_index(cluster)
+    assert not any(cluster.nodes[each].node.search.catalog.is_provisional for each in VOTERS)
+
+
+def test_lone_node_that_gives_up_its_slots_keeps_its_definitions_only_provisionally():
+    redis = Harness(clustered=True)
+    redis.query(*build_creation("first"))
+    redis.run("CLUSTER", "FLUSHSLOTS")
+    redis.node.on_slots_changed()
+    assert redis.node.search.catalog.is_provisional and list_indexes(redis) == [b"first"]
+
+
+@pytest.mark.parametrize("informed", [(B, C, E), (B, E)])
+def test_flush_of_a_primary_that_has_been_replaced_drops_no_index(cluster, informed):
+    slots = cluster.nodes[ME].node.cluster.slotmap.bits(ME)
+    cluster.assign(slots, E, *informed)
+    cluster.nodes[ME].run("FLUSHALL")
+    cluster.start(ME, "TS.QUERYINDEX", "a=b")
+    creation = cluster.start(ME, *build_creation("first"))
+    cluster.run_for(1000)
+    cluster.assign(slots, E)
+    assert_all_have_only_the_first_index(cluster, (B, C, E, ME))
+    assert creation.value.text == "Index already exists"
+
+
+def test_only_voter_passes_its_catalog_to_the_node_that_takes_all_its_slots():
+    cluster = LinkedNodes()
+    cluster.assign(ALL_SLOTS, ME)
+    cluster.query(ME, *build_creation("first"))
+    cluster.assign(ALL_SLOTS, B)
+    assert_all_have_only_the_first_index(cluster, [B])
+    cluster.query(B, *build_creation("second"))
+    cluster.nodes[B].node.catalog_keeper.announce([ME])  # As an atomic migration does.
+    cluster.assign(ALL_SLOTS, ME)
+    cluster.run_for(100)
+    assert list_indexes(cluster.nodes[ME]) == [b"first", b"second"]
+
+
+def test_every_voter_logs_the_index_that_it_drops(cluster, caplog):
+    caplog.set_level(logging.INFO, "hashslot")
+    cluster.query(B, "FT.ALTER", "first", "SCHEMA", "ADD", "a\nb", "TAG")
+    cluster.query(B, "FT.DROPINDEX", "first")
+    command = r'FT.CREATE first PREFIX 1 "doc:" SCHEMA color TAG "a\nb" TAG'
+    assert [message.partition(": ")[2] for message in caplog.messages] == [command] * 3
+
+
+def test_dropindex_dd_deletes_nothing_on_a_shard_that_refuses_writes(cluster):
+    add_documents(cluster, 12)
+    count = cluster.nodes[C].run("DBSIZE")
+    cluster.nodes[C].node.flags.set(SlowPathFlags.TOO_FEW_REPLICAS, True)
+    with pytest.raises(CommandError, match=r"^NOREPLICAS"):
+        cluster.query(B, "FT.DROPINDEX", "first", "DD")
+    assert cluster.nodes[C].run("DBSIZE") == count > 0 and list_indexes(cluster.nodes[C]) == [b"first"]
 
 
 def test_cluster_reset_forgets_the_catalog(cluster):
