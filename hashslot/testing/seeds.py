@@ -9,7 +9,7 @@ from typing import Any
 from hashslot.client.replies import Request
 from hashslot.node.engine.adjustable_clock import ClockState
 
-_DATA_COMMANDS = (b"FUNCTION", b"FT._SETCATALOG")
+_DATA_COMMANDS = (b"FUNCTION", b"FT._SETCATALOG", b"REHEARSE")
 
 
 @dataclass(slots=True)
@@ -43,6 +43,10 @@ class NodeChanges:
             [command for command in self.commands if command not in known],
             [number for number in self.client_ids if number not in known],
         )
+
+    def forget_data(self) -> None:
+        """Forget the changes to keys, functions and indexes, because they have become part of the saved data."""
+        self.keys, self.commands = [], [command for command in self.commands if command[0] not in _DATA_COMMANDS]
 
     def list_data_requests(self, keeps_expiry: bool) -> Iterator[Request]:
         """Yield the requests that redo the changes to keys, functions and indexes. Unless `keeps_expiry`, TTLs restart."""

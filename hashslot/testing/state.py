@@ -11,6 +11,7 @@ from typing import Any, Literal, get_args
 from hashslot.client.replies import NodeReplyError, Request
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.engine.adjustable_clock import ClockState
+from hashslot.node.engine.baseline import CATALOG_RESTORED
 from hashslot.node.engine.rehearse_dir import RehearseDirectory
 from hashslot.testing.clock import ClockedServers
 from hashslot.testing.endpoints import close_client
@@ -23,6 +24,7 @@ DataLoader = Callable[[Any], object]
 InjectedFault = Literal["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "CLOSED", "LOST"]
 
 _REPLAY_BATCH = 1000
+_RESET_REPEATS_MAX = 10
 
 
 class RequestFault:
@@ -157,7 +159,7 @@ class ResettableServers(ClockedServers):
         for layer, node in itertools.product(self._layers, restarted):
             layer.nodes[node.number].client_ids = []
         self._execute([node for node in self.nodes if node not in restarted], ["REHEARSE", "UNPIN"])
-        self._execute([node for node in self._get_initial_primaries() if node in restarted], ["REHEARSE", "KEEP"])
+        self._execute([node for node in self._get_initial_primaries() if node in restarted], ["REHEARSE", "KEEP", "LOADED"])
         self._are_layers_pinned = False
         self._restore_clock(self._get_seeded_clock())
         self._topology = self._restore_data(self.nodes)
@@ -194,7 +196,7 @@ class ResettableServers(ClockedServers):
         self._generation += 1
         for layer in self._layers:
             for changes in layer.nodes:
-                changes.keys = []  # They are part of the saved data now.
+                changes.forget_data()
         nodes = [NodeChanges(commands=NodeChanges.parse(reply).commands) for (reply,) in replies]
         layer = SeedLayer(nodes, ClockState(is_followed=True) if self._clock.is_followed else None)
         if not layer.is_empty:
@@ -212,6 +214,15 @@ class ResettableServers(ClockedServers):
         Returns the replies by node number, such as its replica count and epoch. Different replies than last time mean
         that the topology has changed.
         """
+        replies = self._send_reset(nodes)
+        for _ in range(_RESET_REPEATS_MAX):
+            if not any(CATALOG_RESTORED in reply for (reply,) in replies.values()):
+                break
+            replies = self._send_reset(self.nodes)
+        return replies
+
+    def _send_reset(self, nodes: list[NodeHandle]) -> dict[int, Any]:
+        """Send REHEARSE RESET to `nodes` once, and return their replies by node number."""
         requests: dict[tuple[str, int], Sequence[Request]] = {}
         for node in nodes:
             spared = [number for layer in self._layers for number in layer.nodes[node.number].client_ids]

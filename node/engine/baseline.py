@@ -10,6 +10,9 @@ from msgspec import Struct, field
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.engine.keyspace import Value
 
+CATALOG_RESTORED = b"catalog"
+"""In the reply to RESET: the index definitions had changed, so another node may have passed them on since its own reset."""
+
 BaselineKey = tuple[int, Value, int | None]
 """(slot, value, TTL in ms or None)"""
 
@@ -23,12 +26,14 @@ class BaselineData(Struct, frozen=True):
         fixed_base_ms: The time from which the TTLs count, if they do not start again at each reset. Keys that were written
             under a mocked clock keep their expiry times.
         catalog: The definitions of the search indexes.
+        documents: The result of `SearchState.list_documents`.
     """
 
     keys: dict[int, dict[bytes, BaselineKey]] = field(default_factory=dict)
     functions: tuple[bytes, ...] = ()
     fixed_base_ms: int | None = None
     catalog: Catalog = field(default_factory=Catalog)
+    documents: dict[bytes, list[bytes]] = field(default_factory=dict)
 
     def get_base_ms(self, now_ms: int) -> int:
         """Return the time from which the TTLs count if this data is restored at `now_ms`."""

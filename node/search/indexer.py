@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import math
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
@@ -111,6 +111,31 @@ class Indexer:
         self._lapsed_keys = set()
         self._discard(old.values())
         self.define(self.definitions, skips_scan=False)
+
+    def list_documents(self) -> dict[bytes, list[bytes]]:
+        """Return the keys of each index in the order of their last write, if a scan would not give the same results.
+
+        That order breaks ties on a standalone server, and an index with SKIPINITIALSCAN lacks the older keys.
+        """
+        self.index_changed(len(self.changed_keys))
+        listed = {}
+        for name, index in self.indexes.items():
+            scan, documents = self._scans.get(index), index.documents
+            is_complete = scan is None or scan.cursor is None
+            if is_complete if b"SKIPINITIALSCAN" in index.schema.flags else not self.database.clustered:
+                matches = documents.match_all(range(documents.end), None)
+                written = sorted(zip(documents.list_sequences(matches), documents.list_keys(matches), strict=True))
+                listed[name] = [*(key for _, key in written), *(scan.keys if scan else ())]
+        return listed
+
+    def restore_documents(self, listed: Mapping[bytes, Sequence[bytes]]) -> None:
+        """Build the indexes that `list_documents` has `listed` again, from those keys in that order."""
+        for name in listed.keys() & self.indexes.keys():
+            old = self.indexes[name]
+            self._create(name, old.definition, scans=True)
+            scan = self._scans[self.indexes[name]]
+            scan.keys, scan.cursor = deque(listed[name]), None if b"SKIPINITIALSCAN" in old.schema.flags else 0
+            self._discard([old])
 
     def find(self, name: bytes) -> SearchIndex | None:
         """Return the index with the name or alias `name`, or None."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
@@ -57,6 +57,15 @@ class SearchState:
         if self.indexer is not None:
             self.indexer.rebuild()
             self._observe()
+
+    def list_documents(self) -> dict[bytes, list[bytes]]:
+        """Return what `restore_documents` needs to give the same results from the same keys."""
+        return {} if self.indexer is None else self.indexer.list_documents()
+
+    def restore_documents(self, listed: Mapping[bytes, Sequence[bytes]]) -> None:
+        """Give the indexes the documents that `list_documents` has `listed`, in that order."""
+        if self.indexer is not None and listed and listed != self.indexer.list_documents():
+            self.indexer.restore_documents(listed)
 
     def _observe(self) -> None:
         """Observe the keys exactly while there is an index."""

@@ -17,7 +17,7 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.commands.server.rehearse_clock import set_clock
 from hashslot.node.engine.adjustable_clock import ClockState
-from hashslot.node.engine.baseline import BaselineConfig, BaselineData, BaselineKey
+from hashslot.node.engine.baseline import CATALOG_RESTORED, BaselineConfig, BaselineData, BaselineKey
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.keyspace import Database, Value
@@ -40,11 +40,16 @@ _REPLICA_TIMEOUT_MS = 5000
 
 
 def rehearse_keep(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE KEEP`: copy all keys, functions and index definitions in memory, for REHEARSE RESET to restore.
+    """Handle `REHEARSE KEEP [LOADED]`: copy all keys, functions and index definitions in memory, for RESET to restore.
 
-    The command is propagated, so that each replica saves its own copy.
+    The command is propagated, so that each replica saves its own copy. LOADED first returns to the definitions with which
+    the node has started, because other nodes may have passed it theirs since.
     """
-    _adopt_current_data(ctx, args)
+    if len(args) > 2 and args[2].upper() != b"LOADED":
+        raise CommandError(SYNTAX)
+    if len(args) > 2 and ctx.node.search.catalog != ctx.node.catalog_keeper.loaded:
+        ctx.node.catalog_keeper.store(ctx.node.catalog_keeper.loaded)
+    _adopt_current_data(ctx, args[:2])
     baselines = ctx.node.baselines
     baselines.kept_data = baselines.data
     return OK
@@ -76,7 +81,7 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
 
     A primary replies once its replicas have reset too. The reply is a list from which the caller can detect topology
     changes: the number of replicas and, in cluster mode, the current epoch, the slot map's version and the number of
-    nodes. It is empty on a replica.
+    nodes. It is empty on a replica. It ends with `CATALOG_RESTORED` if the caller must reset all nodes again.
     """
     if len(args) > 2 and args[2].upper() != b"EXCEPT":
         raise CommandError(SYNTAX)
@@ -84,6 +89,7 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
     if not ctx.client.is_primary:
         _close_stateful_clients(ctx, {parse_integer(number) for number in args[3:]})
         node.fault_injection.clear_faults()
+        node.catalog_keeper.cancel_exchanges()
         if node.recent_requests.is_enabled:
             node.recent_requests.restart()
             node.fault_injection.set_used(baselines.data.has_expiring_keys)  # Their TTLs must start again each time.
@@ -95,9 +101,11 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
     if not _handles_data(ctx):
         return []
     cluster, replicas = node.cluster, len(node.replication.primary_side.online_replicas)
-    reply = [replicas]
+    reply: list[Reply] = [replicas]
     if cluster is not None:
         reply += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
+        if node.search.catalog != baselines.data.catalog:
+            reply.append(CATALOG_RESTORED)
     baselines.checkpoint, baselines.data_ms = None, baselines.data.get_base_ms(ctx.now_ms)
     if (
         baselines.replicas_restored
@@ -139,11 +147,21 @@ def rehearse_changes(ctx: Context, args: Args) -> Reply:
         for database, key in [] if _is_data_unchanged(ctx) else _find_changed_keys(ctx, baselines.data, saved_ms):
             value = database.get_mapping(key).get(key)
             keys.append([database.index, key, None if value is None else dump(value, options), database.expires.get(key, 0)])
-        if (functions := tuple(node.libraries.list_sources())) != baselines.data.functions:
-            commands.append([b"FUNCTION", b"RESTORE", dump_functions(functions, options), b"FLUSH"])
+        if tuple(node.libraries.list_sources()) != baselines.data.functions:
+            commands.append(_build_function_restore(node))
         if (catalog := node.search.catalog) != baselines.data.catalog:
             commands.append([b"FT._SETCATALOG", b"%d" % catalog.version, catalog.data])
+    for name, documents in node.search.list_documents().items() if _handles_data(ctx) else ():
+        if len(args) > 2 or documents != baselines.data.documents.get(name):  # An RDB file does not have them.
+            commands.append([b"REHEARSE", b"DOCUMENTS", name, *documents])
     return [ctx.now_ms, keys, commands, [client.id for client in node.clients.values() if _is_application(client)]]
+
+
+def rehearse_documents(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE DOCUMENTS index [key ...]`: make these keys the index's documents, as if written in this order."""
+    ctx.node.search.restore_documents({args[2]: args[3:]})
+    ctx.propagate(*args)
+    return OK
 
 
 def rehearse_checkpoint(ctx: Context, args: Args) -> Reply:
@@ -177,6 +195,10 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
     node.expiry.update_next_field_expiry()
     if changed:
         node.search.rebuild()
+    if node.search.catalog != data.catalog:  # Other shards that have the newer definitions pass them back.
+        node.catalog_keeper.store(data.catalog)
+    if _restore_functions(node, data):
+        node.propagator.propagate_within_shard(ctx.database, _build_function_restore(node))
     node.rdb_saver.count_changes(len(changed))
     return len(changed)
 
@@ -206,8 +228,8 @@ def _copy_data(ctx: Context) -> BaselineData:
             ttl_ms = None if expiry_ms is None else expiry_ms - ctx.now_ms
             copies.setdefault(database.index, {})[key] = slot, copy_value(database.slots[slot][key]), ttl_ms
     is_followed = ctx.node.fault_injection.clock.state.is_followed
-    functions = tuple(ctx.node.libraries.list_sources())
-    return BaselineData(copies, functions, ctx.now_ms if is_followed else None, ctx.node.search.catalog)
+    functions, search = tuple(ctx.node.libraries.list_sources()), ctx.node.search
+    return BaselineData(copies, functions, ctx.now_ms if is_followed else None, search.catalog, search.list_documents())
 
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:
@@ -288,8 +310,21 @@ def _restore_data(ctx: Context, baseline: BaselineData) -> None:
         node.search.install(baseline.catalog)
     if has_stored_keys:
         node.search.rebuild()
-    if tuple(node.libraries.list_sources()) != baseline.functions:
-        node.libraries.replace_all(node.libraries.compile_all(baseline.functions))
+    node.search.restore_documents(baseline.documents)
+    _restore_functions(node, baseline)
+
+
+def _restore_functions(node: Node, baseline: BaselineData) -> bool:
+    """Make the function libraries equal to those of `baseline`. Return whether they differed."""
+    if tuple(node.libraries.list_sources()) == baseline.functions:
+        return False
+    node.libraries.replace_all(node.libraries.compile_all(baseline.functions))
+    return True
+
+
+def _build_function_restore(node: Node) -> Args:
+    """Return the command that gives a node exactly the function libraries of `node`."""
+    return [b"FUNCTION", b"RESTORE", dump_functions(node.libraries.list_sources(), build_save_options(node)), b"FLUSH"]
 
 
 def _are_values_equal(current: list[Value | None], baseline: list[Value]) -> bool:
