@@ -140,6 +140,9 @@ class ClusterMachine(ClusterCore):
                 self.slotmap.record_import(bits, source, now_ms)
         self.slotmap.unclaimed = int.from_bytes(saved.unclaimed, "little")
         self.slotmap.grants.update((grant.job, grant) for grant in saved.grants)
+        self.slotmap.mirrored_imports.update(
+            (each.job, each) for each in saved.mirrored_imports if each.peer in self.members
+        )
         for grant in saved.accepted_grants:
             # Give the slots back. No client has written to them here, the data may have died with the process, and the
             # source may still have it.
@@ -648,6 +651,7 @@ class ClusterMachine(ClusterCore):
             },
             grants=tuple(self.slotmap.grants.values()),
             accepted_grants=tuple(self.slotmap.accepted_grants.values()),
+            mirrored_imports=tuple(self.slotmap.mirrored_imports.values()),
             unclaimed=self.slotmap.unclaimed.to_bytes(SLOT_BITMAP_BYTES, "little"),
             votes=voting.votes_to_save(self),
             sync=saved_sync if sync.records else None,

@@ -31,6 +31,8 @@ they may be lost. Here both sides follow these rules, which rely on durations bu
   it has not taken over, and keeps its copy until the source has overridden the claim with a higher epoch.
 - A replica that replaces the target may have missed the claim, although the source saw it and deleted the keys. So it too
   keeps its copy until the source has answered a ping, and takes the slots if the source has released them.
+  If the source still has them, the claim may be in flight, so the copy stays until the source's job has ended
+  (`JobAction.QUERY_SOURCE`). Replicas record the import in nodes.conf, so this holds through a restart.
 """
 
 from __future__ import annotations
@@ -72,6 +74,8 @@ QUERY_INTERVAL_MS = 200
 """How often the source queries the target about a migration whose outcome is unknown."""
 RECLAIM_WAIT_MS = 10_000
 """How long a restarted target waits for the source to override its claim. A Valkey source never does."""
+SOURCE_ANSWER_WAIT_MS = 60_000
+"""How long a promoted replica waits for a live source to end its job. Its client port may be out of reach."""
 
 BEING_REPLACED_ERROR = "This node is being replaced by one of its replicas"
 CANNOT_CLAIM_ERROR = "A failover or slot handover may be in progress on this node: try again"
@@ -335,6 +339,8 @@ class ImportJob(MigrationJob):
         self._demoted = False
         self._claim_epoch = -1
         """After a restart: an epoch at least as high as that of the claim made before it."""
+        self._queried_ms = 0
+        self._has_source_kept_slots = False
         self._final_stage = Stage.FAILED
 
     @classmethod
@@ -348,6 +354,11 @@ class ImportJob(MigrationJob):
         job.stage, job._claim_epoch = Stage.FAILOVER_GRANTED, epoch
         job._doubt = "This node restarted before the source had noticed its takeover"
         return job
+
+    @classmethod
+    def from_saved_mirror(cls, mirrored: SlotGrant, target: NodeId, now_ms: int) -> ImportJob:
+        """Recreate the job with which a replica `mirrored` the import of `target`. It may have been promoted since."""
+        return cls(mirrored.job, mirrored.peer, target, mirrored.ranges, now_ms, timeout_ms=0, tracking=True)
 
     def record_activity(self, now_ms: int) -> None:
         """Record that data has arrived from the source, which resets the timeout."""
@@ -374,6 +385,8 @@ class ImportJob(MigrationJob):
                     self._finish(self._final_stage, self.message, now_ms)
             case OwnershipStatus():
                 self._on_ownership(event, now_ms)
+            case TakeoverStatus(taken):
+                self._has_source_kept_slots = taken is False
             case _ if self.stage is Stage.CLEANING_UP or self.tracking:
                 return
             case PeerMessage(message):
@@ -494,21 +507,33 @@ class ImportJob(MigrationJob):
         if status.holder_silent:
             # The source's successor may own the slots only in this node's table, or a third node only in its own.
             return
-        if self._claim_epoch < 0 and status.owner is None and not (status.is_released or status.is_split):
+        is_ownerless = status.owner is None or (self._claim_epoch < 0 and status.owned_by_failed_sibling)
+        if self._claim_epoch < 0 and is_ownerless and not (status.is_released or status.is_split):
             return  # A promoted replica may have only part of the keys, and slots also lack an owner during a failover.
-        if status.owner == self.source and status.epoch <= self._claim_epoch:
-            self._enter_stage(Stage.CLEANING_UP, now_ms)
-            if now_ms - self.updated_ms < RECLAIM_WAIT_MS:
-                return
+        if status.owner == self.source and self._await_source(status, now_ms):
+            return
         reason, self._doubt = self._doubt, ""
         # A source that gave up its last slots is now this node's replica, so returning them to its shard changed nothing.
-        if status.is_split or (status.owner is not None and not status.owned_by_myself):
+        if status.is_split or not (is_ownerless or status.owned_by_myself):
             self.abort(Stage.FAILED, reason, now_ms)
             return
         self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)
         self._source_released = True
         self._polled_ms = now_ms
         self._effects += [JobAction.RESERVE_EPOCH, JobAction.PAUSE, JobAction.TAKE_SLOTS, JobAction.POLL]
+
+    def _await_source(self, status: OwnershipStatus, now_ms: int) -> bool:
+        """Return whether the keys must stay, because a claim in flight could still make the source delete its own."""
+        self._enter_stage(Stage.CLEANING_UP, now_ms)  # A source that asks learns that this node has not taken over.
+        waited_ms = now_ms - self.updated_ms
+        if self._claim_epoch >= 0:
+            return status.epoch <= self._claim_epoch and waited_ms < RECLAIM_WAIT_MS
+        if self._has_source_kept_slots or (waited_ms >= SOURCE_ANSWER_WAIT_MS and not status.peer_failed):
+            return False
+        if now_ms - self._queried_ms >= QUERY_INTERVAL_MS:
+            self._queried_ms = now_ms
+            self._effects += [JobAction.POLL, JobAction.QUERY_SOURCE]
+        return True
 
     def _request_failover_if_ready(self, now_ms: int) -> None:
         """Ask the source for permission to take over the slots (REQUEST-FAILOVER), if this target is ready.
@@ -581,7 +606,21 @@ class ImportJob(MigrationJob):
         self._effects += [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
 
 
+def infer_takeover(job: MigrationJob, stage: str | None, owner: str | None) -> bool | None:
+    """Return True if the target owns the slots, False if it will never get them through `job`, and None if that is open.
+
+    `stage` is that of the peer's side of the job, or None if it has none. `owner` is the slots' owner in the peer's view.
+    """
+    if isinstance(job, ImportJob):
+        return False if owner == job.source and stage not in _PAUSED_STAGES else None
+    if owner == job.target:
+        return True
+    is_replaced = stage == Stage.ON_PRIMARY and owner == job.source  # Its successor waits for the source to decide.
+    return False if is_replaced or stage in (None, Stage.FAILED, Stage.CANCELLED, Stage.CLEANING_UP) else None
+
+
 __all__ = [
+    "infer_takeover",
     "ACK_INTERVAL_MS",
     "QUERY_INTERVAL_MS",
     "FINAL_STAGES",

@@ -133,10 +133,12 @@ class OwnershipStatus(Struct, frozen=True):
     """The peer has joined this node's shard, or its own shard's primary has itself advertised slots without these."""
     is_split: bool = False
     """`owner` is None, but some of the slots are claimed. So they have moved on since this job's handover."""
+    owned_by_failed_sibling: bool = False
+    """`owner` is a failed node of this node's shard, such as the target that this node has replaced."""
 
 
 class TakeoverStatus(Struct, frozen=True):
-    """Source: the target's answer to `JobAction.QUERY_TARGET`. `taken_over` is None if the outcome is still undecided."""
+    """The peer's answer to `JobAction.QUERY_TARGET` or `QUERY_SOURCE`. `taken_over` is None if it is still undecided."""
 
     taken_over: bool | None
 
@@ -183,6 +185,8 @@ class JobAction(StrEnum):
     """Resume writes, or redirect them to the new owner. On the source, this also revokes the grant."""
     QUERY_TARGET = "ask"
     """Source: ask the target, on a new connection, whether it has taken over."""
+    QUERY_SOURCE = "ask source"
+    """Target: ask the source, on a new connection, whether it has kept the slots for good."""
     RECLAIM = "reclaim"
     """Source: take an epoch above any that the target can claim. Invalidates earlier poll answers."""
     SYNC_REPLICAS = "confirm"

@@ -31,6 +31,7 @@ _SLOTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?", re.ASCII)
 _OPEN_SLOT = re.compile(r"\[([0-9]{1,5})-([<>])-([0-9a-f]{40})\]", re.ASCII)
 _GRANTS = "granted"
 _ACCEPTED = "accepted"
+_MIRRORED = "mirrored"
 _TAKEN = "taken"
 _UNCLAIMED = "unclaimed"
 _VOTES = "votes"
@@ -86,6 +87,7 @@ def _format_extra_vars(state: SavedState) -> str:
     variables = {
         _GRANTS: map(_format_grant, state.grants),
         _ACCEPTED: map(_format_grant, state.accepted_grants),
+        _MIRRORED: map(_format_grant, state.mirrored_imports),
         _TAKEN: [f"{source}:{_format_ranges(bitmap_to_ranges(slots))}" for source, slots in state.recent_imports.items()],
         _UNCLAIMED: [_format_ranges(unclaimed)] if unclaimed else [],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
@@ -187,6 +189,7 @@ class _ParsedNodesConf(Struct):
     vars: tuple[int, int] | None = None
     grants: tuple[SlotGrant, ...] = ()
     accepted: tuple[SlotGrant, ...] = ()
+    mirrored: tuple[SlotGrant, ...] = ()
     unclaimed: bytes = NO_SLOTS
     taken: dict[NodeId, bytes] = field(default_factory=dict)
     votes: dict[NodeId, SavedVote] = field(default_factory=dict)
@@ -231,6 +234,7 @@ def parse_nodes_conf(data: bytes) -> SavedState:
         importing=parsed.importing,
         grants=parsed.grants,
         accepted_grants=parsed.accepted,
+        mirrored_imports=parsed.mirrored,
         unclaimed=parsed.unclaimed,
         recent_imports=parsed.taken,
         votes=parsed.votes,
@@ -288,6 +292,8 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         parsed.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
     if _ACCEPTED in values:
         parsed.accepted = tuple(map(_parse_grant, values[_ACCEPTED].split(";")))
+    if _MIRRORED in values:
+        parsed.mirrored = tuple(map(_parse_grant, values[_MIRRORED].split(";")))
     for text in values[_TAKEN].split(";") if _TAKEN in values else ():
         source, _, ranges = text.partition(":")
         slots = ranges_to_bitmap(map(_parse_range, ranges.split(",")))

@@ -22,7 +22,7 @@ from hashslot.cluster.migration_job import MigrationJob
 from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, slots_to_bits
 from hashslot.gossip import handshake
 from hashslot.gossip.detector import quorum
-from hashslot.gossip.ids import Address, NodeId, ShardId, random_id
+from hashslot.gossip.ids import Address, NodeId, ShardId, is_id, random_id
 from hashslot.gossip.members import FAIL, Member
 
 _PORT_MAX = 65_535
@@ -398,14 +398,25 @@ class ClusterOperations:
         self._core.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
+    def mirror_import(self, mirrored: SlotGrant, now_ms: int) -> list[Effect]:
+        """On a replica, record its primary's import until `revoke_grant`, and return the effects.
+
+        Otherwise this node would delete the keys if it restarted as the primary, when it may have their only copy.
+        """
+        if is_id(mirrored.job) and mirrored.peer in self._core.members:
+            self._core.slotmap.mirrored_imports[mirrored.job] = mirrored
+            self._core.outbox.mark_changed(update_state=False)
+        return self._finish_step(now_ms)
+
     def revoke_grant(self, job: str, now_ms: int) -> list[Effect]:
         """Delete the saved record that the target of migration `job` may take its slots, and return the effects.
 
         Call this on the source or the target once both sides know who owns the slots.
         """
         slotmap = self._core.slotmap
-        if slotmap.grants.pop(job, None) is not None or slotmap.accepted_grants.pop(job, None) is not None:
-            self._core.outbox.mark_changed(update_state=False)
+        for records in (slotmap.grants, slotmap.accepted_grants, slotmap.mirrored_imports):
+            if records.pop(job, None) is not None:
+                self._core.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
     def reserve_epoch(self, now_ms: int) -> tuple[int, list[Effect]]:
@@ -429,6 +440,7 @@ class ClusterOperations:
         """
         core = self._core
         core.slotmap.accepted_grants[grant.job] = grant
+        core.slotmap.mirrored_imports.pop(grant.job, None)
         core.assign_slots(grant.bits, core.myself)
         core.myself.config_epoch = max(core.myself.config_epoch, epoch)
         core.outbox.log(Level.NOTICE, f"configEpoch is {core.myself.config_epoch} after taking over slots")
@@ -507,6 +519,7 @@ class ClusterOperations:
             can_bump_epoch=core.can_bump_epoch,
             polled=polled_ms is not None,
             holder_silent=bool(silent),
+            owned_by_failed_sibling=owner is not None and owner.is_failed and owner.shard_id == core.myself.shard_id,
         )
 
     def _has_released(self, source: Member, bits: int) -> bool:

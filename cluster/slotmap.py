@@ -104,6 +104,8 @@ class SlotMap:
         """The nodes in `recent_exports` that were seen as replicas. One that is promoted again has lost the slots."""
         self.accepted_grants: dict[str, SlotGrant] = {}
         """Migration name -> slots that this node has claimed, kept until the source has certainly noticed."""
+        self.mirrored_imports: dict[str, SlotGrant] = {}
+        """Migration name -> slots that this node has received as a replica of the target, kept until the job ends."""
         self.recent_imports: dict[NodeId, RecentImport] = {}
         """Source -> slots received by SETSLOT NODE, kept until the source's shard can no longer claim them."""
         self.recent_exports: dict[NodeId, int] = {}

@@ -71,8 +71,8 @@ class MigrationNetwork(Protocol):
     def adopt_import_connection(self, client_id: int) -> None:
         """Throttle reads from the client `client_id`, which sends a slot import, so that other clients are still served."""
 
-    def query_target(self, job: ExportJob) -> None:
-        """Ask the target of `job` in the background whether it has taken over the slots.
+    def query_peer(self, job: MigrationJob) -> None:
+        """Ask the other side of `job` in the background whether the target has taken over the slots.
 
         The job gets the answer as a `TakeoverStatus` event.
         """
@@ -194,6 +194,10 @@ class SlotMigrations:
                 "Slot migration %s was accepted just before the restart; asking its source who owns the slots.",
                 import_job.display_name,
             )
+        for grant in cluster.slotmap.mirrored_imports.values():
+            mirror = ImportJob.from_saved_mirror(grant, cluster.shard_primary(cluster.myself).id, self.clock_ms())
+            self._add_job(mirror)
+            self._node.databases[0].hidden.update(mirror.slots)
         for grant in cluster.slotmap.grants.values():
             job = ExportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms())
             self._add_job(job)
@@ -236,6 +240,8 @@ class SlotMigrations:
             self._attach_source_client(client, job)
             self.tasks.on_job_started(job)
         database.hidden.update(job.slots)
+        if tracking and not node.flags.mask & SlowPathFlags.LOADING:
+            node.io.apply_effects(cluster.operations.mirror_import(job.grant, node.io.monotonic_ms()))
 
     def _attach_source_client(self, client: Client, job: ImportJob) -> None:
         """Make `client` the connection on which the import `job` receives its data.
@@ -474,7 +480,7 @@ class SlotMigrations:
             self._node.io.apply_effects(cluster.operations.revoke_grant(job.name, self._node.io.monotonic_ms()))
             self.set_writes_paused(job.slots, False)
         elif effect is JobAction.QUERY_TARGET and self.network is not None:
-            self.network.query_target(job)
+            self.network.query_peer(job)
         elif effect is JobAction.RECLAIM:
             self._polled_ms.pop(job, None)
             self._node.io.apply_effects(cluster.operations.reclaim_slots(self._node.io.monotonic_ms()))
@@ -491,6 +497,8 @@ class SlotMigrations:
             self._wait_for_replicas(job)
         elif effect in (JobAction.PAUSE, JobAction.RESUME):
             self.set_writes_paused(job.slots, effect is JobAction.PAUSE)
+        elif effect is JobAction.QUERY_SOURCE and self.network is not None:
+            self.network.query_peer(job)
         elif effect is JobAction.RESERVE_EPOCH:
             self._reserve_epoch(job)
         elif effect is JobAction.TAKE_SLOTS:

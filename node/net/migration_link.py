@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, cast
 import hiredis
 
 from hashslot.cluster import migration
-from hashslot.cluster.migration import ExportJob, Stage, SyncSlotsMessage
+from hashslot.cluster.migration import ExportJob, MigrationJob, Stage, SyncSlotsMessage, infer_takeover
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine import resp
@@ -132,30 +132,30 @@ class MigrationLinks:
 
     # Control requests -------------------------------------------------------------------------------------------------
 
-    def query_target(self, job: ExportJob) -> None:
-        """Start asking the target node of the slot migration `job`, in the background, whether it now owns the slots.
+    def query_peer(self, job: MigrationJob) -> None:
+        """Start asking the other side of the slot migration `job`, in the background, whether the target has the slots.
 
         The answer goes to the migration's state machine. Does nothing if such a query is already running.
         """
         if job.name not in self._jobs_being_queried:
             self._jobs_being_queried.add(job.name)
-            self._start_task(self._query_target(job))
+            self._start_task(self._query_peer(job))
 
-    async def _query_target(self, job: ExportJob) -> None:
-        """Ask the target node of the slot migration `job` whether it now owns the slots.
+    async def _query_peer(self, job: MigrationJob) -> None:
+        """Ask the other side of the slot migration `job` whether the target has the slots.
 
-        The migration's state machine gets the answer: True, False, or None if the outcome is still open or the target
+        The migration's state machine gets the answer: True, False, or None if the outcome is still open or that node
         is unreachable.
         """
         taken: bool | None = None
         try:
             requests = [[b"CLUSTER", b"GETSLOTMIGRATIONS"], [b"CLUSTER", b"MYID"], [b"CLUSTER", b"NODES"]]
-            jobs, target_id, nodes = await self._send_requests(job.target, requests)
-            is_answer = isinstance(jobs, list) and isinstance(nodes, bytes)  # A target that is loading replies with errors.
-            if is_answer and target_id == job.target.encode():
+            jobs, peer_id, nodes = await self._send_requests(job.peer, requests)
+            is_answer = isinstance(jobs, list) and isinstance(nodes, bytes)  # A node that is loading replies with errors.
+            if is_answer and peer_id == job.peer.encode():
                 taken = _infer_outcome(job, jobs, nodes)
         except (OSError, TimeoutError, ValueError, hiredis.HiredisError) as error:
-            log.debug("Failed to query the target of slot migration %s: %s", job.display_name, error)
+            log.debug("Failed to query the peer of slot migration %s: %s", job.display_name, error)
         finally:
             self._jobs_being_queried.discard(job.name)
         self._refresh_time()
@@ -221,24 +221,17 @@ class MigrationLinks:
         return replies[len(sent) - len(requests) :]
 
 
-def _infer_outcome(job: ExportJob, jobs: Any, nodes: bytes) -> bool | None:
-    """Infer the outcome of `job` from its target's CLUSTER GETSLOTMIGRATIONS (`jobs`) and CLUSTER NODES (`nodes`) replies.
-
-    Returns True if the target owns the slots, False if it will never get them through this job, and None if that is
-    still open.
-    """
-    (line,) = [columns for text in nodes.decode().splitlines() if "myself" in (columns := text.split())[2]]
-    first = job.slots[0]
-    for text in line[8:]:
-        low, _, high = text.partition("-")
-        if low.isdigit() and int(low) <= first <= int(high or low):
-            return True
-    for flat in jobs:
-        fields = dict(zip(flat[::2], flat[1::2], strict=True))
-        if fields.get(b"name") == job.name.encode():
-            stage = fields.get(b"state", b"").decode()
-            return False if stage in (Stage.FAILED, Stage.CANCELLED, Stage.CLEANING_UP) else None
-    return False
+def _infer_outcome(job: MigrationJob, jobs: Any, nodes: bytes) -> bool | None:
+    """Apply `infer_takeover` to the peer's replies to CLUSTER GETSLOTMIGRATIONS (`jobs`) and CLUSTER NODES (`nodes`)."""
+    owner = None
+    for columns in map(str.split, nodes.decode().splitlines()):
+        for text in columns[8:]:
+            low, _, high = text.partition("-")
+            if low.isdigit() and int(low) <= job.slots[0] <= int(high or low):
+                owner = columns[0]
+    described = (dict(zip(flat[::2], flat[1::2], strict=True)) for flat in jobs)
+    stages = (fields.get(b"state", b"").decode() for fields in described if fields.get(b"name") == job.name.encode())
+    return infer_takeover(job, next(stages, None), owner)
 
 
 class _ImportLink(asyncio.Protocol):

@@ -514,6 +514,11 @@ def test_promoted_replica_deletes_imported_keys_only_if_another_node_owns_the_sl
     job = make_import(tracking=True)
     assert step(job, OwnershipStatus(SOURCE)) == [JobAction.POLL]
     answered = OwnershipStatus(SOURCE, majority_answered=True, peer_answered=True)
+    assert step(job, answered) == [JobAction.POLL, JobAction.QUERY_SOURCE]
+    assert step(job, migration.TakeoverStatus(None)) == step(job, answered) == [], (
+        "the former primary's claim may be in flight"
+    )
+    assert step(job, migration.TakeoverStatus(False)) == []
     assert step(job, answered) == [JobAction.DISCONNECT, JobAction.REMOVE_KEYS]
     assert job.message == "A failover occurred during slot import"
     job = make_import(tracking=True)

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.migration import TAKEOVER_WINDOW_MS
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import NodeFlag
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.engine.executor import Postponed
 from tests.support.harness import Harness, make_single_node_cluster
+from tests.support.machines import ME, NOW, SETTINGS, B, D, make_saved_state, primary, replica
 
 NAME, GONE = "f" * 40, NodeId("b" * 40)
 SLOT = key_slot(b"k")
@@ -52,3 +58,18 @@ def test_synchronous_shard_also_holds_reads_of_granted_slots() -> None:
     assert node.run("MULTI") and node.run("GET", "k")
     with pytest.raises(Postponed):
         node.run("EXEC")
+
+
+def test_replica_hides_the_keys_of_its_primarys_import_again_after_a_restart() -> None:
+    def start(saved):
+        redis = Harness(cluster=ClusterMachine.from_saved(saved, SETTINGS, Random(1), now_ms=NOW))
+        redis.node.migrations.resume_after_restart()
+        redis.client.mark_as_primary()
+        return redis
+
+    redis = start(make_saved_state(primary(ME, 1), primary(B, 2), replica(D, ME, NodeFlag.MYSELF)))
+    redis.run("CLUSTER", "SYNCSLOTS", "ESTABLISH", "SOURCE", B, "NAME", NAME, "SLOTSRANGE", SLOT, SLOT)
+    redis = start(parse_nodes_conf(format_nodes_conf(redis.node.cluster.saved_state())))
+    assert set(redis.node.databases[0].hidden) == {SLOT}
+    redis.run("CLUSTER", "SYNCSLOTS", "FINISH", "STATE", "success", "NAME", NAME)
+    assert not redis.node.databases[0].hidden and not redis.node.cluster.saved_state().mirrored_imports

@@ -75,6 +75,8 @@ class FaultRunMigrationHost(MigrationHost):
             self.jobs.append(
                 ImportJob(name, job.source, job.target, job.ranges, self.world.now_ms, timeout_ms=0, tracking=True)
             )
+            if self.node.running:
+                self._apply_cluster_effects(self.node.cluster.operations.mirror_import(job.grant, self.node.now_ms))
 
     @property
     def has_active_job(self) -> bool:

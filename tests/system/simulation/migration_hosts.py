@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from hashslot.cluster import migration, restarts
-from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, SendToPeer, Stage
+from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, SendToPeer
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
@@ -145,6 +145,8 @@ class MigrationHost:
         for grant in self.node.cluster.slotmap.accepted_grants.values():
             epoch = self.node.cluster.myself.config_epoch
             self.jobs.append(self.import_kind.from_saved_grant(grant, self.node.id, self.world.now_ms, epoch))
+        for grant in self.node.cluster.slotmap.mirrored_imports.values():
+            self.jobs.append(self.import_kind.from_saved_mirror(grant, self.node.id, self.world.now_ms))
 
     def forward_write(self, slot: int, keys: Any) -> None:
         """Forward a client's write to the targets of the exports that are streaming `slot`."""
@@ -245,8 +247,8 @@ class MigrationHost:
             case JobAction.GRANT:
                 assert isinstance(job, ExportJob)
                 self._apply_cluster_effects(orders.grant_slots(job.grant, now_ms))
-            case JobAction.QUERY_TARGET:
-                self._query_target(job)
+            case JobAction.QUERY_TARGET | JobAction.QUERY_SOURCE:
+                self._query_peer(job)
             case JobAction.RECLAIM:
                 self._polled_ms.pop(job.name, None)
                 self._apply_cluster_effects(orders.reclaim_slots(now_ms))
@@ -301,26 +303,19 @@ class MigrationHost:
         else:
             self.world.clock.call_later(10, lambda: self._confirm(job, incarnation))
 
-    # Querying the target ----------------------------------------------------------------------------------------------
+    # Querying the peer ------------------------------------------------------------------------------------------------
 
     def has_taken_over(self, job: ExportJob | ImportJob) -> bool | None:
-        """Return whether this target has taken over the slots of `job`, or None if that is still undecided.
+        """Return what `node/net/migration_link.py` infers from this host's replies about its peer's `job`."""
+        stage = next((own.stage for own in reversed(self.jobs) if own.name == job.name), None)
+        return migration.infer_takeover(job, stage, self.node.cluster.slotmap.owner_of(job.slots[0]))
 
-        This is what `node/net/migration_link.py` reads from a real target.
-        """
-        if self.node.cluster.slot_owner(job.slots[0]) is self.node.cluster.myself:
-            return True
-        for existing_job in self.jobs:
-            if existing_job.name == job.name:
-                return False if existing_job.stage in (Stage.FAILED, Stage.CANCELLED, Stage.CLEANING_UP) else None
-        return False
-
-    def _query_target(self, job: ExportJob | ImportJob) -> None:
-        """Ask the target of `job` whether it has taken over the slots, and feed the answer to the job."""
+    def _query_peer(self, job: ExportJob | ImportJob) -> None:
+        """Ask the peer of `job` whether the target has taken over the slots, and feed the answer to the job."""
         world, incarnation = self.world, self.node.incarnation
 
         def answer() -> None:
-            other = next((host for host in self.others.values() if host.node.id == job.target), None)
+            other = next((host for host in self.others.values() if host.node.id == job.peer), None)
             if other is not None and other.is_up and world.network.can_connect(self.node.name, other.node.name):
                 has_slots = other.has_taken_over(job)
                 world.clock.call_later(world.network.draw_delay_ms(), lambda: on_answer(has_slots))

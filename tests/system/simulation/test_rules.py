@@ -16,6 +16,7 @@ from hashslot.cluster import (
     in_sync_set,
     lease,
     migration,
+    operations,
     restarts,
     sync_epochs,
     sync_queries,
@@ -106,6 +107,12 @@ DISABLED = {
     ],
     "test_promoted_replica_takes_the_slots_of_a_target_that_restarted_empty": [
         without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if self._claim_epoch < 0 or")
+    ],
+    "test_promoted_replica_keeps_the_keys_while_the_claim_of_a_dead_target_is_in_flight": [
+        returning(migration.ImportJob, "_await_source", False)
+    ],
+    "test_promoted_replica_keeps_the_imported_keys_through_a_restart": [
+        returning(operations.ClusterOperations, "mirror_import", [])
     ],
     "test_restarted_target_takes_no_slots_if_some_have_moved_to_a_third_node": [
         without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if")
