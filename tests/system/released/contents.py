@@ -54,3 +54,31 @@ EXTRA_QUERIES: dict[str, list[list[object]]] = {
     "t-digest": [["TDIGEST.QUANTILE", "t-digest", 0.5], ["TDIGEST.INFO", "t-digest"]],
 }
 """Queries used instead of comparing DUMP, for keys whose serialized order or form may differ."""
+
+SEARCH_AND_SERIES = [
+    "FT.CREATE books PREFIX 1 book: SCHEMA title TEXT year NUMERIC SORTABLE",
+    *[f"HSET book:{n} title {('boy', 'child', 'sea')[n % 3]} year {2000 + n} genre g{n % 2}" for n in range(12)],
+    "FT.SUGADD titles harbour 2 PAYLOAD first",
+    "TS.CREATE {b}raw CHUNK_SIZE 48 LABELS room hall",
+    "TS.CREATE {b}hourly LABELS room hall",
+    "TS.CREATERULE {b}raw {b}hourly AGGREGATION avg 1000",
+    "TS.MADD " + " ".join(f"{{b}}raw {n * 3} {n / 7}" for n in range(1, 3000)),
+    "BGREWRITEAOF",
+    "FT.ALTER books SCHEMA ADD genre TAG",
+    "FT.SYNUPDATE books young boy child",
+    "FT.ALIASADD library books",
+    "FT.CREATE places ON JSON PREFIX 1 place: SCHEMA $.at AS at VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
+    *[f'JSON.SET place:{n} $ {{"at":[{n * 5}]}}' for n in range(6)],
+    "FT.SUGADD titles harvest 3",
+    "TS.ADD a 5 1.5 RETENTION 1000 LABELS room attic",
+]
+SEARCH_AND_SERIES_QUERIES = [
+    "FT._LIST",
+    "FT.SEARCH library boy SORTBY year",
+    "FT.AGGREGATE books * GROUPBY 1 @genre REDUCE SUM 1 @year",
+    "FT.SEARCH places '*=>[KNN 2 @at $v]' PARAMS 2 v AAAA DIALECT 2",
+    "FT.SUGGET titles har WITHSCORES WITHPAYLOADS",
+    "TS.MRANGE - + LATEST WITHLABELS AGGREGATION sum 2000 FILTER room=(hall,attic)",
+    "TS.RANGE {b}raw - + AGGREGATION count 100000",
+    "TS.GET {b}hourly LATEST",
+]

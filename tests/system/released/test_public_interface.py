@@ -35,3 +35,7 @@ def test_pytest_options_still_exist(released):
 @pytest.mark.parametrize("module_name", [name for name in interface.MODULES if name != interface.CONTAINERS_MODULE])
 def test_python_names_members_and_parameters_still_exist(released, module_name):
     assert interface.find_missing_entries(released, module_name) == []
+
+
+def test_python_names_of_the_planner_still_exist():
+    assert interface.find_missing_entries(interface.load_released("3203ee8d"), "hashslot.plan") == []
