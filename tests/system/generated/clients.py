@@ -127,7 +127,7 @@ class _Waiter:
                 asked = None
                 world.actors.sleep(0.05)
                 continue
-            began_s, had_fault = world.now_s, world.has_fault
+            began_s, was_excused = world.now_s, world.may_be_uncommitted
             try:
                 if self._is_cancelled:
                     return
@@ -136,12 +136,12 @@ class _Waiter:
                 if not self._is_cancelled:
                     check_lost_connection(router.last_host, began_s, error)
                 reply = ErrorReply("UNCOMMITTED")
-                had_fault = True
+                was_excused = True
             if not isinstance(reply, ErrorReply):
                 self.reply = reply
                 return
             if reply.code == "UNCOMMITTED":
-                if not (had_fault or world.has_fault):
+                if not (was_excused or world.may_be_uncommitted):
                     raise Finding("UNCOMMITTED", f"{router.last_host.name} answered {self._unit} with {reply}")
                 if self.is_write_sent:
                     return

@@ -246,7 +246,9 @@ class Operations(Operator):
     # Restarts ---------------------------------------------------------------------------------------------------------
 
     def _stop(self, hosts: list[Host], number: int = signal.SIGTERM, gap_s: float = 0.0) -> None:
-        self.world.may_be_down |= not set(hosts).isdisjoint(self.list_primaries())
+        primaries = set(self.list_primaries())
+        self.world.may_be_down |= not primaries.isdisjoint(hosts)
+        self.world.may_be_uncommitted |= self.world.is_synchronous and 2 * len(primaries - {*hosts}) <= len(primaries)
         self.world.stop(hosts, number, gap_s)
 
     def _can_be_replaced(self, primary: Host) -> bool:
@@ -282,6 +284,12 @@ class Operations(Operator):
         return True
 
     upgrade_each_node = restart_each_node
+
+    def restart_primary(self) -> bool:
+        """Restart a primary, sometimes while the writes of the other shards wait for slow replicas."""
+        self.start_stopped_nodes()
+        self._slow_down_data_links()
+        return self._restart([self.random.choice(self.list_primaries())])
 
     def restart_all_nodes(self) -> bool:
         return self._restart(self.world.list_members())
@@ -352,7 +360,7 @@ class Operations(Operator):
         if not self.world.features.sync:
             return False
         self.start_stopped_nodes()
-        self.world.has_fault = self.world.may_be_down = True
+        self.world.may_be_uncommitted = self.world.may_be_down = True
         for host in self.world.list_members():
             self.world.begin_absence(host)
         return True

@@ -88,7 +88,7 @@ class Router:
     def _attempt(self, connection: Connection, units: list[Unit], *, is_asking: bool) -> tuple[Outcomes, Outcomes]:
         """Send `units` once. Return those that were or may have been executed, and those that were refused."""
         world, host = self.world, self.last_host
-        began_s, was_down, had_fault = world.now_s, world.may_be_down, world.has_fault
+        began_s, was_down, was_excused = world.now_s, world.may_be_down, world.may_be_uncommitted
         sent = [_insert_asking(unit.requests) if is_asking else unit.requests for unit in units]
         connection.send([request for requests in sent for request in requests])
         executed: Outcomes = []
@@ -105,7 +105,7 @@ class Router:
             world.counts[code if code in (*_REFUSALS, "UNCOMMITTED") else "requests"] += 1
             may_be_down = was_down or world.may_be_down or host.was_absent(began_s)
             if (code in ("CLUSTERDOWN", "MASTERDOWN") and not may_be_down) or (
-                code == "UNCOMMITTED" and not (had_fault or world.has_fault)
+                code == "UNCOMMITTED" and not (was_excused or world.may_be_uncommitted)
             ):
                 raise Finding(code, f"{host.name} answered {unit} with {error}")
             if code in _REFUSALS:

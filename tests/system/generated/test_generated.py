@@ -12,7 +12,17 @@ from hashslot.node.engine.registry import Flag
 from hashslot.node.runtime.node import COMMANDS
 from tests.support.harness import Harness
 from tests.system.generated.clients import BLOCKING_COMMANDS
-from tests.system.generated.plan import FAULTS, LISTENERS, PLANNED_OPERATIONS, SEARCHERS, Plan, Result, Step, generate_plan
+from tests.system.generated.plan import (
+    FAULTS,
+    LISTENERS,
+    PLANNED_OPERATIONS,
+    SEARCHERS,
+    Features,
+    Plan,
+    Result,
+    Step,
+    generate_plan,
+)
 from tests.system.generated.requests import TEMPLATES
 from tests.system.generated.runner import Runner, describe_failure, reduce_plan
 from tests.system.generated.searches import CATALOG_CHANGES
@@ -57,6 +67,13 @@ def test_operations_are_invisible_to_clients(runner: Runner, seed: int) -> None:
 @pytest.mark.parametrize("seed", PROCESS_SEEDS)
 def test_operations_are_invisible_to_the_clients_of_real_processes(runner: Runner, seed: int) -> None:
     require_success(runner, generate_plan(seed, native=NATIVE, processes=True))
+
+
+def test_write_may_be_uncommitted_while_one_of_two_synchronous_primaries_restarts(runner: Runner) -> None:
+    """The other primary loses its majority, and with it the right to acknowledge the writes that are in flight."""
+    features = Features(native=NATIVE, shards=2, appendfsync="always", sync=True)
+    plan = Plan(1, features, tuple(Step("renew_ttls", seed) for seed in range(8)), (Step("restart_primary", 5),))
+    assert require_success(runner, plan).counts.get("UNCOMMITTED")
 
 
 def test_plan_replays_exactly(runner: Runner) -> None:

@@ -46,7 +46,8 @@ class World:
         self.busy_clients = 0
         self.may_be_down = False
         """Whether the manual allows CLUSTERDOWN now, because a primary is stopped or there is a fault."""
-        self.has_fault = False
+        self.may_be_uncommitted = False
+        """Whether it allows UNCOMMITTED, because the running primaries are no majority or there is a fault."""
         self.wall_ms = START_MS
         self.node_timeout_s = 5 if features.processes else 2
         self.settings = self._choose_settings()
@@ -158,7 +159,7 @@ class World:
 
     def end_disruption(self) -> None:
         """Expect undisturbed service again from all running members."""
-        self.may_be_down = self.has_fault = False
+        self.may_be_down = self.may_be_uncommitted = False
         for host in self.list_members():
             if host.was_absent(math.inf):
                 host.absences[-1][1] = self.now_s
