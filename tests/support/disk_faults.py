@@ -10,7 +10,7 @@ middle of a write), short writes, and crashes. After a crash no call has any eff
 dead process (`finally`, other threads) leaves no trace.
 
 A killed process leaves everything that it wrote. A power loss leaves what was fsynced, and anything from none to all of
-the rest. Both extremes are tested, as well as directory entries that survive without their data.
+the rest (`disk_model.py`). Both extremes are tested, as well as directory entries that survive without their data.
 """
 
 from __future__ import annotations
@@ -20,13 +20,14 @@ import errno
 import io
 import os
 import shutil
-import stat
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Literal, Self
 
 import pytest
+
+from tests.support.disk_model import DiskModel, write_files
 
 FaultKind = Literal["error", "full", "short", "crash"]
 KINDS: tuple[FaultKind, ...] = ("error", "full", "short", "crash")
@@ -38,14 +39,6 @@ _CHANGES = os.O_WRONLY | os.O_RDWR
 
 class Crash(BaseException):
     """The simulated process has crashed."""
-
-
-@dataclass
-class _DurableState:
-    """What is certain to be on disk: file contents by inode, and each directory's names with their inodes."""
-
-    data: dict[int, bytes] = field(default_factory=dict)
-    names: dict[Path, dict[str, int]] = field(default_factory=dict)
 
 
 class FaultyDisk:
@@ -63,16 +56,14 @@ class FaultyDisk:
         self.crashed = False
         self._broken = ""
         self._handles: set[int] = set()
-        self._synced_files: list[IO[bytes]] = []
-        """Every fsynced file, kept open so that its inode is not reused."""
-        self._durable = _DurableState()
+        self.files_after_power_loss: dict[bool, dict[Path, bytes]] = {}
+        """The fsynced data at the end of the context, by whether the directories keep their latest entries."""
         self._real = {name: getattr(os, name) for name in _CALLS}
         self._real_open = io.open
         self._patch = pytest.MonkeyPatch()
 
     def __enter__(self) -> Self:
-        for path in [self.directory, *self.directory.rglob("*")]:
-            self._mark_durable(path)
+        self._model = DiskModel(self.directory)
         for name in _CALLS:
             self._patch.setattr(os, name, self._make_replacement(name))
         self._patch.setattr(io, "open", self._open)
@@ -81,8 +72,9 @@ class FaultyDisk:
 
     def __exit__(self, *_: object) -> None:
         self._patch.undo()
-        for file in self._synced_files:
-            file.close()
+        self.files_after_power_loss[False] = self._model.read_after_power_loss(lambda: False)
+        self.files_after_power_loss[True] = self._model.read_after_power_loss(lambda: True)
+        self._model.close()
 
     def heal(self) -> None:
         """Stop injecting faults."""
@@ -117,8 +109,7 @@ class FaultyDisk:
             if name == "open":
                 self._handles.add(found)
             elif name in ("fsync", "fdatasync"):
-                for path in self._find_paths(first):
-                    self._mark_durable(path)
+                self._model.fsync(first)
             return found
 
         return called
@@ -178,44 +169,6 @@ class FaultyDisk:
         """Record a file object's truncation, subject to faults."""
         self._inject_fault("ftruncate")
 
-    # Durability -------------------------------------------------------------------------------------------------------
-
-    def _find_paths(self, handle: int) -> list[Path]:
-        """Return the paths of an open file, which are none if it was deleted."""
-        wanted = os.fstat(handle).st_ino
-        return [path for path in [self.directory, *self.directory.rglob("*")] if path.lstat().st_ino == wanted]
-
-    def _mark_durable(self, path: Path) -> None:
-        """Record the current contents of the file or directory at `path` as fsynced."""
-        status = path.lstat()
-        if stat.S_ISDIR(status.st_mode):
-            self._durable.names[path] = {entry.name: entry.lstat().st_ino for entry in path.iterdir()}
-        elif stat.S_ISREG(status.st_mode):
-            if status.st_ino not in self._durable.data:
-                self._synced_files.append(self._real_open(path, "rb"))
-            with self._real_open(path, "rb") as file:
-                self._durable.data[status.st_ino] = file.read()
-
-    def files_after_power_loss(self, keep_latest_names: bool) -> dict[Path, bytes]:
-        """Return the files after a power loss, with only their fsynced bytes.
-
-        With `keep_latest_names`, directories have their latest entries instead of the fsynced ones.
-        """
-        found: dict[Path, bytes] = {}
-        directories = [self.directory]
-        for directory in directories:
-            names = {entry.name: entry.lstat().st_ino for entry in directory.iterdir()} if directory.exists() else {}
-            if not keep_latest_names or not directory.exists():
-                names = self._durable.names.get(directory, {})
-            for name, inode in names.items():
-                if inode in self._durable.data:
-                    found[directory / name] = self._durable.data[inode]
-                elif directory / name in self._durable.names or (directory / name).is_dir():
-                    directories.append(directory / name)
-                else:
-                    found[directory / name] = b""
-        return found
-
 
 class _FaultyRawFile(io.FileIO):
     """An unbuffered file whose writes go through a `FaultyDisk`."""
@@ -253,11 +206,7 @@ class FaultCase:
         directory = self.disk.directory
         for name, keep_latest_names in (("power lost", False), ("power lost, names kept", True)):
             other = directory.with_name(f"{directory.name}-{'names' if keep_latest_names else 'power'}")
-            other.mkdir()
-            for path, data in self.disk.files_after_power_loss(keep_latest_names).items():
-                root = other / path.relative_to(directory)
-                root.parent.mkdir(parents=True, exist_ok=True)
-                root.write_bytes(data)
+            write_files(other, self.disk.files_after_power_loss[keep_latest_names])
             yield f"{self.call}, {name}", other
             shutil.rmtree(other)
         yield f"{self.call}, killed", directory

@@ -79,3 +79,8 @@ class Actors:
                 return False
             self.sleep(interval_s)
         return True
+
+    def join(self, actors: list[greenlet], timeout_s: float) -> None:
+        """Block until all `actors` have ended, which they must within the timeout."""
+        if not self.poll(lambda: all(actor.dead for actor in actors), timeout_s, 0.1):
+            raise Finding("no reply", "a client or an operation does not finish")

@@ -22,7 +22,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.cluster import replica_migration
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from tests.system.generated.actors import Finding
-from tests.system.generated.connection import ConnectionLost, ErrorReply
+from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply
 from tests.system.generated.hosts import Host
 from tests.system.generated.world import PASSWORD, World
 
@@ -143,6 +143,17 @@ class Operator:
         if not self.world.actors.poll(lambda: not self._find_problem(), _RECOVERY_S, 0.4):
             raise Finding("no recovery", self._find_problem())
         self.world.end_disruption()
+
+    def wait_for_replicas(self, primary: Host) -> None:
+        """Wait until the replicas of `primary` have all that it has now."""
+        world, replicas = self.world, self.list_replicas(primary)
+        offset = int(world.read_info(primary, "replication")["master_repl_offset"])
+
+        def have_caught_up() -> bool:
+            return all(int(world.read_info(host, "replication")["master_repl_offset"]) >= offset for host in replicas)
+
+        if not world.actors.poll(have_caught_up, PATIENCE_S, 0.1):
+            raise Finding("no recovery", f"a replica of {primary.name} does not catch up")
 
     def wait_for_replica_migrations(self) -> None:
         """Wait until no more replicas move to primaries that have none. The cluster must be healthy."""

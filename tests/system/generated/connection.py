@@ -31,15 +31,18 @@ class ConnectionLost(Exception):
 
 
 class Connection(asyncio.Protocol):
-    """A RESP connection. Pushes go to `on_push`, and all other replies wait for `read`."""
+    """A RESP connection. Pushes go to `on_push`, and all other replies wait for `read`.
 
-    def __init__(self, actors: Actors, name: str, tls: ssl.SSLContext | None) -> None:
+    After waiting for `timeout_s`, it counts as lost. Without a timeout, a node that does not answer is a finding.
+    """
+
+    def __init__(self, actors: Actors, name: str, tls: ssl.SSLContext | None, timeout_s: float | None = None) -> None:
         self.name = name
         self.is_closed = False
         self.on_push: Callable[[list[Any]], None] = lambda push: None
         self.replies: deque[Any] = deque()
         self.transport: Any = None
-        self._actors = actors
+        self._actors, self._timeout_s = actors, timeout_s
         self._tls = None if tls is None else TlsSession(tls, server_side=False)
         self._reader = hiredis.Reader(replyError=ErrorReply, notEnoughData=...)
         self._news: asyncio.Future[None] | None = None
@@ -47,7 +50,8 @@ class Connection(asyncio.Protocol):
     def open(self, host: str, port: int) -> None:
         """Connect, and complete the TLS handshake. Raises: ConnectionLost."""
         try:
-            self._actors.run_coroutine(self._actors.loop.create_connection(lambda: self, host, port))
+            connecting = self._actors.loop.create_connection(lambda: self, host, port)
+            self._actors.run_coroutine(asyncio.wait_for(connecting, self._timeout_s))
         except OSError as error:
             raise ConnectionLost(f"{self.name}: {error}") from None
         if (tls := self._tls) is not None:
@@ -80,7 +84,10 @@ class Connection(asyncio.Protocol):
             if self.is_closed:
                 raise ConnectionLost(f"{self.name} has closed the connection")
             self._news = self._actors.loop.create_future()
-            self._actors.wait(self._news, PATIENCE_S)
+            self._actors.wait(self._news, self._timeout_s or PATIENCE_S)
+            if not self._news.done() and self._timeout_s:
+                self.close()
+                raise ConnectionLost(f"{self.name} does not answer")
             if not self._news.done():
                 raise Finding("no reply", f"waited {PATIENCE_S:g} s for {what} from {self.name}")
 

@@ -424,9 +424,7 @@ class Operations(Operator):
         world, network, members = self.world, self.world.platform.network, self.world.list_members()
         host, *others = self.random.sample(members, self.random.choice((2, len(members), len(members))))
         world.note(f"partition {host.name} from {' '.join(other.name for other in others)}")
-        for other in others:
-            network.partition(host.ip, other.ip)
-        self._wait_during_fault()
-        network.heal()
+        with network.partition(host.ip, [other.ip for other in others]):
+            self._wait_during_fault()
         world.actors.sleep(world.node_timeout_s)
         return True

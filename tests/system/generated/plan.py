@@ -6,6 +6,7 @@ Every client and operation has a seed of its own, so that removing one from a fa
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from random import Random
 
 from msgspec import Struct
@@ -34,6 +35,8 @@ class Features(Struct, frozen=True):
     small_encodings: bool = False
     rehearse: bool = False
     """Whether the nodes are test servers, which can record requests, lag and be slow."""
+    small_thresholds: bool = False
+    """Whether small values count as large (`thresholds.py`)."""
 
 
 class Step(Struct, frozen=True):
@@ -50,6 +53,10 @@ class Plan(Struct, frozen=True):
     features: Features
     clients: tuple[Step, ...]
     operations: tuple[Step, ...]
+    is_overlapping: bool = False
+    """Whether each operation starts without waiting for the last one to end and for the cluster to recover."""
+    removed_safeguard: str = ""
+    """The safeguard that the nodes lack (`safeguards.py`), if the plan checks the test itself."""
 
     def describe(self) -> str:
         """Return the plan as text, with only the features that differ from the defaults."""
@@ -71,6 +78,10 @@ class Result(Struct, frozen=True):
     log: list[str]
 
 
+_OPTIONAL_FEATURES = (
+    "tls", "acl", "maxmemory_policy", "hostnames", "small_encodings", "small_thresholds", "resp3", "sync", "rehearse",
+    "native",
+)  # fmt: skip
 LISTENERS = ("subscribe", "subscribe_to_shard", "track_keys", "block_on_keys", "read_slowly")
 SEARCHERS = ("query_time_series", "search_documents")
 PLANNED_OPERATIONS = {
@@ -82,10 +93,17 @@ PLANNED_OPERATIONS = {
 """The operations of every cluster, with their weights."""
 FAULTS = {"kill_node": 3, "kill_all_nodes": 1, "pause_node": 2, "kill_during_handover": 3}
 """These lose writes unless the cluster is synchronous."""
+OVERLAPPING_FAULTS = {
+    "kill_process": 3, "power_off_host": 5, "power_off_all_hosts": 2, "pause_process": 2, "partition_host": 3,
+    "slow_down_disk": 2, "slow_down_data_links": 1,
+}  # fmt: skip
+INTERRUPTED_OPERATIONS = {
+    "start_atomic_migration": 4, "start_key_migration": 3, "start_failover": 2, "start_full_sync": 1, "start_rewrite": 2,
+}  # fmt: skip
 
 
 def generate_plan(seed: int, *, native: bool = True, processes: bool = False, upgrade_from: str = "") -> Plan:
-    """Return the plan of `seed`. `native` says whether the native engine is available."""
+    """Return the sequential plan of `seed`. `native` says whether the native engine is available."""
     random = Random(seed)
 
     def flip(chance: float = 0.5) -> bool:
@@ -113,15 +131,39 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
         weights["change_addresses"] = 4
     operations = random.choices(list(weights), list(weights.values()), k=random.randint(3, 7))
     clients = ["run_commands"] * 3 + ["renew_ttls", *random.sample(LISTENERS, 3), "subscribe"]
-
-    def to_steps(names: list[str]) -> tuple[Step, ...]:
-        return tuple(Step(name, random.getrandbits(32)) for name in names)
-
+    to_steps = partial(_create_steps, random)
     client_steps, steps = to_steps(clients), to_steps(["upgrade_each_node"] * bool(upgrade_from) + operations)
     if flip(0.3) and not upgrade_from:  # Chosen last, so that the fixed seeds keep their other choices.
         features, steps = replace(features, rehearse=True), steps + to_steps(["delay_input"])
     client_steps += to_steps([name for name in SEARCHERS if flip() and not upgrade_from])
+    features = replace(features, small_thresholds=flip() and not processes)
     return Plan(seed, features, client_steps, steps)
+
+
+def generate_overlapping_plan(seed: int, *, native: bool = True) -> Plan:
+    """Return the plan of `seed` whose faults overlap. `native` says whether the native engine is available."""
+    random = Random(f"overlapping {seed}")
+    sync = random.random() < 0.5
+    features = Features(
+        native=random.random() < 0.7 and native,
+        shards=random.choice((1, 2, 3, 3, 3, 3)),
+        replicas=random.choice((0, 1, 1, 1, 1, 2)),
+        acl=random.random() < 0.2,
+        appendfsync="always" if random.random() < (0.75 if sync else 0.5) else "everysec",
+        sync=sync,
+        small_encodings=random.random() < 0.5,
+        small_thresholds=random.random() < 0.5,
+    )
+    names: list[str] = []
+    for _ in range(random.randint(4, 12)):
+        for weights, count in ((INTERRUPTED_OPERATIONS, random.choice((0, 1, 1, 2))), (OVERLAPPING_FAULTS, 1)):
+            names += random.choices(list(weights), list(weights.values()), k=count)
+    clients = ["append_and_read"] * 3 + ["append_and_wait_for_disks", "change_indexes"]
+    return Plan(seed, features, _create_steps(random, clients), _create_steps(random, names), is_overlapping=True)
+
+
+def _create_steps(random: Random, names: list[str]) -> tuple[Step, ...]:
+    return tuple(Step(name, random.getrandbits(32)) for name in names)
 
 
 def list_simpler_plans(plan: Plan) -> Iterator[Plan]:
@@ -131,6 +173,6 @@ def list_simpler_plans(plan: Plan) -> Iterator[Plan]:
         for index in reversed(range(len(steps))):
             yield replace(plan, **{field: steps[:index] + steps[index + 1 :]})
     defaults = Features()
-    for name in ("tls", "acl", "maxmemory_policy", "hostnames", "small_encodings", "resp3", "sync", "rehearse", "native"):
+    for name in _OPTIONAL_FEATURES:
         if getattr(plan.features, name) != getattr(defaults, name):
             yield replace(plan, features=replace(plan.features, **{name: getattr(defaults, name)}))

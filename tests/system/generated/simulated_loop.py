@@ -123,7 +123,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
 
     def suspend(self) -> None:
         """Stop the process, as SIGSTOP does."""
-        self.suspended = []
+        self.suspended = self.suspended or []
 
     def resume(self) -> None:
         """Continue the process, as SIGCONT does."""

@@ -7,7 +7,8 @@ import errno
 import itertools
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from random import Random
 from typing import Any
 
@@ -29,24 +30,38 @@ class Network:
         self.listeners: dict[Address, tuple[NetworkLoop, Callable[[], Any]]] = {}
         self.names: dict[str, str] = {}
         self.get_extra_delay_ms: Callable[[Socket], int] = lambda sender: 0
-        self._partitioned: set[frozenset[str]] = set()
-        self._stalled: list[Callable[[], None]] = []
+        self._partitioned: list[set[str]] = []
+        self._unplugged: set[str] = set()
+        self._stalled: list[tuple[str, str, Callable[[], None]]] = []
 
-    def partition(self, one_ip: str, other_ip: str) -> None:
-        """Drop all packets between two addresses until `heal`."""
-        self._partitioned.add(frozenset((one_ip, other_ip)))
+    @contextmanager
+    def partition(self, ip: str, other_ips: list[str]) -> Iterator[None]:
+        """Drop all packets between `ip` and `other_ips`, and retransmit them afterwards. Partitions may overlap."""
+        pairs = [{ip, other} for other in other_ips]
+        self._partitioned += pairs
+        yield
+        for pair in pairs:
+            self._partitioned.remove(pair)
+        self._retransmit()
 
-    def heal(self) -> None:
-        """End all partitions, and retransmit what they have dropped."""
-        self._partitioned.clear()
+    def unplug(self, ip: str) -> None:
+        """Drop all packets from and to `ip`, until `plug_in`."""
+        self._unplugged.add(ip)
+
+    def plug_in(self, ip: str) -> None:
+        self._unplugged.discard(ip)
+        self._retransmit()
+
+    def _retransmit(self) -> None:
         stalled, self._stalled = self._stalled, []
-        for action in stalled:
-            action()
+        for packet in stalled:
+            self.run_when_reachable(*packet)
 
     def run_when_reachable(self, one_ip: str, other_ip: str, action: Callable[[], None]) -> None:
-        """Call `action` now, or at the end of the partition between the two addresses."""
-        if self._partitioned and frozenset((one_ip, other_ip)) in self._partitioned:
-            self._stalled.append(action)
+        """Call `action` now, or as soon as the two addresses reach each other."""
+        pair = {one_ip, other_ip}
+        if pair in self._partitioned or pair & self._unplugged:
+            self._stalled.append((one_ip, other_ip, action))
         else:
             action()
 
@@ -108,6 +123,13 @@ class NetworkLoop(SimulatedLoop):
             port.close()
         for sock in list(self.sockets):
             sock.abort()
+
+    def power_off(self) -> None:
+        """End the process and its kernel. Its peers notice only when the address is plugged in again."""
+        self.network.unplug(self.ip)
+        for sock in self.sockets:
+            sock.drop_undelivered()
+        self.close()
 
 
 class Socket(asyncio.Transport):
@@ -182,7 +204,13 @@ class Socket(asyncio.Transport):
             self._last_arrival_ns, None, lambda: network.run_when_reachable(self.own[0], self.remote[0], self._deliver)
         )
 
+    def drop_undelivered(self) -> None:
+        """Lose what the kernel has accepted and the peer has not received."""
+        self._in_transit.clear()
+
     def _deliver(self) -> None:
+        if not self._in_transit:
+            return
         segment, peer = self._in_transit.popleft(), self.peer
         if not peer._is_closed:
             peer._arrived.append(segment)

@@ -1,4 +1,4 @@
-"""Runs whole nodes in this process, on simulated time and a simulated network. Only their files are real."""
+"""Runs whole nodes in this process, with simulated time, a simulated network and simulated disks."""
 
 from __future__ import annotations
 
@@ -12,15 +12,16 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import BUS_PORT_OFFSET, random_id
 from hashslot.node.net import sockets
 from hashslot.node.net.server import NodeServer
-from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.runtime import process
 from hashslot.node.settings.process import ProcessIdentity
 from tests.support.engines.fake_time import START_MS
 from tests.system.generated.actors import Actors, Finding
 from tests.system.generated.hosts import Host
+from tests.system.generated.simulated_disk import SimulatedDisk, redirect_disk_access
 from tests.system.generated.simulated_loop import SCHEDULER
 from tests.system.generated.simulated_network import BoundPort, Network, NetworkLoop, Socket
 
@@ -31,12 +32,12 @@ _CLIENTS_IP = "127.0.0.1"
 class _SimulatedServer(NodeServer):
     """A node whose threads, secrets and native engine follow the simulation."""
 
-    def __init__(self, options: list[str], loop: NetworkLoop, random: Random) -> None:
+    def __init__(self, options: list[str], loop: NetworkLoop, disk: SimulatedDisk, random: Random) -> None:
         config = process.read_config(options)
         path = Path(config.dir, config.cluster_config_file)
         cluster = process._load_cluster(config, path, random) if config.cluster_enabled else None
         identity = ProcessIdentity(run_id=random_id(random), pid=os.getpid())
-        self._random = Random(random.random())
+        self._disk, self._random = disk, Random(random.random())
         super().__init__(config, loop, random, cluster=cluster, identity=identity, nodes_conf=path)
         if self._native is not None:
             self._native.owns_sockets = False
@@ -51,13 +52,7 @@ class _SimulatedServer(NodeServer):
         return self._random.randbytes(size)
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
-        work()
-        self.loop.call_later(self._random.choice((0.0002, 0.001, 0.001, 0.02)), then)
-
-
-def _commit_snapshot_now(file: SnapshotFile) -> None:
-    file.commit()
-    file._thread_done = True
+        self._disk.submit(work, then)
 
 
 class SimulatedPlatform(logging.Handler):
@@ -70,15 +65,15 @@ class SimulatedPlatform(logging.Handler):
         self.network = Network(seed)
         self.loop = NetworkLoop(self.network, _CLIENTS_IP, "test", self._on_loop_error)
         self.actors = Actors(self.loop)
+        self.disks: dict[str, SimulatedDisk] = {}
+        self.on_promotion: Callable[[str], None] = lambda host_name: None
         self._seed = seed
         self._ips = (f"127.0.1.{number}" for number in itertools.count(1))
         self._starts = itertools.count()
         self._nodes: dict[Host, tuple[NetworkLoop, _SimulatedServer]] = {}
         self._log: list[str] = []
         sockets.bind_socket = BoundPort
-        SnapshotFile.write_in_background = SnapshotFile.write
-        SnapshotFile.commit_in_background = _commit_snapshot_now
-        os.fsync = os.fdatasync = lambda descriptor: None
+        redirect_disk_access(lambda: self.disks[SCHEDULER.current.name])
         logger = logging.getLogger("hashslot")
         logger.setLevel(logging.INFO + 1)
         logger.addHandler(self)
@@ -86,6 +81,8 @@ class SimulatedPlatform(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         name = SCHEDULER.current.name if SCHEDULER.current else ""
         self._log.append(line := f"{SCHEDULER.now_ns / 1e9 - START_MS / 1000:8.3f} {name} {self.format(record)}")
+        if "Failover election won" in line:
+            self.on_promotion(name)
         if record.levelno >= logging.ERROR:
             self.actors.report(Finding("internal error", line))
 
@@ -104,9 +101,14 @@ class SimulatedPlatform(logging.Handler):
     def start(self, host: Host, options: list[str]) -> None:
         loop = NetworkLoop(self.network, host.ip, host.name, self._on_loop_error)
         random, listening = Random(f"{self._seed} {next(self._starts)}"), self.loop.create_future()
+        if host.name not in self.disks:
+            self.disks[host.name] = SimulatedDisk(host.directory, Random(f"{self._seed} {host.name}"))
+        disk = self.disks[host.name]
+        disk.drop_jobs()
+        self.network.plug_in(host.ip)
 
         async def serve() -> None:
-            server = _SimulatedServer(options, loop, random)
+            server = _SimulatedServer(options, loop, disk, random)
             self._nodes[host] = loop, server
             loop.before_callback()
             await server.start()
@@ -123,6 +125,15 @@ class SimulatedPlatform(logging.Handler):
         loop, server = self._nodes[host]
         actions = {signal.SIGKILL: loop.close, signal.SIGSTOP: loop.suspend, signal.SIGCONT: loop.resume}
         actions.get(number, lambda: loop.call_soon(server.request_shutdown))()
+
+    def power_off(self, host: Host) -> None:
+        """End the node without closing its connections, and lose what its disk has not synced. `start` boots the host."""
+        self._nodes[host][0].power_off()
+        self.disks[host.name].lose_power()
+
+    def get_cluster_view(self, host: Host) -> ClusterMachine:
+        """Return the cluster state of the host's latest process."""
+        return self._nodes[host][1].node.cluster
 
     def has_exited(self, host: Host) -> bool:
         return self._nodes[host][0].is_closed()

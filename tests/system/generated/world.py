@@ -132,11 +132,11 @@ class World:
             options += ["--user", user, "on", f">{PASSWORD}", "~*", "&*", *rules.split()]
         return options
 
-    def start(self, host: Host) -> None:
+    def start(self, host: Host, *more_options: str) -> None:
         """Start the node of `host`, and wait until it listens."""
         self.note(f"start {host.name} at {host.ip}:{host.port}")
         with self.hold_clock():
-            self.platform.start(host, self._build_options(host))
+            self.platform.start(host, [*self._build_options(host), *more_options])
             host.is_running = True
 
     def stop(self, hosts: Sequence[Host], number: int = signal.SIGTERM, gap_s: float = 0.0) -> None:
@@ -166,10 +166,12 @@ class World:
 
     # Connections ------------------------------------------------------------------------------------------------------
 
-    def connect(self, host: Host, user: str = "app", *, resp3: bool | None = None) -> Connection:
+    def connect(
+        self, host: Host, user: str = "app", *, resp3: bool | None = None, timeout_s: float | None = None
+    ) -> Connection:
         """Return a new connection that has logged in as `user`. Raises: ConnectionLost."""
         is_oracle = host is self.oracle
-        connection = Connection(self.actors, host.name, None if is_oracle else self._tls)
+        connection = Connection(self.actors, host.name, None if is_oracle else self._tls, timeout_s)
         connection.open(host.ip, host.port)
         if self.features.acl and not is_oracle:
             connection.call("AUTH", user, PASSWORD)
@@ -217,6 +219,11 @@ class World:
             self.wall_ms += lag_ms
             self.platform.set_wall_clock(self.wall_ms, self._run_on_all_nodes)
             self._is_clock_moving = False
+
+    def keep_clock_moving(self) -> None:
+        while True:
+            self.actors.sleep(0.02)
+            self.move_clock()
 
     def _run_on_all_nodes(self, *request: str) -> None:
         for host in (self.oracle, *self.hosts):

@@ -1,0 +1,100 @@
+"""What a power loss leaves of a real directory, given the fsyncs that were made in it.
+
+A file keeps the content of its last fsync, and anything from none to all of what was appended since. A directory has
+either the entries of its last fsync or its latest ones. So a rename can be lost, and a name can survive without its data.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Callable
+from os import open as open_unpatched
+from pathlib import Path
+
+
+class DiskModel:
+    """Tracks what is durable below `directory`. At first, all of its content is."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._handles: dict[int, int] = {}
+        """A descriptor for each known inode, which keeps it readable and its number from being reused."""
+        self._synced_data: dict[int, bytes] = {}
+        self._synced_entries: dict[int, dict[str, int]] = {}
+        self._root = self._track(directory)
+        for inode in self._track_all():
+            self._mark_durable(inode)
+
+    def close(self) -> None:
+        while self._handles:
+            os.close(self._handles.popitem()[1])
+
+    def fsync(self, descriptor: int) -> None:
+        """Record the content of an open file or directory as durable."""
+        inode = os.fstat(descriptor).st_ino
+        if inode in self._handles or inode in self._track_all():
+            self._mark_durable(inode)
+
+    def read_after_power_loss(
+        self, keeps_latest_names: Callable[[], bool], count_kept_bytes: Callable[[int], int] = lambda unsynced: 0
+    ) -> dict[Path, bytes]:
+        """Return the files that a power loss would leave now, by their relative paths.
+
+        `keeps_latest_names` decides for each directory, and `count_kept_bytes` for the unsynced end of each file.
+        """
+        files: dict[Path, bytes] = {}
+        found = [(Path(), self._root)]
+        for path, inode in found:
+            if self._is_directory(inode):
+                entries = self._read_entries(inode) if keeps_latest_names() else self._synced_entries.get(inode, {})
+                found += [(path / name, entry) for name, entry in entries.items()]
+            else:
+                synced, latest = self._synced_data.get(inode, b""), self._read_data(inode)
+                unsynced = latest[len(synced) :] if latest.startswith(synced) else b""
+                files[path] = synced + unsynced[: count_kept_bytes(len(unsynced))]
+        return files
+
+    def _track(self, path: Path | str, parent: int | None = None) -> int:
+        """Keep `path` open, and return its inode. It may be relative to the descriptor `parent`."""
+        inode = os.stat(path, dir_fd=parent).st_ino
+        if inode not in self._handles:
+            self._handles[inode] = open_unpatched(path, os.O_RDONLY, dir_fd=parent)
+        return inode
+
+    def _track_all(self) -> list[int]:
+        """Return the inodes that have a name now, and forget those that no power loss can bring back."""
+        named = [self._root]
+        for inode in named:
+            if self._is_directory(inode):
+                named += self._read_entries(inode).values()
+        for inode in set(self._handles).difference(named, *map(dict.values, self._synced_entries.values())):
+            os.close(self._handles.pop(inode))
+            self._synced_data.pop(inode, None)
+            self._synced_entries.pop(inode, None)
+        return named
+
+    def _mark_durable(self, inode: int) -> None:
+        if self._is_directory(inode):
+            self._synced_entries[inode] = self._read_entries(inode)
+        else:
+            self._synced_data[inode] = self._read_data(inode)
+
+    def _is_directory(self, inode: int) -> bool:
+        return stat.S_ISDIR(os.fstat(self._handles[inode]).st_mode)
+
+    def _read_entries(self, inode: int) -> dict[str, int]:
+        handle = self._handles[inode]
+        return {name: self._track(name, handle) for name in sorted(os.listdir(handle))}
+
+    def _read_data(self, inode: int) -> bytes:
+        handle = self._handles[inode]
+        return os.pread(handle, os.fstat(handle).st_size, 0)
+
+
+def write_files(directory: Path, files: dict[Path, bytes]) -> None:
+    """Create `directory` with `files`, whose paths are relative to it."""
+    directory.mkdir()
+    for path, data in files.items():
+        (directory / path).parent.mkdir(parents=True, exist_ok=True)
+        (directory / path).write_bytes(data)

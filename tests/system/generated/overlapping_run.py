@@ -1,0 +1,124 @@
+"""Plays a plan whose faults overlap, lets the cluster recover, and checks what it has kept."""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+
+from hashslot.verify.checker import check_history, find_unverified_keys
+from hashslot.verify.history import Action, Operation
+from tests.system.generated.actors import Finding
+from tests.system.generated.connection import PATIENCE_S
+from tests.system.generated.operations import Operations
+from tests.system.generated.overlapping_faults import OverlappingFaults
+from tests.system.generated.plan import INTERRUPTED_OPERATIONS, Plan, Step
+from tests.system.generated.promises import UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
+from tests.system.generated.recorded_clients import KEYS, RecordedClient
+from tests.system.generated.world import World
+
+
+class OverlappingRun:
+    """One run, which needs the simulated platform."""
+
+    def __init__(self, plan: Plan, world: World) -> None:
+        self._plan, self._world, self._operator = plan, world, Operations(world)
+        self._history, self._record = History(), FaultRecord()
+        self._promises = Promises(plan.features, self._record, self._history)
+        self._faults = OverlappingFaults(world, world.platform, self._record)
+        self._client = RecordedClient(world, self._history, Random(plan.seed))
+
+    def play(self) -> None:
+        world = self._world
+        self._create_cluster()
+        clients = [
+            world.actors.spawn(getattr(RecordedClient(world, self._history, Random(step.seed)), step.name))
+            for step in self._plan.clients
+        ]
+        world.actors.sleep(0.5)
+        world.actors.join([self._start_step(step) for step in self._plan.operations], PATIENCE_S)
+        world.note("all faults have ended")
+        world.actors.sleep(2 * world.node_timeout_s)
+        world.is_ending = True
+        world.actors.join(clients, PATIENCE_S)
+        if self._recover():
+            self._attempt_on_all_keys(Action.APPEND)
+            self._attempt_on_all_keys(Action.READ_LIST)
+            assert not find_unverified_keys(self._history.operations)
+            self._check_history(self._history.operations)
+            self._check_indexes()
+            self._check_replicas()
+        else:
+            world.counts["shards that wait for an operator"] += 1
+            self._check_history(end_at_last_reads(self._history.operations))
+
+    def _create_cluster(self) -> None:
+        """Create a cluster whose hosts stay in their shards, with lists and an index that are on all disks."""
+        world, operator, record = self._world, self._operator, self._record
+        world.settings["cluster-allow-replica-migration"] = "no"
+        operator.create_cluster()
+        for number, primary in enumerate(operator.list_primaries()):
+            record.shards |= {host.name: number for host in (primary, *operator.list_replicas(primary))}
+        self._attempt_on_all_keys(Action.APPEND)
+        if not world.actors.poll(partial(self._client.create_index, "first"), PATIENCE_S):
+            raise Finding("no service", "FT.CREATE fails")
+        world.actors.sleep(UNSYNCED_S)
+        record.began_s = world.now_s
+        world.platform.on_promotion = lambda name: record.promotions.append((world.now_s, name))
+
+    def _start_step(self, step: Step) -> object:
+        """Start `step`, and return its actor when the next one is due. That is soon after an operation, to interrupt it."""
+        world, random = self._world, Random(step.seed)
+        gaps_s = (0.01, 0.05, 0.3, 1) if step.name in INTERRUPTED_OPERATIONS else (0.05, 1, 4, 12)
+        actor = world.actors.spawn(lambda: world.counts.update({step.name: int(getattr(self._faults, step.name)(random))}))
+        world.actors.sleep(random.random() * random.choice(gaps_s))
+        return actor
+
+    def _recover(self) -> bool:
+        """Wait for the cluster to recover, and close open slots. Return False if a shard waits as the manual says."""
+        world, operator = self._world, self._operator
+        try:
+            operator.wait_until_healthy()
+        except Finding:
+            fenced = [host for host in world.hosts if world.read_info(host, "replication").get("sync_state") == "fenced"]
+            if fenced and all(self._promises.may_wait_for_operator(host.name) for host in fenced):
+                return False
+            raise
+        if self._record.key_migrations_s:
+            operator.run_tool("fix", world.hosts[0], "--on-conflict", "source")
+            operator.wait_until_healthy()
+        return True
+
+    def _attempt_on_all_keys(self, action: Action) -> None:
+        for key in KEYS:
+            self._world.actors.sleep(0.001)
+            if not self._world.actors.poll(partial(self._client.attempt, action, key), PATIENCE_S, 0.2):
+                raise Finding("no service", f"{action} {key} fails on a healthy cluster")
+
+    def _check_history(self, operations: list[Operation]) -> None:
+        for violation in check_history(operations):
+            if not self._promises.allows(violation):
+                evidence = map(_describe_operation, violation.evidence)
+                raise Finding(f"{violation.anomaly} data", "\n".join([violation.summary, *evidence]))
+            self._world.counts["losses that the manual allows"] += 1
+
+    def _check_indexes(self) -> None:
+        for host in self._world.hosts:
+            listed = {name.decode() for name in self._world.call(host, "FT._LIST")}
+            if wrong := self._promises.list_wrong_indexes(listed):
+                changes = {name: self._history.indexes[name] for name in wrong}
+                raise Finding("lost change of an index", f"{host.name} lacks these (exists, start, end): {changes}")
+
+    def _check_replicas(self) -> None:
+        world, operator = self._world, self._operator
+        operator.wait_until_healthy()
+        for primary in operator.list_primaries():
+            operator.wait_for_replicas(primary)
+            shard = (primary, *operator.list_replicas(primary))
+            if len({world.call(host, "DEBUG", "DIGEST") for host in shard}) > 1:
+                raise Finding("different replicas", str({host.name: world.call(host, "KEYS", "*") for host in shard}))
+
+
+def _describe_operation(operation: Operation) -> str:
+    result = operation.value or f"{len(operation.elements)} elements, ending in {operation.elements[-5:]}"
+    period = f"{operation.start_s:8.3f} to {operation.end_s:.3f}"
+    return f"{period} {operation.node} {operation.action} {operation.key}: {result}, {operation.outcome}"

@@ -1,0 +1,108 @@
+"""Judges a history of overlapping faults: it must be linearizable, except as docs/durability.md allows. No I/O."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from hashslot.verify.checker import Anomaly, Violation
+from hashslot.verify.history import Operation, Outcome
+from tests.system.generated.plan import Features
+
+UNSYNCED_S = 2.0
+"""How far the disk may be behind with `appendfsync everysec`."""
+
+
+@dataclass
+class History:
+    """What the clients were shown."""
+
+    operations: list[Operation] = field(default_factory=list)
+    values_on_all_disks: set[int] = field(default_factory=set)
+    """The appends that WAITAOF has confirmed for every node of their shard."""
+    indexes: dict[str, tuple[bool, float, float]] = field(default_factory=dict)
+    """For each index whose last change was acknowledged: whether it exists, and the start and end of that change."""
+    numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
+
+
+@dataclass
+class FaultRecord:
+    """What happened to the cluster. An event is a time and the name of a host."""
+
+    shards: dict[str, int] = field(default_factory=dict)
+    """The number of each host's shard."""
+    began_s: float = 0.0
+    """When the faults began. All earlier writes were on all disks by then."""
+    halts: list[tuple[float, str]] = field(default_factory=list)
+    """Kills, pauses and power losses, each of which keeps a process from making its next fsync."""
+    power_losses: list[tuple[float, str]] = field(default_factory=list)
+    promotions: list[tuple[float, str]] = field(default_factory=list)
+    key_migrations_s: dict[str, float] = field(default_factory=dict)
+    """When the slot of a key began to move key by key."""
+
+
+@dataclass
+class Promises:
+    """What a cluster with `features` still guarantees after the faults in `record`."""
+
+    features: Features
+    record: FaultRecord
+    history: History
+
+    def allows(self, violation: Violation) -> bool:
+        """Return whether the manual allows this departure from linearizability."""
+        operation = violation.evidence[0]
+        if violation.anomaly in (Anomaly.DUPLICATED, Anomaly.UNEXPECTED):
+            return False
+        if self._was_key_migration_interrupted(operation.key):
+            return True
+        if violation.anomaly is not Anomaly.LOST or operation.value in self.history.values_on_all_disks:
+            return False
+        shown = operation if operation.outcome is Outcome.OK else violation.evidence[1]
+        return self._may_lose_write(self.record.shards[operation.node], operation.start_s, shown.end_s)
+
+    def list_wrong_indexes(self, listed: Collection[str]) -> list[str]:
+        """Return the indexes that are wrongly `listed` or missing. A change is lost only if every shard loses it."""
+        return [
+            name
+            for name, (exists, *period_s) in self.history.indexes.items()
+            if exists != (name in listed)
+            and not all(self._may_lose_write(shard, *period_s) for shard in self.record.shards.values())
+        ]
+
+    def may_wait_for_operator(self, primary: str) -> bool:
+        """Return whether `primary` may have lost its place in the in-sync set, so that its shard can be left without one."""
+        has_lost_power = any(host == primary for _, host in self.record.power_losses)
+        return self.features.sync and self.features.appendfsync != "always" and has_lost_power
+
+    def _may_lose_write(self, shard: int, start_s: float, end_s: float) -> bool:
+        """Return whether a failover, or a power loss before the next fsync, can have taken a write of that period."""
+        record = self.record
+        if self.features.sync or end_s < record.began_s:
+            return False
+        if any(at_s > start_s and record.shards[host] == shard for at_s, host in record.promotions):
+            return True
+        return self.features.appendfsync != "always" and any(
+            halted == host and record.shards[host] == shard and start_s <= halt_s <= min(loss_s, end_s + UNSYNCED_S)
+            for (halt_s, halted), (loss_s, host) in itertools.product(record.halts, record.power_losses)
+        )
+
+    def _was_key_migration_interrupted(self, key: str) -> bool:
+        """Return whether a failover, or the loss of unsynced writes, followed the start of a key-by-key migration."""
+        record = self.record
+        events = record.promotions + record.power_losses * (self.features.appendfsync != "always")
+        return key in record.key_migrations_s and any(at_s > record.key_migrations_s[key] for at_s, _ in events)
+
+
+def end_at_last_reads(operations: list[Operation]) -> list[Operation]:
+    """Return a history in which the last read of each list is its final one, for a cluster that serves no more reads."""
+    reads = {each.key: each for each in operations if each.outcome is Outcome.OK and not each.is_write}
+
+    def is_too_late(operation: Operation) -> bool:
+        last = reads.get(operation.key, operation)
+        return operation is not last and operation.outcome is Outcome.OK and operation.end_s >= last.start_s
+
+    return [replace(each, outcome=Outcome.UNKNOWN) if is_too_late(each) else each for each in operations]

@@ -1,0 +1,89 @@
+"""A host's disk, whose jobs run late and which can lose power. Its files are real, but its fsyncs are only recorded."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+from hashslot.node.aof import writer
+from hashslot.node.persistence import storage
+from hashslot.node.persistence.snapshot_file import SnapshotFile
+from tests.support.disk_model import DiskModel, write_files
+from tests.system.generated.patching import replace_everywhere
+from tests.system.generated.simulated_loop import SCHEDULER
+
+_JOB_DURATIONS_S = (0.0002, 0.001, 0.001, 0.02)
+
+
+class SimulatedDisk:
+    """The storage below `directory`, which outlives the host's processes."""
+
+    def __init__(self, directory: Path, random: Random) -> None:
+        self.boot_id = f"{random.getrandbits(64):x}"
+        self.extra_delay_s = 0.0
+        self._directory, self._random = directory, random
+        self._model = DiskModel(directory)
+        self._jobs: list[Callable[[], None]] = []
+
+    def fsync(self, descriptor: int) -> None:
+        self._model.fsync(descriptor)
+
+    def submit(self, work: Callable[[], None], then: Callable[[], None] = lambda: None) -> None:
+        """Run `work` later, as a thread of the current process would, and `then` later still."""
+        loop, duration_s = SCHEDULER.current, self._random.choice(_JOB_DURATIONS_S) + self.extra_delay_s
+
+        def run() -> None:
+            if work in self._jobs:
+                self._jobs.remove(work)
+                work()
+            loop.call_later(0.2 * duration_s, then)
+
+        self._jobs.append(work)
+        loop.call_later(0.8 * duration_s, run)
+
+    def run_oldest_job(self) -> None:
+        """Run a job ahead of its time, because the process blocks until it is done."""
+        self._jobs.pop(0)()
+
+    def drop_jobs(self) -> None:
+        """Forget the jobs of a process that has ended."""
+        self._jobs.clear()
+
+    def lose_power(self) -> None:
+        """Replace the files with what a power loss leaves of them, and begin a new boot."""
+        random = self._random
+        files = self._model.read_after_power_loss(
+            lambda: random.random() < 0.5, lambda unsynced: random.choice((0, 0, random.randint(0, unsynced), unsynced))
+        )
+        self._model.close()
+        shutil.rmtree(self._directory)
+        write_files(self._directory, files)
+        self._model, self.boot_id = DiskModel(self._directory), f"{random.getrandbits(64):x}"
+
+
+def redirect_disk_access(get_disk: Callable[[], SimulatedDisk]) -> None:
+    """Make all nodes use `get_disk()` for fsyncs, the boot ID, background saves and waiting for a job."""
+
+    class JobEvent:
+        _is_set = False
+
+        def set(self) -> None:
+            self._is_set = True
+
+        def wait(self) -> None:
+            while not self._is_set:
+                get_disk().run_oldest_job()
+
+    def commit_snapshot(file: SnapshotFile) -> None:
+        if not file._aborted:
+            file.commit()
+        file._thread_done = True
+
+    os.fsync = os.fdatasync = lambda descriptor: get_disk().fsync(descriptor)
+    replace_everywhere(storage.__name__, "get_written_aof_storage", lambda: f"aof-{get_disk().boot_id}")
+    writer.Event = JobEvent
+    SnapshotFile.write_in_background = SnapshotFile.write
+    SnapshotFile.commit_in_background = lambda file: get_disk().submit(lambda: commit_snapshot(file))

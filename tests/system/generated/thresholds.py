@@ -1,0 +1,35 @@
+"""Shrinks the sizes above which a node works in several steps, so that the clients' small values take those paths."""
+
+from __future__ import annotations
+
+from random import Random
+
+from tests.system.generated.patching import replace_everywhere
+
+_COUNTS, _BYTES = (1, 2, 5), (512, 4096)
+_SMALL_VALUES = {
+    "aof.rewrite._SLICES_PER_WRITE": _COUNTS,
+    "migration.sender.COST_PER_SLICE": (16, 128),
+    "migration.slot_cleaner._KEYS_PER_COMMAND": _COUNTS,
+    "migration.slot_cleaner._KEYS_PER_SLICE": _COUNTS,
+    "migration.slot_snapshot._KEYS_PER_MSET": _COUNTS,
+    "persistence.encodings.arrays._CHUNK_ELEMENTS": _COUNTS,
+    "persistence.encodings.hashes._CHUNK_FIELDS": _COUNTS,
+    "persistence.encodings.sets._CHUNK_MEMBERS": _COUNTS,
+    "persistence.encodings.streams._TRAILER_PARTS_PER_CHUNK": _COUNTS,
+    "persistence.encodings.zsets._CHUNK_MEMBERS": _COUNTS,
+    "persistence.rdb_loader.CHUNK_BYTES": _BYTES,
+    "persistence.rdb_saver.BYTES_PER_SLICE": _BYTES,
+    "persistence.rdb_saver.KEYS_PER_SLICE": (4, 32),
+    "replication.disk_load.BYTES_PER_SLICE": _BYTES,
+    "replication.replica_side.COMMANDS_PER_SLICE": _COUNTS,
+    "search.deletion._KEYS_PER_STEP": _COUNTS,
+}
+"""The choices for each constant, by its path in `hashslot.node`."""
+
+
+def shrink_thresholds(random: Random) -> None:
+    """Give each threshold a small value, for all simulated nodes."""
+    for path, choices in _SMALL_VALUES.items():
+        module, _, name = path.rpartition(".")
+        replace_everywhere(f"hashslot.node.{module}", name, random.choice(choices))
