@@ -251,8 +251,11 @@ class ClusterOperations:
         owner = core.slot_owner(slot)
         if request.action is SlotAction.STABLE:
             return None
+        node = request.node
+        if from_primary and (named := core.members.get(NodeId(node))) is not None:
+            node = core.shard_primary(named).id  # It may have been replaced since the primary accepted the command.
         if request.action is SlotAction.NODE:
-            member = self._require_primary(self._require_member(request.node))
+            member = self._require_primary(self._require_member(node))
             completes_import = member is core.myself and slot in core.slotmap.importing
             # If this node has been replaced, its successor would not know of the slot.
             replaced = completes_import and lease.may_have_been_replaced(core, core.gossip.ticked_ms)
@@ -268,13 +271,13 @@ class ClusterOperations:
         if request.action is SlotAction.MIGRATING:
             if owner is not shard_primary:
                 raise ClusterError(f"ERR I'm not the owner of hash slot {slot}")
-            other = self._require_migration_peer(request.node)
+            other = self._require_migration_peer(node)
             if other is shard_primary:  # Redis accepts this, and then redirects clients to itself with ASK.
                 raise ClusterError(f"ERR I'm already the owner of hash slot {slot}")
             return other
         if owner is shard_primary:
             raise ClusterError(f"ERR I'm already the owner of hash slot {slot}")
-        other = self._require_migration_peer(request.node)
+        other = self._require_migration_peer(node)
         if other is shard_primary:
             raise ClusterError(f"ERR I'm not the owner of hash slot {slot}")
         return other
@@ -290,9 +293,8 @@ class ClusterOperations:
     ) -> list[Effect]:
         """CLUSTER SETSLOT: change a slot's migration state or its owner, and return the effects.
 
-        As in Redis, migrating and importing marks are saved without fsync, because resharding sets four of them per
-        slot. A change of owner is fsynced (`ClusterCore.assign_slots`). So is the migrating mark on a slot that was
-        just imported: a node that lost this mark would defend the slot against its new owner, which would do the same.
+        Unlike in Redis, migrating and importing marks are fsynced. After a power loss, a source without its mark would
+        serve the keys that have moved as missing, and a target without its mark would not serve them at all.
 
         Args:
             has_keys_in_slot: This node holds keys in the slot, so as a primary it refuses to give the slot away.
@@ -313,8 +315,7 @@ class ClusterOperations:
             open_slots = slotmap.migrating if request.action is SlotAction.MIGRATING else slotmap.importing
             open_slots[request.slot] = member.id
         slotmap.version += 1
-        leaves_again = request.action is SlotAction.MIGRATING and slotmap.recent_import_bits() >> request.slot & 1
-        self._core.outbox.mark_changed(durable=bool(leaves_again))
+        self._core.outbox.mark_changed(durable=request.action in (SlotAction.MIGRATING, SlotAction.IMPORTING))
         return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self.finish_setslot_batch(now_ms)
 
     def finish_setslot_batch(self, now_ms: int) -> list[Effect]:

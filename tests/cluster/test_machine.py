@@ -163,12 +163,12 @@ def test_addslots_clears_importing_and_reset_clears_all_open_slots() -> None:
     assert cluster.slotmap.assigned_count == 0 and len(cluster.members) == 1 and cluster.myself.id != ME
 
 
-def test_only_ownership_changes_are_fsynced() -> None:
-    """As in Redis, a power loss may lose an open-slot mark but never a change of owner."""
+def test_opened_slots_and_changes_of_owner_are_fsynced() -> None:
+    """A source that forgot its mark in a power loss would serve the keys that have moved as missing."""
     cluster = three_shard_machine()
     give = cluster.operations
-    assert set_slot_importing(give, THIRD, B, NOW)[0] == Persist(durable=False)
-    assert set_slot_migrating(give, 0, B, NOW)[0] == Persist(durable=False)
+    assert set_slot_importing(give, THIRD, B, NOW)[0] == Persist()
+    assert set_slot_migrating(give, 0, B, NOW)[0] == Persist()
     assert set_slot_stable(give, 0, NOW)[0] == Persist(durable=False)
     assert set_slot_node(give, THIRD, ME, False, NOW)[0] == Persist(), "gaining a slot and a new epoch is saved durably"
     assert set_slot_node(give, 1, B, False, NOW)[0] == Persist(), "giving a slot away is saved durably"

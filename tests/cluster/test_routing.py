@@ -16,7 +16,7 @@ from hashslot.cluster.views import ClientProfile, EndpointType
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.members import PRIMARY, Member
 from hashslot.gossip.messages import NodeFlag
-from tests.support.machines import ME, NOW, SETTINGS, THIRD, B, C, make_saved_state, primary, replica, three_shard_machine
+from tests.support.machines import ME, NOW, SETTINGS, THIRD, B, C, D, make_saved_state, primary, replica, three_shard_machine
 from tests.support.setslot import set_slot_importing, set_slot_migrating
 
 IP = ClientProfile()
@@ -147,6 +147,15 @@ def test_replica_accepts_setslot_only_from_its_primary() -> None:
     cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.NODE, B), False, NOW, from_primary=True)
     assert cluster.slot_owner(THEIRS) is cluster.members[B] and not cluster.slotmap.importing
     assert cluster.myself.config_epoch == epoch
+
+
+def test_replicated_setslot_that_names_a_replaced_primary_applies_to_its_successor() -> None:
+    state = make_saved_state(primary(B, 2), primary(C, 3), replica(D, C), replica(ME, B, NodeFlag.MYSELF))
+    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
+    cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.MIGRATING, D), False, NOW, from_primary=True)
+    assert cluster.slotmap.migrating == {THEIRS: C}
+    cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.NODE, D), False, NOW, from_primary=True)
+    assert cluster.slot_owner(THEIRS) is cluster.members[C]
 
 
 @pytest.mark.parametrize("way", ["importing", "migrating"])
