@@ -137,11 +137,17 @@ class Operator:
             return f"the stopped node {absent[0][:8]} owns slots"
         return "" if all_nodes_agree(observed) else "the nodes disagree"
 
+    def _describe(self, host: Host) -> str:
+        """Return a node's own line of CLUSTER NODES, and its synchronous state."""
+        own = next(line for line in self.world.call(host, "CLUSTER", "NODES").decode().splitlines() if "myself" in line)
+        info = self.world.read_info(host, "replication")
+        return f"{host.name}: {own} {info.get('sync_state', '')} {info.get('sync_waiting_for', '')}"
+
     def wait_until_healthy(self) -> None:
         """Wait until the running members serve all slots, without any intervention."""
         self.world.platform.delay_data_links(0, only_new=False)
         if not self.world.actors.poll(lambda: not self._find_problem(), _RECOVERY_S, 0.4):
-            raise Finding("no recovery", self._find_problem())
+            raise Finding("no recovery", "\n".join([self._find_problem(), *map(self._describe, self.world.list_members())]))
         self.world.end_disruption()
 
     def wait_for_replicas(self, primary: Host) -> None:

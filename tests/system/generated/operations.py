@@ -6,6 +6,7 @@ An operation that does not apply to the cluster as it is returns False.
 from __future__ import annotations
 
 import signal
+from contextlib import closing
 from random import Random
 
 from hashslot.cluster.slots import key_slot
@@ -13,6 +14,7 @@ from tests.system.generated.actors import Finding
 from tests.system.generated.administration import Operator
 from tests.system.generated.connection import ErrorReply
 from tests.system.generated.hosts import Host
+from tests.system.generated.memory_pressure import MemoryPressure
 from tests.system.generated.requests import build_library, build_single
 from tests.system.generated.router import ComparingClient
 
@@ -51,12 +53,23 @@ class Operations(Operator):
         self.wait_until_healthy()
         self._broadcast("FUNCTION", "LOAD", build_library(0))
 
-    def _start_new_host(self, checkout: str = "") -> Host:
+    def _start_new_host(self, checkout: str = "", *, was_used: bool = False) -> Host:
         host = self.world.create_host()
+        if was_used:
+            self._use_alone(host)
         host.checkout = checkout
         self.world.start(host)
         host.node_id = self.world.call(host, "CLUSTER", "MYID").decode()
         return host
+
+    def _use_alone(self, host: Host) -> None:
+        """Leave on `host` the files of a standalone node with no keys, and more changes of indexes than the cluster."""
+        world = self.world
+        world.start(host, "--cluster-enabled", "no", "--sync-eligible", "no")
+        changes = [("FT.CREATE", "former", "SCHEMA", "a", "TAG"), ("FLUSHALL",)] * (world.counts["changes of indexes"] + 30)
+        for request in changes[: self.random.choice((None, -1))]:
+            world.call(host, *request)
+        world.stop([host])
 
     def _broadcast(self, *request: bytes | str | int) -> None:
         """Run a command on the oracle and on every primary, including those without slots."""
@@ -166,9 +179,9 @@ class Operations(Operator):
         shards = [self.list_replicas(primary) for primary in self.list_primaries()]
         return self._promote([self.random.choice(replicas) for replicas in shards if replicas])
 
-    def _add_node(self, *options: object) -> Host:
+    def _add_node(self, *options: object, was_used: bool = False) -> Host:
         self.start_stopped_nodes()
-        host = self._start_new_host()
+        host = self._start_new_host(was_used=was_used)
         self.run_tool("add-node", host, self.world.list_members()[0], *options)
         self.world.begin_absence(host)
         host.is_member = True
@@ -180,10 +193,13 @@ class Operations(Operator):
         self._add_node("--replica")
         return True
 
-    def add_primary(self) -> bool:
-        host = self._add_node()
+    def add_primary(self, *, was_used: bool = False) -> bool:
+        host = self._add_node(was_used=was_used)
         self.run_tool("rebalance", host, "--use-empty-primaries", "--method", "atomic")
         return True
+
+    def add_used_primary(self) -> bool:
+        return self.add_primary(was_used=True)
 
     def remove_node(self) -> bool:
         self.start_stopped_nodes()
@@ -312,7 +328,8 @@ class Operations(Operator):
 
     def change_setting(self) -> bool:
         for name in self.random.sample(sorted(_SETTINGS), 3):
-            self._set_everywhere(name, self.random.choice(_SETTINGS[name]))
+            if not (name == "notify-keyspace-events" and self.world.features.keyspace_events):
+                self._set_everywhere(name, self.random.choice(_SETTINGS[name]))
         return True
 
     def turn_on_sync_mode(self) -> bool:
@@ -352,6 +369,12 @@ class Operations(Operator):
         client.execute(build_single("SET", "large", value, "EX", 900), build_single("STRLEN", "large"))
         client.execute(build_single("DEL", "large"))
         client.close()
+        return True
+
+    def reach_maxmemory(self) -> bool:
+        host = self.random.choice(self.list_primaries())
+        with self.world.stop_clients(), self.world.hold_clock():
+            MemoryPressure(self.world, host, self.list_owned_slots(host), self.random).apply()
         return True
 
     # Faults, for the synchronous mode ---------------------------------------------------------------------------------
@@ -427,4 +450,20 @@ class Operations(Operator):
         with network.partition(host.ip, [other.ip for other in others]):
             self._wait_during_fault()
         world.actors.sleep(world.node_timeout_s)
+        return True
+
+    def lose_flush(self) -> bool:
+        """Send FLUSHALL to the owner of slot 0 while it is partitioned, and keep it so until it has been replaced."""
+        self.start_stopped_nodes()
+        world, owner = self.world, next(host for host in self.list_primaries() if 0 in self.list_owned_slots(host))
+        if not (self._can_be_replaced(owner) and self._begin_fault()):
+            return False
+        others, replicas = [host.ip for host in world.hosts if host is not owner], self.list_replicas(owner)
+        with world.stop_clients():
+            world.note(f"partition {owner.name}, and send it FLUSHALL")
+            with world.platform.network.partition(owner.ip, others), closing(world.connect(owner, "admin")) as connection:
+                connection.send([("FLUSHALL",)])
+                if not world.actors.poll(lambda: any(world.call(one, "ROLE")[0] == b"master" for one in replicas), 30, 0.2):
+                    raise Finding("failover failed", f"no replica replaces {owner.name}")
+            world.actors.sleep(world.node_timeout_s)
         return True

@@ -15,7 +15,7 @@ from hashslot.cluster.slots import key_slot
 from tests.system.generated.actors import Finding
 from tests.system.generated.connection import ConnectionLost, ErrorReply
 from tests.system.generated.hosts import Host
-from tests.system.generated.promises import FaultRecord
+from tests.system.generated.promises import FaultRecord, KeyMigration
 from tests.system.generated.recorded_clients import KEYS, REPLY_TIMEOUT_S
 from tests.system.generated.simulated_platform import SimulatedPlatform
 from tests.system.generated.world import PASSWORD, World
@@ -170,7 +170,8 @@ class OverlappingFaults:
             return False
         (source, target), setslot = move, ("CLUSTER", "SETSLOT", slot)
         self._unmoved_keys.remove(key)
-        self._record.key_migrations_s[key] = world.now_s
+        migration = KeyMigration([self._record.shards[host.name] for host in move], world.now_s)
+        self._record.key_migrations[key] = migration
         login = ("AUTH2", "admin", PASSWORD) * world.features.acl
         for host, *request in (
             (target, *setslot, "IMPORTING", source.node_id),
@@ -180,6 +181,7 @@ class OverlappingFaults:
             (source, *setslot, "NODE", target.node_id),
         ):
             if not self._send(host, *request):
-                break
+                return True
             world.actors.sleep(random.choice((0, 0.02, 0.3)))
+        migration.end_s = world.now_s
         return True

@@ -83,7 +83,7 @@ class OverlappingRun:
             if fenced and all(self._promises.may_wait_for_operator(host.name) for host in fenced):
                 return False
             raise
-        if self._record.key_migrations_s:
+        if self._record.key_migrations:
             operator.run_tool("fix", world.hosts[0], "--on-conflict", "source")
             operator.wait_until_healthy()
         return True

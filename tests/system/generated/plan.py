@@ -37,6 +37,7 @@ class Features(Struct, frozen=True):
     """Whether the nodes are test servers, which can record requests, lag and be slow."""
     small_thresholds: bool = False
     """Whether small values count as large (`thresholds.py`)."""
+    keyspace_events: bool = False
 
 
 class Step(Struct, frozen=True):
@@ -93,6 +94,8 @@ PLANNED_OPERATIONS = {
 """The operations of every cluster, with their weights."""
 FAULTS = {"kill_node": 3, "kill_all_nodes": 1, "pause_node": 2, "kill_during_handover": 3}
 """These lose writes unless the cluster is synchronous."""
+OCCASIONAL_OPERATIONS = {"add_used_primary": 0.25, "reach_maxmemory": 0.0, "restart_primary": 0.1, "lose_flush": 0.7}
+"""A plan has each of these at most once, with the given chance. `lose_flush` is a fault that needs a partition."""
 OVERLAPPING_FAULTS = {
     "kill_process": 3, "power_off_host": 5, "power_off_all_hosts": 2, "pause_process": 2, "partition_host": 3,
     "slow_down_disk": 2, "slow_down_data_links": 1,
@@ -136,7 +139,12 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
     if flip(0.3) and not upgrade_from:  # Chosen last, so that the fixed seeds keep their other choices.
         features, steps = replace(features, rehearse=True), steps + to_steps(["delay_input"])
     client_steps += to_steps([name for name in SEARCHERS if flip() and not upgrade_from])
-    features = replace(features, small_thresholds=flip() and not processes)
+    features = replace(features, small_thresholds=flip() and not processes, keyspace_events=flip(0.3))
+    client_steps += to_steps(["watch_keyspace"] * features.keyspace_events)
+    for name, chance in OCCASIONAL_OPERATIONS.items():
+        if flip(chance) and (name != "lose_flush" or "partition_nodes" in weights):
+            index = random.randint(1, len(steps))
+            steps = steps[:index] + to_steps([name]) + steps[index:]
     return Plan(seed, features, client_steps, steps)
 
 

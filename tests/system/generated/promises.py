@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
@@ -29,6 +30,15 @@ class History:
 
 
 @dataclass
+class KeyMigration:
+    """The key-by-key migration of one slot between two `shards`. It has no end if one of its commands failed."""
+
+    shards: Collection[int]
+    start_s: float
+    end_s: float = math.inf
+
+
+@dataclass
 class FaultRecord:
     """What happened to the cluster. An event is a time and the name of a host."""
 
@@ -40,8 +50,7 @@ class FaultRecord:
     """Kills, pauses and power losses, each of which keeps a process from making its next fsync."""
     power_losses: list[tuple[float, str]] = field(default_factory=list)
     promotions: list[tuple[float, str]] = field(default_factory=list)
-    key_migrations_s: dict[str, float] = field(default_factory=dict)
-    """When the slot of a key began to move key by key."""
+    key_migrations: dict[str, KeyMigration] = field(default_factory=dict)
 
 
 @dataclass
@@ -91,10 +100,11 @@ class Promises:
         )
 
     def _was_key_migration_interrupted(self, key: str) -> bool:
-        """Return whether a failover, or the loss of unsynced writes, followed the start of a key-by-key migration."""
-        record = self.record
-        events = record.promotions + record.power_losses * (self.features.appendfsync != "always")
-        return key in record.key_migrations_s and any(at_s > record.key_migrations_s[key] for at_s, _ in events)
+        """Return whether a failover interrupted a key-by-key migration of `key`, or its commands may have been lost."""
+        if (move := self.record.key_migrations.get(key)) is None:
+            return False
+        failed_over = {self.record.shards[host] for at_s, host in self.record.promotions if move.start_s < at_s < move.end_s}
+        return any(shard in failed_over or self._may_lose_write(shard, move.start_s, move.end_s) for shard in move.shards)
 
 
 def end_at_last_reads(operations: list[Operation]) -> list[Operation]:

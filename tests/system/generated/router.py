@@ -32,6 +32,7 @@ class Router:
         self.on_connected: Callable[[Connection], None] = lambda connection: None
         self.last_host: Host
         self.last_connection: Connection
+        self.refusal_count = 0
         self._owners: dict[int, Host | None] = {}
         self._connections: dict[Host, Connection] = {}
 
@@ -109,6 +110,7 @@ class Router:
             ):
                 raise Finding(code, f"{host.name} answered {unit} with {error}")
             if code in _REFUSALS:
+                self.refusal_count += 1
                 refused.append((unit, error))
             else:
                 executed.append((unit, UNKNOWN if code == "UNCOMMITTED" else replies[-1]))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from hashslot.cluster.slots import key_slot
-from tests.system.generated import clients, searches, subscribers
+from tests.system.generated import clients, keyspace_events, searches, subscribers
 from tests.system.generated.actors import Finding
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import PATIENCE_S
@@ -37,7 +37,7 @@ class SequentialRun:
         operations.create_cluster()
         initial_memory = world.read_info(world.hosts[0], "memory")
         self._clients = [Client(world, Random(step.seed)) for step in plan.clients]
-        by_name = {**vars(clients), **vars(searches), **vars(subscribers)}
+        by_name = {**vars(clients), **vars(keyspace_events), **vars(searches), **vars(subscribers)}
         working = [actors.spawn(by_name[step.name], each) for step, each in zip(plan.clients, self._clients, strict=True)]
         actors.sleep(1.5)
         for step in plan.operations:

@@ -77,6 +77,8 @@ class World:
             settings["sync-eligible"] = "yes"
         if features.maxmemory_policy:
             settings |= {"maxmemory": "4gb", "maxmemory-policy": features.maxmemory_policy}
+        if features.keyspace_events:
+            settings["notify-keyspace-events"] = "KA"
         if features.hostnames:
             settings |= {"cluster-dynamic-addresses": "yes", "cluster-preferred-endpoint-type": "hostname"}
         if features.acl:
@@ -118,7 +120,7 @@ class World:
     def _build_options(self, host: Host) -> list[str]:
         options = ["--bind", host.ip, "--dir", str(host.directory), "--enable-debug-command", "yes"]
         if host is self.oracle:
-            return [*options, "--port", str(host.port), "--save", ""]
+            return [*options, "--port", str(host.port), "--save", "", "--notify-keyspace-events", "KA"]
         options += [word for name, value in self.settings.items() for word in (f"--{name}", *value.split())]
         if self.features.tls:
             options += ["--port", "0", *self._certificates.build_server_options(host.port, cluster=True)]
