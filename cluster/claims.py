@@ -96,8 +96,8 @@ def on_update(core: ClusterCore, update: Update) -> None:
 def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, newly_claimed: int = 0) -> None:
     """Assign to `claimant` the `claimed` slots that it wins: mainly unowned ones and those of a lower config epoch.
 
-    If this node's shard loses its last slot, this node normally becomes a replica of `claimant`. If this node loses
-    only some, `SlotsLost` is emitted.
+    If this node's shard loses its last slot, this node normally becomes a replica of its successor or of `claimant`.
+    If this node loses only some, `SlotsLost` is emitted.
 
     Args:
         epoch: The config epoch of the claim.
@@ -129,7 +129,10 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
     if lost and claimant.shard_id is not None and claimant.shard_id == myself.shard_id:
         _return_unconfirmed_imports(core)
     may_follow = core.settings.allow_replica_migration or claimed.bit_count() == won_from_own_shard
-    if won_from_own_shard and not own_primary.slot_count and may_follow:
+    has_lost_all = won_from_own_shard and not own_primary.slot_count
+    if has_lost_all and (successor := _find_owner_in_own_shard(core)) is not None:
+        _replicate_winner(core, successor)
+    elif has_lost_all and may_follow:
         _replicate_winner(core, claimant)
     elif myself.primary is not None and myself.primary.primary is not None and myself.primary.primary is not myself:
         new_primary = myself.primary.primary
@@ -326,8 +329,18 @@ def _retarget_open_slots(core: ClusterCore, claimant: Member, won: int) -> None:
             slotmap.retarget_open_slots(node, claimant.id)
 
 
+def _find_owner_in_own_shard(core: ClusterCore) -> Member | None:
+    """Return the newest primary with slots in this node's shard, if there is one.
+
+    A node that has missed a failover follows it, even if slots have since moved into or out of the shard.
+    """
+    shard, owners = core.myself.shard_id, (core.members[node] for node in core.slotmap.owners())
+    own = [owner for owner in owners if shard is not None and owner.shard_id == shard and owner.is_primary]
+    return max(own, key=lambda owner: owner.config_epoch, default=None)
+
+
 def _replicate_winner(core: ClusterCore, winner: Member) -> None:
-    """Become a replica of `winner`, the primary that has won the last slots of this node's shard."""
+    """Become a replica of `winner`, the primary that has taken over the slots of this node's shard."""
     core.outbox.log(
         Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {winner.display_name}"
     )

@@ -418,3 +418,16 @@ def test_no_two_members_and_no_election_take_the_same_epoch(known: int) -> None:
 def test_single_node_bumps_its_epoch_by_one_like_redis() -> None:
     cluster = ClusterMachine(SETTINGS, Random(1), now_ms=NOW)
     assert cluster.operations.bump_epoch(NOW)[:2] == (True, 1)
+
+
+@pytest.mark.parametrize("may_migrate", [False, True])
+@pytest.mark.parametrize("move", ["imported", "exported"])
+def test_replaced_primary_follows_its_successor_although_a_slot_has_moved_since(move: str, may_migrate: bool) -> None:
+    state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, ME))
+    cluster = ClusterMachine.from_saved(state, replace(SETTINGS, allow_replica_migration=may_migrate), Random(1), now_ms=NOW)
+    cluster.myself.shard_id = cluster.members[D].shard_id = ShardId("5" * 40)
+    slots = [*SLOTS[ME], THEIRS] if move == "imported" else SLOTS[ME][1:]
+    send_claim(OutboundPeer(cluster, D), D, 8, slots=slots_to_bitmap(slots))
+    if move == "exported":
+        send_claim(OutboundPeer(cluster, B), B, 9, gets=MINE)
+    assert cluster.myself.primary is cluster.members[D]
