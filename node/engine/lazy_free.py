@@ -16,12 +16,7 @@ from typing import Any
 
 from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.native.boundary import shared_constant
-from hashslot.node.types import count_elements
-from hashslot.node.types.bloom import Bloom
-from hashslot.node.types.count_min import CountMin
-from hashslot.node.types.cuckoo import Cuckoo
-from hashslot.node.types.json import Json
-from hashslot.node.types.tdigest import TDigest
+from hashslot.node.types import VALUE_TYPES
 
 _FREED_WHILE_SHARED = (prefer_native("Keyspace", None), prefer_native("KeyspaceSnapshot", None))
 """The native classes that decide by themselves what they can free while something else refers to them."""
@@ -29,7 +24,9 @@ _FREED_WHILE_SHARED = (prefer_native("Keyspace", None), prefer_native("KeyspaceS
 LAZY_FREE_THRESHOLD = shared_constant("LAZY_FREE_THRESHOLD", 1000)
 """Values with more elements than this are freed incrementally."""
 
-_LEAF_TYPES = frozenset((bytes, int, float, str, bool, type(None), bytearray, array, type, Bloom, Cuckoo, CountMin, TDigest))
+_LEAF_TYPES = frozenset((float, str, bool, type(None), array, type)) | {
+    kind for kind, value_type in VALUE_TYPES.items() if value_type.is_slow_to_free is None
+}
 """The types that are not worth taking apart, because they hold few other objects or none."""
 _SOLE_OWNER_REFCOUNT = 2
 """The reference count of an object held only by the queue: the queue plus the argument of `getrefcount`.
@@ -39,12 +36,9 @@ It must not be measured through a local variable, which Python 3.14 passes witho
 
 
 def is_slow_to_free(value: Any) -> bool:
-    """Return whether `value` should be freed incrementally: it has over `LAZY_FREE_THRESHOLD` elements. O(1).
-
-    A JSON document always should while it is open, because counting its values would take too long.
-    """
-    kind = type(value)
-    return kind not in _LEAF_TYPES and (value.text is None if kind is Json else count_elements(value) > LAZY_FREE_THRESHOLD)
+    """Return whether `value`, which may be None, should be freed incrementally."""
+    is_slow = None if value is None else VALUE_TYPES[type(value)].is_slow_to_free
+    return is_slow is not None and is_slow(value, LAZY_FREE_THRESHOLD)
 
 
 class LazyFreeQueue:

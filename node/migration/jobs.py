@@ -36,6 +36,8 @@ from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
 from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.slot_cleaner import SlotCleaner
+from hashslot.node.migration.value_chunks import PartialValues
+from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
@@ -106,6 +108,7 @@ class SlotMigrations:
         self.slow_path_slots = bytearray(SLOT_COUNT)
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = SlotCleaner(node)
+        self.partial_values = PartialValues(lambda dropped: node.io.free_later(dropped))
         self.tasks = ImportTasks(node.config, node.cluster, node.random, self)
         self.network: MigrationNetwork | None = None
         self.clock_ms: Callable[[], int] = lambda: node.now_ms
@@ -147,6 +150,10 @@ class SlotMigrations:
     def get_import(self, client: Client) -> ImportJob | None:
         """Return the import whose source is connected as `client`, or None."""
         return self._imports_by_client.get(client.id)
+
+    def accepts_chunks(self) -> bool:
+        """Return whether an import may use RESTORE-CHUNK: every connected replica has announced that command."""
+        return all(replica.capabilities.value_chunks for replica in self._node.replication.primary_side.replicas.values())
 
     def to_unix_ms(self, at_ms: int) -> int:
         """Convert a time on the jobs' monotonic clock to Unix milliseconds."""
@@ -331,6 +338,7 @@ class SlotMigrations:
 
         Open slots are closed too. The primary announces again the imports that still run and the slots that are still open.
         """
+        self.partial_values.clear()
         cluster = self._node.cluster
         if cluster is not None and (cluster.slotmap.migrating or cluster.slotmap.importing):
             self._node.io.apply_effects(cluster.operations.close_open_slots(self._node.io.monotonic_ms()))
@@ -389,6 +397,8 @@ class SlotMigrations:
         Also tells the jobs who owns their slots, and resets the timeout of imports that have received data. Called ten
         times a second.
         """
+        if self.partial_values:
+            self.partial_values.discard_deleted(self._node.databases[0])
         if not self.jobs:
             return
         now_ms = self.clock_ms()
@@ -451,15 +461,21 @@ class SlotMigrations:
             sender.send_now(encode_syncslots(message))
 
     def on_export_connected(
-        self, job: ExportJob, write: Callable[[bytes], None], unsent: Callable[[], int], close: Callable[[], None]
+        self,
+        job: ExportJob,
+        write: Callable[[bytes], None],
+        unsent: Callable[[], int],
+        close: Callable[[], None],
+        target: TargetFeatures,
     ) -> None:
         """Create the `ExportSender` that streams the data of `job`, now that its connection to the target is up.
 
-        `write` sends bytes on that connection, `unsent` returns how many are still buffered, and `close` closes it.
+        `write` sends bytes on that connection, `unsent` returns how many are still buffered, and `close` closes it. The
+        handshake fills in `target` before the snapshot starts.
         """
         node = self._node
         self._senders[job] = ExportSender(
-            node.config, node.commands, node.databases[0], node.io, self, job, write, unsent, close
+            node.config, node.commands, node.databases[0], node.io, self, job, write, unsent, close, target
         )
 
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:

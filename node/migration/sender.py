@@ -12,7 +12,7 @@ from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.registry import Args, CommandTable
 from hashslot.node.migration.slot_snapshot import SlotSnapshot
-from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.migration.value_encoder import TargetFeatures, ValueEncoder
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from hashslot.node.settings.config import Config
 
@@ -41,6 +41,7 @@ class ExportSender:
         write: Callable[[bytes], None],
         unsent: Callable[[], int],
         close: Callable[[], None],
+        target: TargetFeatures,
     ) -> None:
         """Create the sender that streams the keys and writes of the slot migration `job` to the target node.
 
@@ -50,6 +51,7 @@ class ExportSender:
         self._config, self._commands, self._database, self._io = config, commands, database, io
         self._migrations = migrations
         self._job = job
+        self._target = target
         self._write = write
         self._unsent = unsent
         self._close = close
@@ -93,8 +95,8 @@ class ExportSender:
         command = self._commands.find_by_full_name(args[0])
         if command is not None and command.key_index:
             snapshot.send_keys_early(slot, command.get_keys(args))
+        snapshot.add_write(slot, resp.encode_request(args))
         self._output += snapshot.take_output()
-        self._output.append(resp.encode_request(args))
         if len(args) > 1 and required_level(args) >= FeatureLevel.MODULES:
             snapshot.module_key = args[1]
         if not self._flush_scheduled:
@@ -123,7 +125,7 @@ class ExportSender:
 
     def start_snapshot(self) -> None:
         """Start sending the existing keys of the job's slots to the target, about a millisecond's work at a time."""
-        self._snapshot = SlotSnapshot(self._database, self._job.slots, SaveOptions(version=11), self._io.free_later)
+        self._snapshot = SlotSnapshot(self._database, self._job.slots, ValueEncoder(self._target), self._io.free_later)
         self._output.append(resp.encode_request([b"SELECT", b"0"]))
         self._io.call_later(0, self._send_slice)
 

@@ -4,29 +4,41 @@ Slots are visited in order. A write to a slot that was already sent is forwarded
 still ahead is not forwarded, because the snapshot will see its result. In the current slot, an unsent key is sent just
 before it changes (`before_change`), and then the write is forwarded.
 
-A large value is sent in chunks, and writes to its slot are paused meanwhile (`paused_slot`): if the value changed
-midway, the rest would have to be sent at once, blocking all clients. The large values of a batch are sent first and
-back to back, so that none is left when writes resume.
+A large value is sent in steps, and writes to its slot are paused meanwhile (`paused_slot`). The large values of a batch are
+sent first and back to back, so that none is left when writes resume. If a write reaches a large value before its batch, the
+value is detached as for an RDB file, and the write is queued behind it. One that cannot be detached is encoded at once.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.migration.value_commands import LARGE_VALUE_ELEMENTS, count_elements, encode_as_commands
+from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.migration.value_encoder import ValueEncoder
 from hashslot.node.persistence.encodings import MODULE_CLASSES
-from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.encodings.base import ValueChunks
 from hashslot.node.persistence.snapshot_cursors import SlotCursor, create_slot_cursor
+from hashslot.node.types import VALUE_TYPES, is_large, sizes
 
 _KEYS_PER_MSET = 128
 """Strings without an expiry time are combined into MSET commands of this many keys."""
-_COLLECTION_COST = 4
-"""The cost of a small collection, measured in small strings."""
+_COLLECTION_COST, _SMALL_BYTES_PER_COST = 8, 64
+"""The cost of a small value, in small strings: `_COLLECTION_COST`, its size, and 1 per `_SMALL_BYTES_PER_COST` bytes."""
 _CHUNK_COST, _CHUNK_BYTES_PER_COST = 8, 12
 """The cost of a chunk of a large value: `_CHUNK_COST`, plus 1 per `_CHUNK_BYTES_PER_COST` bytes."""
+_EMPTY_CHUNK_COST = 512
+"""The cost of a step of encoding that has no output yet."""
+
+
+def _detach(requests: Iterator[bytes]) -> Iterator[bytes]:
+    """Return the rest of `requests` in a form that changes to their value do not affect."""
+    if not isinstance(requests, ValueChunks):
+        return iter(list(requests))
+    requests.detach()
+    return requests
 
 
 class SlotSnapshot:
@@ -37,27 +49,29 @@ class SlotSnapshot:
     """
 
     def __init__(
-        self, database: Database, slots: Sequence[int], options: SaveOptions, free: Callable[[list[Any]], None]
+        self, database: Database, slots: Sequence[int], encoder: ValueEncoder, free: Callable[[list[Any]], None]
     ) -> None:
         """Start an incremental snapshot that encodes the keys of `slots` as commands, for a slot migration.
 
-        The snapshot registers with `database` to be notified before keys change. `options` control how values are
-        serialized for RESTORE. At the end, `free` is called with the snapshot's leftover bookkeeping, to release it
-        incrementally.
+        The snapshot registers with `database` to be notified before keys change. At the end, `free` is called with the
+        snapshot's leftover bookkeeping, to release it incrementally.
         """
         self.finished = False
         self.paused_slot = -1
         self.module_key: bytes | None = None
         """A sent key whose value the target can accept only if it has the module for its type."""
         self._database = database
-        self._options = options
+        self._encoder = encoder
         self._free = free
         self._included_slots = bytearray(len(database.slots))
         for slot in slots:
             self._included_slots[slot] = 1
         self._cursor = create_slot_cursor(database, slots)
         self._output: list[bytes] = []
-        self._chunks: Iterator[bytes] | None = None
+        self._queue: deque[Iterator[bytes]] = deque()
+        """The current slot's requests that follow `_output`: unfinished values, and the writes that must wait for them."""
+        self._attached_key: bytes | None = None
+        """The key whose value the head of `_queue` still reads."""
         self._large_keys: list[bytes] = []
         database.walkers.append(self)
 
@@ -81,6 +95,8 @@ class SlotSnapshot:
             return
         if slot > cursor.slot and isinstance(cursor, SlotCursor):
             cursor.record_if_new(slot, key)
+        elif key == self._attached_key:
+            self._queue[0], self._attached_key = _detach(self._queue[0]), None
         elif slot == cursor.slot and cursor.claim(slot, key):
             self._encode_key(slot, key)
 
@@ -95,12 +111,26 @@ class SlotSnapshot:
                 if self._cursor.claim(slot, key):
                     self._encode_key(slot, key)
 
+    def add_write(self, slot: int, request: bytes) -> None:
+        """Output the encoded write `request`, after any unfinished values of its `slot`."""
+        if self._queue and slot == self._cursor.slot:
+            self._queue.append(iter((request,)))
+        else:
+            self._output.append(request)
+
     def _encode_key(self, slot: int, key: bytes) -> None:
-        """Append the commands that recreate `key` to the output, if the key exists."""
-        cursor = self._cursor
-        value = cursor.slots[slot].get(key)
-        if value is not None:
-            self._output += encode_as_commands(key, value, cursor.expires.get(key), self._options)
+        """Output or queue the commands that recreate `key` as it is now, if it exists."""
+        value = self._cursor.slots[slot].get(key)
+        if is_large(value):
+            self._queue.append(_detach(self._encode_value(key, value)))
+        elif value is not None:
+            self._output += self._encode_value(key, value)
+
+    def _encode_value(self, key: bytes, value: Value) -> Iterator[bytes]:
+        """Return the requests that recreate `key` with its `value` and expiry time."""
+        if type(value) in MODULE_CLASSES:
+            self.module_key = key
+        return self._encoder.encode(key, value, self._cursor.expires.get(key))
 
     def before_flush(self, database: Database) -> None:
         """Stop the snapshot because `database` is about to be flushed, which fails the migration."""
@@ -124,8 +154,8 @@ class SlotSnapshot:
         """
         cursor, budget = self._cursor, cost_max
         while budget > 0 and not self.finished:
-            if self._chunks is not None:
-                budget -= self._write_chunk(self._chunks)
+            if self._queue:
+                budget -= self._write_chunk()
             elif self._large_keys:
                 self._start_large_value(self._large_keys.pop())
             elif cursor.batch:
@@ -136,8 +166,8 @@ class SlotSnapshot:
                     self.close()
                 elif cursor.batch:
                     keys = cursor.slots[cursor.slot]
-                    self._large_keys = [key for key in cursor.batch if count_elements(keys[key]) > LARGE_VALUE_ELEMENTS]
-        self.paused_slot = cursor.slot if self._chunks is not None or self._large_keys else -1
+                    self._large_keys = [key for key in cursor.batch if is_large(keys[key])]
+        self.paused_slot = cursor.slot if self._queue or self._large_keys else -1
 
     def _start_large_value(self, key: bytes) -> None:
         """Begin encoding the large value at `key`; later calls of `step` output it chunk by chunk.
@@ -148,23 +178,36 @@ class SlotSnapshot:
         if key not in cursor.batch:
             return
         cursor.mark_written(key)
-        value = cursor.slots[cursor.slot][key]
-        if type(value) in MODULE_CLASSES:
-            self.module_key = key
-        self._chunks = encode_as_commands(key, value, cursor.expires.get(key), self._options)
+        self._queue.append(self._encode_value(key, cursor.slots[cursor.slot][key]))
+        self._attached_key = key
 
-    def _write_chunk(self, chunks: Iterator[bytes]) -> int:
-        """Append the next command from `chunks`, the commands that recreate a large value, to the snapshot's output.
-
-        If `chunks` is exhausted, mark the value as finished instead. Returns the work done, where encoding one small
-        string counts as 1.
-        """
-        chunk = next(chunks, None)
+    def _write_chunk(self) -> int:
+        """Move the next request from the queue to the output, and return the work done, in small strings."""
+        chunk = next(self._queue[0], None)
         if chunk is None:
-            self._chunks = None
+            self._pop_queue()
             return 1
         self._output.append(chunk)
-        return _CHUNK_COST + len(chunk) // _CHUNK_BYTES_PER_COST
+        return _CHUNK_COST + len(chunk) // _CHUNK_BYTES_PER_COST if chunk else _EMPTY_CHUNK_COST
+
+    def _pop_queue(self) -> None:
+        """Remove the head of the queue. What it has kept of a value that has changed since is freed incrementally."""
+        requests = self._queue.popleft()
+        if self._attached_key is None and isinstance(requests, ValueChunks) and requests.retained is not None:
+            self._free([requests.retained])
+        self._attached_key = None
+
+    def _write_small_value(self, key: bytes, value: Value) -> int:
+        """Output a value with few elements, and return the work done. If they turn out to be long, the rest is queued."""
+        requests, size = self._encode_value(key, value), 0
+        for request in requests:
+            self._output.append(request)
+            size += len(request)
+            if size > sizes.LARGE_ELEMENTS * sizes.BYTES_PER_ELEMENT:
+                self._queue.append(requests)
+                self._attached_key = key
+                break
+        return _COLLECTION_COST + VALUE_TYPES[type(value)].measure(value) + size // _SMALL_BYTES_PER_COST
 
     def _write_small_keys(self, budget: int) -> int:
         """Append the commands for the next small keys of the current slot to the output, and return the work done.
@@ -177,7 +220,7 @@ class SlotSnapshot:
         mset_pairs: list[bytes] = []
         cost = 0
         for key in list(islice(batch, budget)):
-            if cost >= budget:
+            if cost >= budget or self._queue:
                 break
             cursor.mark_written(key)
             value = keys[key]
@@ -190,10 +233,7 @@ class SlotSnapshot:
                 mset_pairs.append(b"$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(key), key, len(text), text))
                 cost += 1
             else:
-                if kind in MODULE_CLASSES:
-                    self.module_key = key
-                self._output += encode_as_commands(key, value, expires.get(key), self._options)
-                cost += _COLLECTION_COST + count_elements(value)
+                cost += self._write_small_value(key, value)
         for start in range(0, len(mset_pairs), _KEYS_PER_MSET):
             pairs = mset_pairs[start : start + _KEYS_PER_MSET]
             self._output.append(b"*%d\r\n$4\r\nMSET\r\n%b" % (2 * len(pairs) + 1, b"".join(pairs)))
@@ -203,7 +243,9 @@ class SlotSnapshot:
         """End the snapshot and stop observing the keyspace."""
         self.finished = True
         self.paused_slot = -1
-        self._chunks, self._large_keys = None, []
+        self._large_keys = []
+        while self._queue:
+            self._pop_queue()
         if self in self._database.walkers:
             self._database.walkers.remove(self)
             if leftovers := self._cursor.release():

@@ -21,11 +21,13 @@ from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine import resp
 from hashslot.node.migration.jobs import SlotMigrations
+from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.sockets import enable_keepalive
 from hashslot.node.net.transports import TransportFactory, get_replication_port
 from hashslot.node.net.unread import UnreadInput
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
@@ -35,7 +37,11 @@ log = logging.getLogger("hashslot")
 _REQUEST_TIMEOUT_S = 2.0
 _WRITE_HIGH_BYTES = 1 << 20
 _RECEIVE_BYTES = 32 * 1024
-"""The socket receive buffer of an import, which the kernel doubles. It bounds how much is applied at once."""
+"""The socket receive buffer of an import, which the kernel doubles. It bounds how much is read at once."""
+_APPLIED_BYTES = 8 * 1024
+"""The bytes of an import that are applied in one iteration of the event loop."""
+_CHUNKS_OFFER = [b"CLUSTER", b"SYNCSLOTS", b"CAPA", CHUNKS_CAPABILITY]
+"""A target accepts by repeating it. Valkey and older versions of hashslot do not reply."""
 _DRAIN_ITERATIONS = 64
 """Enough iterations to run every request that can be buffered here or in the kernel, however short the requests are."""
 
@@ -250,20 +256,28 @@ class _ImportLink(asyncio.Protocol):
         self._loop = loop
         self._migrations = migrations
         self._unread = UnreadInput(connection.transport)
+        self._unapplied = b""
 
     def data_received(self, data: bytes) -> None:
-        """Run the commands in `data` from the migration's source, and pause reading for one event-loop iteration."""
-        transport = self._connection.transport
-        transport.pause_reading()
+        """Start running the commands in `data` from the migration's source, and pause reading until that is done."""
+        self._connection.transport.pause_reading()
         self._migrations.import_bytes += len(data)
-        self._connection.data_received(data)
-        self._loop.call_soon(self._resume_reading)
+        is_idle = not self._unapplied
+        self._unapplied += data
+        if is_idle:
+            self._apply_slice()
 
-    def _resume_reading(self) -> None:
-        """Resume reading from the slot migration's source node, unless the connection is closing."""
+    def _apply_slice(self) -> None:
+        """Run some of the received commands and continue in the next iteration, or resume reading if none are left."""
         transport = self._connection.transport
-        if not transport.is_closing():
+        if transport.is_closing():
+            return
+        if not self._unapplied:
             transport.resume_reading()
+            return
+        data, self._unapplied = self._unapplied[:_APPLIED_BYTES], self._unapplied[_APPLIED_BYTES:]
+        self._connection.data_received(data)
+        self._loop.call_soon(self._apply_slice)
 
     def pause_writing(self) -> None:
         """Notify the wrapped client connection that the transport's write buffer is full."""
@@ -278,6 +292,7 @@ class _ImportLink(asyncio.Protocol):
         rest = self._unread.read()
         self._unread.close()
         self._migrations.import_bytes += len(rest)
+        rest, self._unapplied = self._unapplied + rest, b""
         if rest:
             self._connection.data_received(rest)
         for _ in range(_DRAIN_ITERATIONS):
@@ -298,12 +313,13 @@ class _ExportLink(asyncio.Protocol):
         self._job = job
         self._migrations: SlotMigrations = node.migrations
         self._parser = hiredis.Reader()
+        self._target = TargetFeatures()
         self._transport: asyncio.Transport
         self._unread: UnreadInput
         self._closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin the outgoing slot migration's handshake with its target: send AUTH or CLUSTER SYNCSLOTS ESTABLISH.
+        """Begin the outgoing slot migration's handshake with its target: authenticate, or ask for its features.
 
         If the migration ended while connecting, close the connection instead.
         """
@@ -318,19 +334,23 @@ class _ExportLink(asyncio.Protocol):
             self._close()
             return
         self._migrations.on_export_connected(
-            self._job, self._transport.write, self._transport.get_write_buffer_size, self._close
+            self._job, self._transport.write, self._transport.get_write_buffer_size, self._close, self._target
         )
         if auth := self._links.build_auth_request():
             self._step(migration.StageReached(Stage.SENDING_AUTH))
             self._transport.write(resp.encode_request(auth))
             self._step(migration.StageReached(Stage.READING_AUTH))
         else:
-            self._send_establish()
+            self._query_features()
+
+    def _query_features(self) -> None:
+        """Offer RESTORE-CHUNK, and ask whether the target has idempotent producers. ESTABLISH follows that answer."""
+        self._step(migration.StageReached(Stage.SENDING_ESTABLISH))
+        self._transport.write(b"".join(map(resp.encode_request, (_CHUNKS_OFFER, [b"COMMAND", b"INFO", b"XIDMPRECORD"]))))
 
     def _send_establish(self) -> None:
         """Send CLUSTER SYNCSLOTS ESTABLISH with the job's name and slot ranges."""
         job = self._job
-        self._step(migration.StageReached(Stage.SENDING_ESTABLISH))
         slots = [b"%d" % slot for slot_range in job.ranges for slot in slot_range]
         options = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
         self._transport.write(resp.encode_request([b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *options]))
@@ -367,7 +387,12 @@ class _ExportLink(asyncio.Protocol):
         machine, and an error fails the migration.
         """
         stage = self._job.stage
-        if (
+        if reply == _CHUNKS_OFFER:
+            self._target.accepts_chunks = True
+        elif stage is Stage.SENDING_ESTABLISH:
+            self._target.has_producers = reply != [None]
+            self._send_establish()
+        elif (
             isinstance(reply, list)
             and len(reply) == 3
             and [part.upper() for part in reply[:2]] == [b"CLUSTER", b"SYNCSLOTS"]
@@ -378,11 +403,11 @@ class _ExportLink(asyncio.Protocol):
             if isinstance(reply, Exception):
                 self._step(migration.JobFailure(f"Failed to AUTH to target node: -{reply}"))
             else:
-                self._send_establish()
+                self._query_features()
         elif stage is Stage.READING_ESTABLISH:
             if isinstance(reply, Exception):
                 self._step(migration.JobFailure(f"Received error during handshake to target: -{reply}"))
-            else:
+            elif not isinstance(reply, list):  # COMMAND INFO is answered only now if the offer got an error.
                 self._step(migration.ImportAccepted())
         elif isinstance(reply, Exception):
             self._step(migration.JobFailure(f"The target replied with an error: -{reply}"))

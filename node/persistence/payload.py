@@ -22,6 +22,7 @@ from hashslot.node.persistence.encodings import (
     min_rdb_version,
 )
 from hashslot.node.persistence.encodings.arrays import TAG_ARRAY
+from hashslot.node.persistence.encodings.base import ValueLoader, transform_chunks
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
 from hashslot.node.persistence.errors import NeedMoreData, PayloadError, RdbError
 from hashslot.node.persistence.options import (
@@ -120,18 +121,22 @@ def payload_version(payload: bytes) -> int:
 
 
 def dump_chunks(value: object, options: SaveOptions = DEFAULT_OPTIONS) -> Iterator[bytes]:
-    """Yield the DUMP payload of `value` in chunks of some tens of kilobytes, so that a large value blocks no clients.
+    """Return the DUMP payload of `value` in chunks of some tens of kilobytes, so that a large value blocks no clients.
 
-    `value` must not change during iteration.
+    `value` must not change during iteration, unless the result is a `ValueChunks` that has been detached.
 
     Raises: TypeError if its class has no RDB encoding.
     """
     saver = CHUNKED_SAVERS.get(type(value))
     if saver is None:
-        yield dump(value, options)
-        return
+        raise TypeError(f"no RDB encoding for {type(value).__name__}")
+    return transform_chunks(saver(value, options), _add_footer)
+
+
+def _add_footer(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Yield the `chunks` of a value, and then their RDB version and checksum."""
     crc = version = 0
-    for chunk in saver(value, options):
+    for chunk in chunks:
         if chunk:  # An empty chunk only signals that some work was done.
             version = version or min_rdb_version(chunk[0])
             crc = crc64(chunk, crc)
@@ -170,6 +175,61 @@ def restore(payload: bytes, max_string: int = MAX_STRING, relaxed: bool = False,
     if cursor.pos != end:
         raise PayloadError(BAD_DATA)
     return value
+
+
+class PayloadDecoder:
+    """Decodes a DUMP payload of `dump_chunks` from pieces of any size. The work for a piece depends on its size."""
+
+    def __init__(self) -> None:
+        self._cursor = RdbCursor(b"")
+        self._cursor.splits_strings = True
+        self._loader: ValueLoader | None = None
+        self._value: object = None
+        self._unread = bytearray()
+        self._needed_bytes = 1
+        self._size = self._crc = 0
+
+    def __len__(self) -> int:
+        """Return the number of bytes fed so far."""
+        return self._size
+
+    def feed(self, piece: bytes | bytearray) -> None:
+        """Decode the next `piece`. Raises PayloadError if it is invalid, after which the decoder must be discarded."""
+        self._size += len(piece)
+        self._unread += piece
+        if self._value is None and len(self._unread) >= self._needed_bytes:
+            cursor = self._cursor
+            cursor.data = bytes(self._unread)
+            cursor.pos, cursor.mark, cursor.end = 0, 0, len(cursor.data)
+            try:
+                self._read_value(cursor)
+            except NeedMoreData as more:
+                self._needed_bytes = more.need - cursor.mark
+            except RdbError as error:
+                raise PayloadError(f"{BAD_DATA}: {error}") from error
+            self._crc = crc64(cursor.data[: cursor.mark], self._crc)
+            del self._unread[: cursor.mark]
+        if self._value is not None and len(self._unread) > _FOOTER_BYTES:
+            raise PayloadError(BAD_DATA)
+
+    def _read_value(self, cursor: RdbCursor) -> None:
+        """Start or resume reading the value. Raises RdbError or NeedMoreData."""
+        if self._loader is None:
+            self._loader = LOADERS[cursor.read_byte()]
+            if self._loader is None:
+                raise RdbError("the type is unknown")
+            cursor.commit()
+        self._value = self._loader(cursor)
+        cursor.commit()
+
+    def finish(self) -> object:
+        """Return the value. Raises PayloadError if the payload is incomplete, or has a wrong version or checksum."""
+        footer = bytes(self._unread)
+        if self._value is None or len(footer) != _FOOTER_BYTES:
+            raise PayloadError(BAD_DATA)
+        if payload_version(footer) > NEWEST_REDIS or crc64(footer[:2], self._crc) != int.from_bytes(footer[2:], "little"):
+            raise PayloadError(WRONG_FOOTER)
+        return self._value
 
 
 def _verify_footer(payload: bytes, relaxed: bool = False, *, verify: bool = True) -> int:

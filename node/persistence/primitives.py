@@ -123,7 +123,7 @@ class RdbCursor:
     keeps its state in `partial_value`; after NeedMoreData it is called again, at the mark and with the same state.
     """
 
-    __slots__ = ("data", "end", "mark", "max_string", "partial_value", "pos", "shared")
+    __slots__ = ("data", "end", "mark", "max_string", "partial_value", "pos", "shared", "splits_strings")
 
     def __init__(self, data: bytes, end: int | None = None, max_string: int = MAX_STRING) -> None:
         """Create a cursor that reads RDB data from `data[:end]`. Strings longer than `max_string` bytes are rejected."""
@@ -135,6 +135,8 @@ class RdbCursor:
         self.partial_value: object = None
         self.shared: SharedTables | None = None
         """None when reading a DUMP payload."""
+        self.splits_strings = False
+        """Whether long strings of module values grow piece by piece. That avoids a pause, but leaves spare capacity."""
 
     def commit(self) -> None:
         """Mark everything before the current position as consumed, so that it is not read again after NeedMoreData."""
@@ -229,6 +231,15 @@ class RdbCursor:
             raise NeedMoreData(stop)
         self.pos = stop
         return self.data[start:stop]
+
+    def begin_long_string(self, size_min: int) -> int:
+        """If a plain string of more than `size_min` bytes follows, read only its length and return it. Else return 0."""
+        start = self.pos
+        first = self.read_byte()
+        if 64 <= first < _ENC_INT8 and size_min < (size := self._read_long_length(first)) <= self.max_string:
+            return size
+        self.pos = start
+        return 0
 
     def read_string_or_int(self) -> bytes | int:
         """Read a string as the keyspace stores it: an int if it is a canonical 64-bit integer, otherwise bytes."""

@@ -21,25 +21,11 @@ from hashslot.node.persistence.errors import UnsupportedValueError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import KeyChunks, RdbWriter, encode_key
 from hashslot.node.persistence.snapshot_cursors import BucketCursor, TableCursor, create_cursor
-from hashslot.node.types.array import Array
-from hashslot.node.types.bloom import Bloom
-from hashslot.node.types.cuckoo import Cuckoo
-from hashslot.node.types.hash import Hash
-from hashslot.node.types.json import Json, count_values_up_to
-from hashslot.node.types.list import List
-from hashslot.node.types.set import Set
-from hashslot.node.types.stream import Stream
+from hashslot.node.types import is_large
 from hashslot.node.types.string import STRING_TYPES
-from hashslot.node.types.string_snapshot import LONG_STRING_BYTES
-from hashslot.node.types.suggestions import Suggestions
-from hashslot.node.types.time_series import TimeSeries
-from hashslot.node.types.vector_set import VectorSet
-from hashslot.node.types.zset import ZSet
 
 EvictionInfoEncoder = Callable[[int, Any, bytes], bytes]
 
-_LARGE_ELEMENTS = 4096
-_LARGE_VECTORS = 16
 _UNLIMITED = 1 << 62
 _EMPTY_CHUNK_COST = 256
 """The cost of an empty chunk, which stands for about half a millisecond of preparing a value."""
@@ -47,26 +33,6 @@ _NATIVE_KEYS_PER_COST, _NATIVE_BYTES = 8, 1 << 16
 """Keys that the native engine writes in the time that Python needs for one, and the bytes that it writes per call."""
 _COLLECTION_COST = 16
 """The cost of a collection that is encoded in Python, measured in strings."""
-
-
-def _is_large(value: Value) -> bool:
-    """Return whether `value` is too large to encode in one call without stalling clients.
-
-    That means a long string or filter, a collection, time series or JSON document with about 4096 elements or more, or a
-    vector set with more than 16 elements.
-    """
-    kind = type(value)
-    if kind is Json:
-        return value.text is None and count_values_up_to(value.root, _LARGE_ELEMENTS) > _LARGE_ELEMENTS
-    if kind is bytes or kind is bytearray:
-        return len(value) > LONG_STRING_BYTES
-    if kind is Bloom or kind is Cuckoo:
-        return value.memory > LONG_STRING_BYTES and not value.legacy
-    if kind is TimeSeries:
-        return bool(value.count >= _LARGE_ELEMENTS)
-    if kind is VectorSet:
-        return len(value) > _LARGE_VECTORS
-    return kind in (Hash, List, Set, ZSet, Stream, Suggestions, Array) and len(value) >= _LARGE_ELEMENTS
 
 
 class IncrementalSnapshot:
@@ -167,9 +133,7 @@ class IncrementalSnapshot:
             self._unsupported_error = UnsupportedValueError(cursor.db_index, key)
             return
         eviction_info = self._encode_eviction_info(cursor, key)
-        if _is_large(value):
-            chunks = KeyChunks(key, value, cursor.expires.get(key), self._options)
-            chunks.detach()
+        if is_large(value) and (chunks := KeyChunks(key, value, cursor.expires.get(key), self._options)).detach():
             self.keys_written += 1
             self._detached_values.append((cursor.db_index, eviction_info, chunks))
             return
@@ -328,7 +292,7 @@ class IncrementalSnapshot:
         Return True if the caller must stop writing keys, because the value is unfinished or the output buffer has
         `bytes_max` bytes.
         """
-        if type(value) in STRING_TYPES and not _is_large(value):
+        if type(value) in STRING_TYPES and not is_large(value):
             self._writer.write_raw(self._encode_eviction_info(cursor, key))
             self._writer.write_key(key, value, expire_ms)
         else:

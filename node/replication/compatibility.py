@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 HASHSLOT_CAPABILITY = b"hashslot"
 """The REPLCONF capability that identifies a hashslot replica. Redis and Valkey ignore unknown capabilities."""
+CHUNKS_CAPABILITY = b"restore-chunk"
+"""The capability of having RESTORE-CHUNK, in REPLCONF and in CLUSTER SYNCSLOTS CAPA."""
 
 
 class FeatureLevel(IntEnum):
@@ -48,6 +50,8 @@ class FeatureLevel(IntEnum):
     """Module types (JSON, filters, sketches), and arrays, which only Redis 8.8 has."""
     HASHSLOT_ONLY = 5
     """Filters and sketches with legacy hash functions, and hashslot's internal commands."""
+    VALUE_CHUNKS = 6
+    """RESTORE-CHUNK, which older versions of hashslot lack."""
 
 
 _NEWER_COMMANDS = frozenset({b"hsetex", b"hgetex", b"hgetdel", b"delifeq", b"msetex"})
@@ -72,6 +76,7 @@ _LEVEL_BY_COMMAND = {
     **dict.fromkeys(_NEWER_COMMANDS, FeatureLevel.NEWER_COMMANDS),
     **dict.fromkeys(_FIELD_EXPIRY_COMMANDS, FeatureLevel.FIELD_EXPIRY),
     **dict.fromkeys(_PRODUCER_COMMANDS, FeatureLevel.PRODUCERS),
+    b"restore-chunk": FeatureLevel.VALUE_CHUNKS,
 }
 _RESTORE_COMMANDS = frozenset({b"restore", b"restore-asking"})
 _MODULE_PAYLOAD_PREFIXES = (bytes((TAG_MODULE_2,)), bytes((TAG_ARRAY,)))
@@ -155,7 +160,9 @@ def supported_level(capabilities: ReplicaCapabilities, foreign_have_modules: boo
     `foreign_have_modules` says that Redis and Valkey replicas have the module types (`foreign-replicas-have-modules`).
     A client that announced no port, or wants only the RDB, is taken to be a tool that accepts any data.
     """
-    if capabilities.is_hashslot or capabilities.rdb_only or not capabilities.port:
+    if capabilities.value_chunks or capabilities.rdb_only or not (capabilities.port or capabilities.is_hashslot):
+        return FeatureLevel.VALUE_CHUNKS
+    if capabilities.is_hashslot:
         return FeatureLevel.HASHSLOT_ONLY
     if foreign_have_modules:
         return FeatureLevel.MODULES

@@ -33,6 +33,8 @@ class ReplicaCapabilities(Struct):
     version: str | None = None
     is_hashslot: bool = False
     """The replica is a hashslot node."""
+    value_chunks: bool = False
+    """The replica has RESTORE-CHUNK."""
     setslot: bool = False
     """The replica accepts CLUSTER SETSLOT in the replication stream."""
     rdb_channel: bool = False

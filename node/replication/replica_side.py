@@ -44,6 +44,8 @@ BYTES_PER_SLICE, _FIRST_BYTES = 16 * 1024, 1024
 
 The first slice is smaller: its keys are parsed in Python, because the kind of sync is not known yet.
 """
+_PYTHON_BYTES_PER_SLICE = 8 * 1024
+"""A slice also ends after this many bytes of commands that the native engine does not apply."""
 _BUSY = int(SlowPathFlags.BUSY)
 _EXTRA_ACKS = 10
 _READ_AHEAD_MAX = 16 << 20
@@ -540,6 +542,7 @@ class ReplicaSide:
             return False
         parser = self._parser
         replication = self._replication
+        python_bytes = 0
         try:
             for _ in range(COMMANDS_PER_SLICE):
                 if replication.native_apply is not None and client.transaction is None:
@@ -567,6 +570,9 @@ class ReplicaSide:
                     )
                     self._transaction_bytes.clear()
                     self._transaction_commands.clear()
+                python_bytes += len(raw)
+                if python_bytes >= _PYTHON_BYTES_PER_SLICE and parser.buffered_bytes:
+                    return True
         except ProtocolError as error:
             self._parser = StreamParser()
             self._unprocessed = []

@@ -18,7 +18,7 @@ from hashslot.node.engine import resp
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import BulkKeyLoader, RdbReader
 from hashslot.node.persistence.records import RdbRecord
-from hashslot.node.replication.compatibility import HASHSLOT_CAPABILITY
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY
 
 _LINE_MAX = 64 * 1024
 _MARK_SIZE = 40
@@ -239,7 +239,7 @@ class SyncSession:
         requests.append([b"REPLCONF", b"listening-port", b"%d" % info.port])
         if info.ip:
             requests.append([b"REPLCONF", b"ip-address", info.ip.encode()])
-        capabilities = (b"eof", b"psync2", b"setslot", HASHSLOT_CAPABILITY)
+        capabilities = (b"eof", b"psync2", b"setslot", HASHSLOT_CAPABILITY, CHUNKS_CAPABILITY)
         requests.append([b"REPLCONF", *(arg for capability in capabilities for arg in (b"capa", capability))])
         requests.append([b"REPLCONF", b"version", info.version.encode()])
         self._awaited_replies += ["REPLCONF"] * (len(requests) - len(self._awaited_replies))

@@ -1,16 +1,17 @@
-"""The registry of value types: their names for TYPE and OBJECT ENCODING, and how they are copied.
+"""The registry of value types: what the rest of a node must know about each.
 
-To add a type, add a `ValueType` and an entry in `VALUE_TYPES`.
+To add a type, add an entry to `VALUE_TYPES`, and its RDB format to `persistence/encodings`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sized
+from enum import Enum, auto
 from typing import Any, Protocol
 
 from msgspec import Struct
 
-from hashslot.node.types import string
+from hashslot.node.types import sizes, string
 from hashslot.node.types.array import Array
 from hashslot.node.types.bloom import Bloom
 from hashslot.node.types.count_min import CountMin
@@ -19,6 +20,10 @@ from hashslot.node.types.hash import Hash, HashLimits
 from hashslot.node.types.json import Json
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import ListLimits
+from hashslot.node.types.rebuild import Commands, Recipient, basic, rebuild_from_dump
+from hashslot.node.types.rebuild.json import rebuild_document
+from hashslot.node.types.rebuild.stream import rebuild_stream
+from hashslot.node.types.rebuild.time_series import rebuild_series
 from hashslot.node.types.set import Set, SetLimits
 from hashslot.node.types.stream import Stream, StreamLimits
 from hashslot.node.types.suggestions import Suggestions
@@ -33,55 +38,193 @@ class EncodingSettings(HashLimits, ListLimits, SetLimits, StreamLimits, ZSetLimi
     """The settings that encodings depend on. `Config` implements this."""
 
 
-class ValueType(Struct, frozen=True):
-    """The operations that every value type provides.
+class RdbUse(Enum):
+    """Which values of a type an atomic slot migration sends in their RDB encoding, if the target accepts that."""
 
-    `encoding` returns the OBJECT ENCODING name under the given settings, `copy` returns an independent copy, and `size`
-    returns the cost of freeing the value, in elements.
-    """
+    ALWAYS = auto()
+    IF_LARGE = auto()
+    """A small value is rebuilt by a few commands, which replicas apply natively."""
+    NEVER = auto()
+    """The RDB encoding is a single string, which cannot be decoded in steps, and commands rebuild the value exactly."""
+
+
+class ValueType(Struct, frozen=True, kw_only=True):
+    """The description of a value type. No field has a default, so a new type must decide each."""
 
     name: str
+    """The reply to TYPE."""
     encoding: Callable[[Any, EncodingSettings], str]
+    """Returns the reply to OBJECT ENCODING under the given settings."""
     copy: Callable[[Any], Any]
-    size: Callable[[Any], int]
+    """Returns an independent copy."""
+    measure: Callable[[Any], int]
+    """Returns the size (see `sizes.py`), which decides whether snapshots and migration handle a value in steps."""
+    is_slow_to_free: Callable[[Any, int], bool] | None
+    """Returns quickly whether a value may have more than the given number of allocations. None if all have only a few."""
+    migrates_as_rdb: RdbUse
+    rebuild: Callable[[bytes, Any, Recipient], Commands]
+    """Returns the commands that create a value at a key, for a migration that does not send the RDB encoding."""
 
 
-STRING = ValueType("string", lambda value, limits: string.encoding(value), string.copy, lambda value: 1)
-ARRAY = ValueType("array", lambda value, limits: "sliced-array", Array.copy, len)
-HASH = ValueType("hash", Hash.encoding, Hash.copy, len)
-BLOOM = ValueType("MBbloom--", lambda value, limits: "raw", Bloom.copy, lambda value: 1)
-COUNT_MIN = ValueType("CMSk-TYPE", lambda value, limits: "raw", CountMin.copy, lambda value: 1)
-CUCKOO = ValueType("MBbloomCF", lambda value, limits: "raw", Cuckoo.copy, lambda value: 1)
-T_DIGEST = ValueType("TDIS-TYPE", lambda value, limits: "raw", TDigest.copy, lambda value: 1)
-TIME_SERIES = ValueType("TSDB-TYPE", lambda value, limits: "raw", TimeSeries.copy, lambda value: len(value.chunks) + 1)
-TOP_K = ValueType("TopK-TYPE", lambda value, limits: "raw", TopK.copy, lambda value: len(value.top) + 1)
-VECTOR_SET = ValueType("vectorset", lambda value, limits: "raw", VectorSet.copy, len)
-JSON = ValueType("ReJSON-RL", Json.encoding, Json.copy, Json.count_values)
-LIST = ValueType("list", List.encoding, List.copy, len)
-SET = ValueType("set", Set.encoding, Set.copy, len)
-STREAM = ValueType("stream", Stream.encoding, Stream.copy, Stream.count_allocations)
-SUGGESTIONS = ValueType("trietype0", lambda value, limits: "raw", Suggestions.copy, len)
-ZSET = ValueType("zset", ZSet.encoding, ZSet.copy, len)
+def _get_raw_encoding(value: object, limits: EncodingSettings) -> str:
+    """Return the OBJECT ENCODING of a module type."""
+    return "raw"
+
+
+def _has_more_elements(value: Sized, limit: int) -> bool:
+    """Return whether the collection `value` has more than `limit` elements."""
+    return len(value) > limit
+
+
+_STRING = ValueType(
+    name="string",
+    encoding=lambda value, limits: string.encoding(value),
+    copy=string.copy,
+    measure=sizes.measure_string,
+    is_slow_to_free=None,
+    migrates_as_rdb=RdbUse.NEVER,
+    rebuild=basic.rebuild_string,
+)
 
 VALUE_TYPES: dict[type, ValueType] = {
-    bytes: STRING,
-    int: STRING,
-    bytearray: STRING,
-    Array: ARRAY,
-    Bloom: BLOOM,
-    CountMin: COUNT_MIN,
-    Cuckoo: CUCKOO,
-    Hash: HASH,
-    Json: JSON,
-    List: LIST,
-    Set: SET,
-    Stream: STREAM,
-    Suggestions: SUGGESTIONS,
-    TDigest: T_DIGEST,
-    TimeSeries: TIME_SERIES,
-    TopK: TOP_K,
-    VectorSet: VECTOR_SET,
-    ZSet: ZSET,
+    bytes: _STRING,
+    int: _STRING,
+    bytearray: _STRING,
+    Array: ValueType(
+        name="array",
+        encoding=lambda value, limits: "sliced-array",
+        copy=Array.copy,
+        measure=len,
+        is_slow_to_free=_has_more_elements,
+        migrates_as_rdb=RdbUse.IF_LARGE,
+        rebuild=basic.rebuild_array,
+    ),
+    Bloom: ValueType(
+        name="MBbloom--",
+        encoding=_get_raw_encoding,
+        copy=Bloom.copy,
+        measure=sizes.measure_filter,
+        is_slow_to_free=None,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_from_dump,
+    ),
+    CountMin: ValueType(
+        name="CMSk-TYPE",
+        encoding=_get_raw_encoding,
+        copy=CountMin.copy,
+        measure=sizes.measure_count_min,
+        is_slow_to_free=None,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_from_dump,
+    ),
+    Cuckoo: ValueType(
+        name="MBbloomCF",
+        encoding=_get_raw_encoding,
+        copy=Cuckoo.copy,
+        measure=sizes.measure_filter,
+        is_slow_to_free=None,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_from_dump,
+    ),
+    Hash: ValueType(
+        name="hash",
+        encoding=Hash.encoding,
+        copy=Hash.copy,
+        measure=sizes.measure_hash,
+        is_slow_to_free=_has_more_elements,
+        migrates_as_rdb=RdbUse.IF_LARGE,
+        rebuild=basic.rebuild_hash,
+    ),
+    Json: ValueType(
+        name="ReJSON-RL",
+        encoding=Json.encoding,
+        copy=Json.copy,
+        measure=sizes.measure_document,
+        is_slow_to_free=lambda value, limit: value.text is None,
+        migrates_as_rdb=RdbUse.NEVER,
+        rebuild=rebuild_document,
+    ),
+    List: ValueType(
+        name="list",
+        encoding=List.encoding,
+        copy=List.copy,
+        measure=len,
+        is_slow_to_free=_has_more_elements,
+        migrates_as_rdb=RdbUse.IF_LARGE,
+        rebuild=basic.rebuild_list,
+    ),
+    Set: ValueType(
+        name="set",
+        encoding=Set.encoding,
+        copy=Set.copy,
+        measure=len,
+        is_slow_to_free=_has_more_elements,
+        migrates_as_rdb=RdbUse.IF_LARGE,
+        rebuild=basic.rebuild_set,
+    ),
+    Stream: ValueType(
+        name="stream",
+        encoding=Stream.encoding,
+        copy=Stream.copy,
+        measure=sizes.measure_stream,
+        is_slow_to_free=lambda value, limit: value.node_count() + value.count_records(limit) > limit,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_stream,
+    ),
+    Suggestions: ValueType(
+        name="trietype0",
+        encoding=_get_raw_encoding,
+        copy=Suggestions.copy,
+        measure=len,
+        is_slow_to_free=_has_more_elements,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_from_dump,
+    ),
+    TDigest: ValueType(
+        name="TDIS-TYPE",
+        encoding=_get_raw_encoding,
+        copy=TDigest.copy,
+        measure=sizes.measure_digest,
+        is_slow_to_free=None,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_from_dump,
+    ),
+    TimeSeries: ValueType(
+        name="TSDB-TYPE",
+        encoding=_get_raw_encoding,
+        copy=TimeSeries.copy,
+        measure=sizes.measure_series,
+        is_slow_to_free=lambda value, limit: len(value.chunks) >= limit,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_series,
+    ),
+    TopK: ValueType(
+        name="TopK-TYPE",
+        encoding=_get_raw_encoding,
+        copy=TopK.copy,
+        measure=sizes.measure_top_k,
+        is_slow_to_free=lambda value, limit: len(value.top) >= limit,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_from_dump,
+    ),
+    VectorSet: ValueType(
+        name="vectorset",
+        encoding=_get_raw_encoding,
+        copy=VectorSet.copy,
+        measure=sizes.measure_vector_set,
+        is_slow_to_free=_has_more_elements,
+        migrates_as_rdb=RdbUse.ALWAYS,
+        rebuild=rebuild_from_dump,
+    ),
+    ZSet: ValueType(
+        name="zset",
+        encoding=ZSet.encoding,
+        copy=ZSet.copy,
+        measure=len,
+        is_slow_to_free=_has_more_elements,
+        migrates_as_rdb=RdbUse.IF_LARGE,
+        rebuild=basic.rebuild_sorted_set,
+    ),
 }
 """The value type for each Python class that can be stored at a key."""
 
@@ -110,9 +253,7 @@ def copy_value(value: Any) -> Any:
     return VALUE_TYPES[type(value)].copy(value)
 
 
-def count_elements(value: Any) -> int:
-    """Return the number of elements in `value`, as an estimate of the cost of freeing it.
-
-    Raises: KeyError if `value` is not a storable type.
-    """
-    return VALUE_TYPES[type(value)].size(value)
+def is_large(value: Any) -> bool:
+    """Return whether encoding `value` in one step would stall clients. False if it is not of a storable type."""
+    value_type = VALUE_TYPES.get(type(value))
+    return value_type is not None and value_type.measure(value) > sizes.LARGE_ELEMENTS

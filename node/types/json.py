@@ -154,10 +154,6 @@ class Json:
         """Return an independent copy."""
         return Json(deep_copy(self._root), self.text)
 
-    def count_values(self) -> int:
-        """Return the number of Python values that the document holds, including containers: 1 while it is closed."""
-        return count_values(self._root)
-
 
 class OpenDocuments:
     """The documents that are open and may be closed. A document is checked once per round, and closed if it was not used.

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
+from itertools import islice
 from operator import attrgetter
 from typing import Protocol
 
@@ -125,9 +126,12 @@ class Stream:
         """Return the name that OBJECT ENCODING reports."""
         return "stream"
 
-    def count_allocations(self) -> int:
-        """Return the number of listpack nodes plus pending entries, as an estimate of the cost of freeing the stream."""
-        return len(self._nodes) + sum(len(group) for group in self.groups.values())
+    def count_records(self, limit: int) -> int:
+        """Return the number of groups, consumers, pending entries and idempotent messages, or any number above `limit`."""
+        count = sum([1 + len(group) + len(group.consumers) for group in islice(self.groups.values(), limit + 1)])
+        if self.producers is not None:
+            count += sum(map(len, islice(self.producers.by_name.values(), limit + 1)))
+        return count
 
     # Nodes --------------------------------------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ for a search that runs in slices.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import chain
 from operator import itemgetter
 
@@ -29,11 +29,9 @@ class Suggestions:
 
     __slots__ = ("_blocks", "_count")
 
-    def __init__(self, entries: Iterable[Suggestion] = ()) -> None:
-        """Create a dictionary of `entries`, whose strings must be distinct."""
-        ordered = sorted(entries)
-        self._blocks = [ordered[at : at + BLOCK_ENTRIES_MAX] for at in range(0, len(ordered), BLOCK_ENTRIES_MAX)]
-        self._count = len(ordered)
+    def __init__(self) -> None:
+        self._blocks: list[list[Suggestion]] = []
+        self._count = 0
 
     def __len__(self) -> int:
         return self._count
@@ -69,6 +67,17 @@ class Suggestions:
     def put(self, text: bytes, score: float, payload: bytes) -> None:
         """Add an entry for `text`, or replace it."""
         self._replace(text, [(fold_case(text), text, score, payload)])
+
+    def load_entry(self, text: bytes, score: float, payload: bytes) -> None:
+        """Add an entry as `put` does, but faster if it is the last in order. The dictionary must never have been copied."""
+        entry, blocks = (fold_case(text), text, score, payload), self._blocks
+        if blocks and entry[:2] <= blocks[-1][-1][:2]:
+            self._replace(text, [entry])
+            return
+        if not blocks or len(blocks[-1]) >= BLOCK_ENTRIES_MAX:
+            blocks.append([])
+        blocks[-1].append(entry)
+        self._count += 1
 
     def remove(self, text: bytes) -> None:
         """Remove the entry for `text`, if there is one."""

@@ -82,8 +82,12 @@ class TopK:
         """Replace the most frequent items with `entries` of (heap position, item, count), as when loading a dump."""
         self.top, self.heap, self.positions = {}, {}, {}
         for position, item, count in entries:
-            self.top[item] = count
-            self._place(item, position)
+            self.add_heap_entry(position, item, count)
+
+    def add_heap_entry(self, position: int, item: bytes, count: int) -> None:
+        """Make `item` a top item, at the free `position` of the heap."""
+        self.top[item] = count
+        self._place(item, position)
 
     def _next_random(self) -> float:
         """Return the next pseudo-random number in (0, 1], using xorshift64* (Vigna, 2016)."""

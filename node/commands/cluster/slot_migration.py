@@ -18,6 +18,7 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group
@@ -303,7 +304,8 @@ def syncslots(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SYNCSLOTS, the internal command by which the source of an atomic slot migration drives the target.
 
     ESTABLISH starts an import on this node. FINISH is sent by the target to its own replicas, with the import's
-    outcome. The other subcommands advance the import that runs on the calling connection, and get no reply.
+    outcome. CAPA is answered only to accept an offer of RESTORE-CHUNK. The other subcommands advance the import that runs
+    on the calling connection, and get no reply.
     """
     cluster = require_cluster(ctx)
     action = args[2].lower()
@@ -316,6 +318,8 @@ def syncslots(ctx: Context, args: Args) -> Reply:
     if job is None and ctx.client.is_primary:
         return NO_REPLY  # Replicated from our primary, which handles it.
     if action == b"capa":
+        if CHUNKS_CAPABILITY in args[3:] and migrations.accepts_chunks():
+            return [b"CLUSTER", b"SYNCSLOTS", b"CAPA", CHUNKS_CAPABILITY]
         return NO_REPLY
     verb = _SYNCSLOTS_VERBS.get(action.upper())
     if verb is None:

@@ -9,7 +9,16 @@ from hashslot.node.commands.common import build_save_options, get_database, get_
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Value
-from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_OVERWRITE, KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.engine.registry import (
+    KEY_ACCESS_UPDATE,
+    KEY_OVERWRITE,
+    KEY_READ,
+    KEY_UPDATE,
+    Args,
+    CommandGroup,
+    Flag,
+    KeySpec,
+)
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.payload import downgrade_payload
@@ -17,6 +26,7 @@ from hashslot.node.persistence.payload import dump as dump_value
 from hashslot.node.persistence.payload import restore as restore_value
 from hashslot.node.types import copy_value, get_encoding
 from hashslot.node.types.hash import Hash
+from hashslot.node.types.string import STRING_TYPES, get_length, to_buffer
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -260,3 +270,51 @@ def _parse_restore_options(args: Args) -> dict[str, Any]:
 def restore_asking(ctx: Context, args: Args) -> Reply:
     """Handle RESTORE-ASKING, which MIGRATE sends: like RESTORE, but also allowed in a slot that is being imported."""
     return restore(ctx, args)
+
+
+@server_group.command(
+    "RESTORE-CHUNK key offset data [LAST unix-time-milliseconds]",
+    arity=-4,
+    flags=Flag.WRITE | Flag.DENYOOM | Flag.ADMIN | Flag.NOSCRIPT,
+    since="0.2.0",
+    is_always_accepted=True,
+    summary="Internal: receives part of the DUMP payload of a key whose slot is being imported.",
+    complexity="O(N) for N bytes of data.",
+    keys=KEY_UPDATE,
+)
+def restore_chunk(ctx: Context, args: Args) -> Reply:
+    """Run RESTORE-CHUNK: add `data` to the payload at `key`. LAST replaces it with its value; an expiry time of 0 is none.
+
+    See `migration/value_chunks.py`. Raises: CommandError, leaving the key as it was, if the chunk is misplaced or invalid.
+    """
+    if not ctx.client.is_primary:
+        raise CommandError("ERR RESTORE-CHUNK should only be used by slot migration clients: use RESTORE")
+    key, offset, is_last = args[1], parse_integer(args[2]), len(args) > 4
+    if is_last and (len(args) != 6 or args[4].upper() != b"LAST"):
+        raise CommandError(errors.SYNTAX)
+    expiry_ms = parse_integer(args[5]) if is_last else 0
+    if expiry_ms < 0:
+        raise CommandError("ERR Invalid TTL value, must be >= 0")
+    partial_values = ctx.node.migrations.partial_values
+    stored = ctx.write(key) if offset else b""
+    if stored is None or type(stored) not in STRING_TYPES or get_length(stored) != offset:
+        raise CommandError("ERR The chunk does not continue the payload at this key: migrate the slot again")
+    if not offset:
+        partial_values.discard(key)
+    received = to_buffer(stored)
+    received += args[3]
+    try:
+        value = partial_values.decode(key, received, is_complete=is_last)
+    except PayloadError as error:
+        del received[offset:]
+        raise CommandError(f"ERR {error}") from None
+    if is_last:
+        ctx.delete(key)
+        store_value(ctx, key, value, expiry_ms or None)
+        ctx.modified("restore", key)
+        get_encoding(value, ctx.node.config)  # As in RESTORE.
+    else:
+        if received is not stored:
+            ctx.set(key, received)
+        ctx.dirty += 1
+    return OK

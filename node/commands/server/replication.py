@@ -12,7 +12,7 @@ from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication import failover
-from hashslot.node.replication.compatibility import HASHSLOT_CAPABILITY
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY
 from hashslot.node.replication.connected_replica import ReplicaPhase, supports_replicated_setslot
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.text.numbers import parse_int
@@ -219,6 +219,7 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
         announced.setslot = announced.setslot or value.lower() == b"setslot"
         announced.rdb_channel = announced.rdb_channel or value.lower() == b"rdb-channel-repl"
         announced.is_hashslot = announced.is_hashslot or value.lower() == HASHSLOT_CAPABILITY
+        announced.value_chunks = announced.value_chunks or value.lower() == CHUNKS_CAPABILITY
     elif option == b"version":
         announced.version = value.decode("utf-8", "replace")
         announced.setslot = announced.setslot or supports_replicated_setslot(announced.version)

@@ -71,8 +71,7 @@ for _encoding in ENCODINGS:
         LOADERS[_tag] = _loader
     for _class in _encoding.classes:
         SAVERS[_class] = _encoding.save
-        if _encoding.save_chunked is not None:
-            CHUNKED_SAVERS[_class] = _encoding.save_chunked
+        CHUNKED_SAVERS[_class] = _encoding.save_chunked
 
 VALKEY_LOADERS = [loader if tag < hashes.TAG_HASH_VALKEY else None for tag, loader in enumerate(LOADERS)]
 """The loaders for RDB data from Valkey 9 and later. From tag 22 on, Valkey and Redis use the same tags

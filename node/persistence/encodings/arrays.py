@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from itertools import islice
 from struct import Struct
 
-from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks
+from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, join_in_chunks
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
@@ -113,7 +113,7 @@ def _encode_chunks(head: bytes, value: Array, compress: bool) -> Iterator[bytes]
     yield head
     remaining = value.items(0, INDEX_MAX)
     while elements := list(islice(remaining, _CHUNK_ELEMENTS)):
-        yield b"".join([encode_length(index) + _encode_element(text, compress) for index, text in elements])
+        yield from join_in_chunks(encode_length(index) + _encode_element(text, compress) for index, text in elements)
 
 
 def save(value: Array, options: SaveOptions) -> tuple[bytes, bytes]:

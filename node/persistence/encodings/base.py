@@ -38,6 +38,8 @@ called.
 
 T = TypeVar("T")
 
+_CHUNK_BYTES = 32 * 1024
+
 
 class ValueChunks:
     """An iterator over the encoded chunks of a value, which can continue after the value changes.
@@ -63,6 +65,24 @@ class ValueChunks:
 
     def __next__(self) -> bytes:
         return next(self._chunks)
+
+
+def transform_chunks(chunks: Iterator[bytes], transform: Callable[[Iterator[bytes]], Iterator[bytes]]) -> Iterator[bytes]:
+    """Return `transform(chunks)`, which can be detached from the value if `chunks` can."""
+    result = transform(chunks)
+    return ValueChunks(result, chunks.detach, chunks.retained) if isinstance(chunks, ValueChunks) else result
+
+
+def join_in_chunks(parts: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield `parts` joined into one chunk, or into several if they are long."""
+    gathered, size = [], 0
+    for part in parts:
+        gathered.append(part)
+        size += len(part)
+        if size >= _CHUNK_BYTES:
+            yield b"".join(gathered)
+            gathered, size = [], 0
+    yield b"".join(gathered)
 
 
 def snapshot_native_table(table: object, pairs: bool) -> FieldTableSnapshot | None:
@@ -122,5 +142,4 @@ class RdbEncoding(Struct, frozen=True):
     loaders: Mapping[int, ValueLoader]
     classes: tuple[type, ...]
     save: ValueSaver
-    save_chunked: ChunkedSaver | None = None
-    """Set for types whose values may be large. If None, `save` is always used."""
+    save_chunked: ChunkedSaver

@@ -8,7 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader, split_buffer
+from hashslot.node.persistence.encodings.modules import (
+    ModulePart,
+    ModuleType,
+    PartReader,
+    load_at_end,
+    split_buffer,
+)
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.bloom import DEFAULT_EXPANSION, BadDump, Bloom, BloomLayer, FilterTooLarge, restore_layer
 
@@ -29,12 +35,11 @@ def _replace_layers(value: Bloom) -> None:
     value.layers = value.copy().layers
 
 
-def _from_parts(parts: list[ModulePart]) -> Bloom:
-    """Build a Bloom filter from `parts`, the numbers and strings that RedisBloom stores for it in an RDB.
+def _from_parts(reader: PartReader) -> Bloom:
+    """Build a Bloom filter from the numbers and strings that RedisBloom stores for it in an RDB.
 
     Raises: RdbError if they are invalid.
     """
-    reader = PartReader(parts)
     reader.read_integer(0, _SIZE_MAX)
     count, options, expansion = (
         reader.read_integer(1, _SIZE_MAX),
@@ -55,7 +60,6 @@ def _from_parts(parts: list[ModulePart]) -> Bloom:
             bits = reader.read_buffer(size // 8)
             layers.append(restore_layer(capacity, reader.read_integer(0, _SIZE_MAX), error_rate, size, hashes))
             layers[-1].bits = bits
-        reader.expect_end()
         return Bloom.from_parameters(options, expansion, layers)
     except (BadDump, FilterTooLarge):
         raise RdbError("invalid Bloom filter, or one from RedisBloom before 2.2") from None
@@ -71,23 +75,23 @@ def _to_legacy_parts(value: Bloom) -> Iterator[ModulePart]:
         yield from split_buffer(layer.bits)
 
 
-def _from_legacy_parts(parts: list[ModulePart]) -> Bloom:
-    """Build a Bloom filter from `parts`, the strings of hashslot's old RDB format: a header, then each layer's bits.
+def _from_legacy_parts(reader: PartReader) -> Bloom:
+    """Build a Bloom filter from the strings of hashslot's old RDB format: a header, then each layer's bits.
 
     Raises: RdbError if they are invalid.
     """
-    reader = PartReader(parts)
     try:
         value = Bloom.from_header(reader.read_string(), empty=False)
     except (BadDump, FilterTooLarge):
         raise RdbError("invalid Bloom filter header") from None
     for layer in value.layers:
         layer.bits = reader.read_split_buffer(layer.size // 8)
-    reader.expect_end()
     return value
 
 
 MODULES = (
-    ModuleType("MBbloom--", 4, Bloom, lambda value: list(_to_parts(value)), _from_parts, detach=_replace_layers),
-    ModuleType("MBbloom--", 512, Bloom, _to_legacy_parts, _from_legacy_parts, legacy=True),
+    ModuleType(
+        "MBbloom--", 4, Bloom, lambda value: list(_to_parts(value)), load_at_end(_from_parts), detach=_replace_layers
+    ),
+    ModuleType("MBbloom--", 512, Bloom, _to_legacy_parts, load_at_end(_from_legacy_parts), legacy=True),
 )

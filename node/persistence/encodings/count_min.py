@@ -5,47 +5,57 @@ The counters are one string in RedisBloom's layout, and several in the legacy la
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from array import array
+from itertools import chain
 
-from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader, split_buffer
+from hashslot.node.persistence.encodings.modules import (
+    Loading,
+    ModuleParts,
+    ModuleType,
+    PartReader,
+    SplitString,
+    load_at_end,
+)
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.count_min import CELLS_MAX, CountMin, decode_array, encode_array
 
+_PIECE_CELLS = 8192
 
-def _to_parts(value: CountMin) -> Iterator[ModulePart]:
-    """Yield what represents the count-min sketch `value` in an RDB: its width, depth, total and counters.
+
+def _to_parts(value: CountMin) -> ModuleParts:
+    """Return what represents the count-min sketch `value` in an RDB: its width, depth, total and counters.
 
     The counters are one string as in RedisBloom, or several for a sketch with hashslot's old hash functions.
     """
-    yield value.width
-    yield value.depth
-    yield value.total
-    yield from split_buffer(encode_array(value.cells)) if value.legacy else (encode_array(value.cells),)
+    cells = value.cells
+    pieces = (encode_array(cells[start : start + _PIECE_CELLS]) for start in range(0, len(cells), _PIECE_CELLS))
+    counters: ModuleParts = pieces if value.legacy else [SplitString(4 * len(cells), pieces)]
+    return chain((value.width, value.depth, value.total), counters)
 
 
-def _from_parts(parts: list[ModulePart]) -> CountMin:
-    """Build a count-min sketch from `parts`, which RedisBloom stores in an RDB: width, depth, total and counters.
-
-    Raises: RdbError if they are invalid.
-    """
-    return _read_sketch(PartReader(parts), legacy=False)
+def _replace_cells(value: CountMin) -> None:
+    """Give the sketch `value` a copy of its counters, so that it may change while a snapshot writes the originals."""
+    value.cells = value.cells[:]
 
 
-def _from_legacy_parts(parts: list[ModulePart]) -> CountMin:
-    """Build a count-min sketch from `parts` in hashslot's old RDB format: width, depth, total and chunks of counters.
+def _from_parts(reader: PartReader) -> Loading[CountMin]:
+    """Build a count-min sketch from RedisBloom's layout. Raises: RdbError if it is invalid."""
+    yield from reader.wait_for(3)
+    value = _read_header(reader, legacy=False)
+    cells = value.cells = array("I")
+    yield from reader.read_records(value.width * value.depth, 4, lambda data: cells.extend(decode_array("I", data)))
+    return value
 
-    Raises: RdbError if they are invalid.
-    """
-    return _read_sketch(PartReader(parts), legacy=True)
+
+def _from_legacy_parts(reader: PartReader) -> CountMin:
+    """Build a count-min sketch from the legacy layout. Raises: RdbError if it is invalid."""
+    value = _read_header(reader, legacy=True)
+    value.cells = decode_array("I", reader.read_split_buffer(value.width * value.depth * 4))
+    return value
 
 
-def _read_sketch(reader: PartReader, *, legacy: bool) -> CountMin:
-    """Read a count-min sketch from `reader`: its width, depth, total and counters.
-
-    `legacy` selects hashslot's old format, which has other hash functions and splits the counters into several strings.
-
-    Raises: RdbError if the data is invalid.
-    """
+def _read_header(reader: PartReader, *, legacy: bool) -> CountMin:
+    """Read the width, depth and total, and return a sketch that lacks its counters. Raises: RdbError if they are invalid."""
     width, depth = reader.read_integer(1, CELLS_MAX), reader.read_integer(1, CELLS_MAX)
     if width * depth > CELLS_MAX:
         raise RdbError("a count-min sketch with too many counters")
@@ -53,12 +63,10 @@ def _read_sketch(reader: PartReader, *, legacy: bool) -> CountMin:
     value.width, value.depth = width, depth
     value.total = reader.read_integer(0, (1 << 63) - 1)
     value.legacy = legacy
-    value.cells = decode_array("I", (reader.read_split_buffer if legacy else reader.read_buffer)(width * depth * 4))
-    reader.expect_end()
     return value
 
 
 MODULES = (
-    ModuleType("CMSk-TYPE", 0, CountMin, _to_parts, _from_parts),
-    ModuleType("CMSk-TYPE", 512, CountMin, _to_parts, _from_legacy_parts, legacy=True),
+    ModuleType("CMSk-TYPE", 0, CountMin, _to_parts, _from_parts, detach=_replace_cells),
+    ModuleType("CMSk-TYPE", 512, CountMin, _to_parts, load_at_end(_from_legacy_parts), legacy=True, detach=_replace_cells),
 )

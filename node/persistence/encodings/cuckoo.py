@@ -8,7 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader, split_buffer
+from hashslot.node.persistence.encodings.modules import (
+    ModulePart,
+    ModuleType,
+    PartReader,
+    load_at_end,
+    split_buffer,
+)
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.bloom import BadDump, FilterTooLarge
 from hashslot.node.types.cuckoo import LAYERS_MAX, Cuckoo
@@ -30,19 +36,17 @@ def _replace_layers(value: Cuckoo) -> None:
     value.layers = value.copy().layers
 
 
-def _from_parts(parts: list[ModulePart]) -> Cuckoo:
-    """Build a cuckoo filter from `parts`, the numbers and strings that RedisBloom stores for it in an RDB.
+def _from_parts(reader: PartReader) -> Cuckoo:
+    """Build a cuckoo filter from the numbers and strings that RedisBloom stores for it in an RDB.
 
     Raises: RdbError if they are invalid.
     """
-    reader = PartReader(parts)
     count = reader.read_integer(1, LAYERS_MAX)
     reader.read_integer(1, _NUMBER_MAX)
     items, deleted, bucket_size, max_iterations, expansion = [reader.read_integer(0, _NUMBER_MAX) for _ in range(5)]
     layers: list[bytearray] = []
     while len(layers) < count:
         layers.append(reader.read_buffer(reader.read_integer(1, _NUMBER_MAX) * bucket_size))
-    reader.expect_end()
     try:
         value = Cuckoo.from_parameters(bucket_size, max_iterations, expansion, items, deleted, list(map(len, layers)))
     except (BadDump, FilterTooLarge):
@@ -61,22 +65,22 @@ def _to_legacy_parts(value: Cuckoo) -> Iterator[ModulePart]:
         yield from split_buffer(layer)
 
 
-def _from_legacy_parts(parts: list[ModulePart]) -> Cuckoo:
-    """Build a cuckoo filter from `parts`, the strings of hashslot's old RDB format: a header, then each layer's buckets.
+def _from_legacy_parts(reader: PartReader) -> Cuckoo:
+    """Build a cuckoo filter from the strings of hashslot's old RDB format: a header, then each layer's buckets.
 
     Raises: RdbError if they are invalid.
     """
-    reader = PartReader(parts)
     try:
         value, sizes = Cuckoo.from_header(reader.read_string())
     except (BadDump, FilterTooLarge):
         raise RdbError("invalid cuckoo filter header") from None
     value.layers = [reader.read_split_buffer(size) for size in sizes]
-    reader.expect_end()
     return value
 
 
 MODULES = (
-    ModuleType("MBbloomCF", 4, Cuckoo, lambda value: list(_to_parts(value)), _from_parts, detach=_replace_layers),
-    ModuleType("MBbloomCF", 512, Cuckoo, _to_legacy_parts, _from_legacy_parts, legacy=True),
+    ModuleType(
+        "MBbloomCF", 4, Cuckoo, lambda value: list(_to_parts(value)), load_at_end(_from_parts), detach=_replace_layers
+    ),
+    ModuleType("MBbloomCF", 512, Cuckoo, _to_legacy_parts, load_at_end(_from_legacy_parts), legacy=True),
 )

@@ -8,21 +8,33 @@ Legacy values use hash functions that RedisBloom lacks, and keep the layout in w
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
 from struct import Struct
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader
-from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.errors import NeedMoreData, RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 
 TAG_MODULE_2 = 7
 
+T = TypeVar("T")
+
+
+class SplitString(NamedTuple):
+    """A string part of `size` bytes, whose `pieces` are produced only as they are written."""
+
+    size: int
+    pieces: Iterable[bytes]
+
+
+Loading = Generator[None, None, T]
+"""Builds a value from a `PartReader`, and yields whenever it has to wait for more input."""
 ModulePart = int | float | bytes | bytearray
 """Integers are 64-bit, signed or unsigned."""
-ModuleParts = Iterable[ModulePart | list[int]]
+ModuleParts = Iterable[ModulePart | list[int] | SplitString]
 """A list is shorthand for consecutive non-negative integer parts."""
 
 _LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
@@ -33,7 +45,7 @@ _FLOATS = Struct("<f")
 _DOUBLES = Struct("<d")
 _INT64_MAX = (1 << 63) - 1
 
-_CHUNK_BYTES = 32 * 1024
+_CHUNK_BYTES, _CHUNK_PARTS = 32 * 1024, 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +56,7 @@ class ModuleType:
         name: The type's nine characters, which TYPE also returns.
         version: The encoding version, 0 to 1023.
         to_parts: Yields the parts of a value, in order.
-        from_parts: Builds a value from its parts; raises RdbError if they are invalid.
+        load: Builds a value while its parts arrive; raises RdbError if they are invalid.
         legacy: Whether this layout is for legacy values.
         detach: Lets a value change without affecting a running `to_parts`. If None, the rest is written at once instead.
         get_retained: Returns what `to_parts` keeps using after `detach`, and may be the last owner of.
@@ -54,7 +66,7 @@ class ModuleType:
     version: int
     value_class: type
     to_parts: Callable[[Any], ModuleParts]
-    from_parts: Callable[[list[ModulePart]], object]
+    load: Callable[[PartReader], Loading[object]]
     legacy: bool = False
     detach: Callable[[Any], None] | None = None
     get_retained: Callable[[Any], object] = lambda value: None
@@ -87,10 +99,64 @@ def is_legacy_value(value: object) -> bool:
 class PartReader:
     """Reads the parts of a module value in order. Each method raises RdbError if the next part is not what it expects."""
 
-    def __init__(self, parts: list[ModulePart]) -> None:
-        """Create a reader at the start of `parts`, the integers, doubles and strings of one module value from an RDB."""
+    def __init__(self, parts: list[ModulePart], *, is_complete: bool = True) -> None:
+        """Create a reader at the start of `parts`. Unless `is_complete`, `receive` adds the others."""
         self._parts = parts
         self._index = 0
+        self._is_complete = is_complete
+        self._open_string = bytearray()
+        """The unread bytes of a long string that follows `_parts`, and still lacks `_missing_bytes`."""
+        self._missing_bytes = 0
+
+    def receive(self, cursor: RdbCursor) -> None:
+        """Take the value's remaining parts from `cursor`. Raises NeedMoreData, after taking what there is, if some lack."""
+        parts = self._parts
+        del parts[: self._index]
+        self._index = 0
+        if self._missing_bytes:
+            self._continue_string(cursor)
+        while (opcode := cursor.read_length()) != _END:
+            if opcode == _STRING and cursor.splits_strings and (size := cursor.begin_long_string(_CHUNK_BYTES)):
+                self._missing_bytes = size
+                self._continue_string(cursor)
+                continue
+            parts.append(read_part(opcode, cursor))
+            if opcode == _UNSIGNED:
+                parts += cursor.read_prefixed_lengths(_UNSIGNED)
+            cursor.commit()
+        self._is_complete = True
+
+    def _continue_string(self, cursor: RdbCursor) -> None:
+        """Take the available bytes of a long string. Raises NeedMoreData unless they complete it."""
+        piece = cursor.read_exactly(min(self._missing_bytes, cursor.end - cursor.pos))
+        cursor.commit()
+        self._open_string += piece
+        self._missing_bytes -= len(piece)
+        if self._missing_bytes:
+            raise NeedMoreData(cursor.end + 1)
+        self._parts.append(self._open_string)
+        self._open_string = bytearray()
+
+    def wait_for(self, count: int) -> Loading[None]:
+        """Wait until `count` parts can be read, or the value has ended."""
+        while len(self._parts) - self._index < count and not self._is_complete:
+            yield
+
+    def wait_for_end(self) -> Loading[None]:
+        """Wait until all parts have arrived."""
+        while not self._is_complete:
+            yield
+
+    def read_records(self, count: int, record_bytes: int, consume: Callable[[bytearray], object]) -> Loading[None]:
+        """Read a string of `count` records, and pass them to `consume` in whole numbers as they arrive."""
+        size = count * record_bytes
+        for _ in self.wait_for(1):
+            available = min(size, len(self._open_string) // record_bytes * record_bytes)
+            consume(self._open_string[:available])
+            del self._open_string[:available]
+            size -= available
+            yield
+        consume(self.read_buffer(size))
 
     def _next_part(self) -> ModulePart:
         """Consume and return the next integer, double or string of the module value. Raises RdbError if none is left."""
@@ -124,19 +190,21 @@ class PartReader:
     def read_string(self) -> bytes:
         """Consume and return the module value's next item. Raises RdbError unless it is a string."""
         part = self._next_part()
-        if not isinstance(part, bytes):
+        if not isinstance(part, (bytes, bytearray)):
             raise RdbError("a part of a module value is not a string")
-        return part
+        return bytes(part)
 
     def read_buffer(self, size: int) -> bytearray:
         """Consume the module value's next item and return it as a bytearray.
 
         Raises: RdbError unless it is a string of exactly `size` bytes.
         """
-        part = self.read_string()
+        part = self._next_part()
+        if not isinstance(part, (bytes, bytearray)):
+            raise RdbError("a part of a module value is not a string")
         if len(part) != size:
             raise RdbError(f"a buffer of a module value has {len(part)} bytes instead of {size}")
-        return bytearray(part)
+        return part if isinstance(part, bytearray) else bytearray(part)
 
     def read_split_buffer(self, size: int) -> bytearray:
         """Consume consecutive strings that total `size` bytes, as `split_buffer` wrote them, and return them joined.
@@ -157,6 +225,16 @@ class PartReader:
         """Raise RdbError unless all items of the module value have been read."""
         if self._index != len(self._parts):
             raise RdbError("a module value has too many parts")
+
+
+def load_at_end(read: Callable[[PartReader], T]) -> Callable[[PartReader], Loading[T]]:
+    """Return a `ModuleType.load` that calls `read` once all parts have arrived, for a value that is quick to build."""
+
+    def load(reader: PartReader) -> Loading[T]:
+        yield from reader.wait_for_end()
+        return read(reader)
+
+    return load
 
 
 def encode_part(part: ModulePart, compress: bool) -> bytes:
@@ -194,12 +272,33 @@ def read_part(opcode: int, cursor: RdbCursor) -> ModulePart:
 class _PartialModuleValue:
     """A partly loaded module value."""
 
-    __slots__ = ("module", "parts")
+    __slots__ = ("loading", "reader")
 
     def __init__(self, module: ModuleType) -> None:
-        """Create the empty state that collects the numbers and strings of a `module` value while it is read from an RDB."""
-        self.module = module
-        self.parts: list[ModulePart] = []
+        """Start loading a value of the type `module`."""
+        self.reader = PartReader([], is_complete=False)
+        self.loading = self._load(module, self.reader)
+
+    @staticmethod
+    def _load(module: ModuleType, reader: PartReader) -> Loading[object]:
+        """Build the value, and check that no part follows it."""
+        value = yield from module.load(reader)
+        yield from reader.wait_for(1)
+        reader.expect_end()
+        return value
+
+    def resume(self, cursor: RdbCursor) -> object:
+        """Build as much of the value as `cursor` has, and return it. Raises NeedMoreData if it is incomplete."""
+        try:
+            self.reader.receive(cursor)
+        except NeedMoreData:
+            next(self.loading)
+            raise
+        try:
+            next(self.loading)
+        except StopIteration as end:
+            return end.value
+        raise AssertionError("the loader of a module value waits after its end")
 
 
 def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLoader) -> RdbEncoding:
@@ -222,12 +321,7 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
                 return fallback_loader(cursor)
             partial = cursor.partial_value = _PartialModuleValue(by_id[type_id])
             cursor.commit()
-        while (opcode := cursor.read_length()) != _END:
-            partial.parts.append(read_part(opcode, cursor))
-            if opcode == _UNSIGNED:
-                partial.parts += cursor.read_prefixed_lengths(_UNSIGNED)
-            cursor.commit()
-        return partial.module.from_parts(partial.parts)
+        return partial.resume(cursor)
 
     def save_chunked(value: Any, options: SaveOptions) -> Iterator[bytes]:
         """Return an iterator over the RDB encoding of a module `value`, such as a Bloom filter, type byte first."""
@@ -237,24 +331,28 @@ def make_module_encoding(modules: Iterable[ModuleType], fallback_loader: ValueLo
         return chunks if detach is None else ValueChunks(chunks, lambda: detach(value), module.get_retained(value))
 
     def encode_chunks(module: ModuleType, parts: ModuleParts, options: SaveOptions) -> Iterator[bytes]:
-        """Yield a value's RDB encoding in 32 KiB chunks: type byte, `module` ID, its data items (`parts`), end opcode."""
+        """Yield a value's RDB encoding in chunks: type byte, `module` ID, its data items (`parts`), end opcode."""
         yield bytes((TAG_MODULE_2,)) + encode_length(module.type_id)
         gathered: list[bytes] = []
         unsigned = encode_length(_UNSIGNED)
         size = 0
         for part in parts:
-            if isinstance(part, bytes | bytearray) and len(part) > _CHUNK_BYTES:
-                yield b"".join((*gathered, encode_length(_STRING), encode_length(len(part))))
-                yield from split_buffer(part)
-                gathered, size = [], 0
-                continue
+            if isinstance(part, (bytes, bytearray)) and len(part) > _CHUNK_BYTES:
+                part = SplitString(len(part), split_buffer(part))
+            if isinstance(part, SplitString):
+                if part.size > _CHUNK_BYTES:
+                    yield b"".join((*gathered, encode_length(_STRING), encode_length(part.size)))
+                    yield from part.pieces
+                    gathered, size = [], 0
+                    continue
+                part = b"".join(part.pieces)
             if isinstance(part, list):
                 encoded = b"".join([unsigned + encode_length(number) for number in part])
             else:
                 encoded = encode_part(part, options.compress)
             gathered.append(encoded)
             size += len(encoded)
-            if size >= _CHUNK_BYTES:
+            if size >= _CHUNK_BYTES or len(gathered) >= _CHUNK_PARTS:
                 yield b"".join(gathered)
                 gathered = []
                 size = 0

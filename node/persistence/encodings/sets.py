@@ -10,7 +10,13 @@ from array import array
 from collections.abc import Callable, Iterator
 
 from hashslot.node.persistence import intset, listpack
-from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks, snapshot_native_table
+from hashslot.node.persistence.encodings.base import (
+    RdbEncoding,
+    RemainingItems,
+    ValueChunks,
+    join_in_chunks,
+    snapshot_native_table,
+)
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
@@ -109,7 +115,7 @@ def _encode_table_chunks(take: Callable[[int], list[bytes]], count: int, compres
     """
     yield b"\x02" + encode_length(count)
     while members := take(_CHUNK_MEMBERS):
-        yield b"".join([encode_string(member, compress) for member in members])
+        yield from join_in_chunks(encode_string(member, compress) for member in members)
 
 
 def save_chunked(value: Set, options: SaveOptions) -> ValueChunks:

@@ -12,10 +12,10 @@ a consumer with an empty name and delivery time 0, so that XAUTOCLAIM finds it. 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, islice
 
-from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader
+from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks, ValueLoader
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
@@ -35,6 +35,7 @@ TAG_STREAM_8_8 = 27
 _VERSION_WITH_ACTIVE_TIME = 11
 _CHUNK_BYTES = 32 * 1024
 _ID_BYTES = 16
+_SORTED_NAMES_MAX = 8192
 _TRAILER_PARTS_PER_CHUNK = 512
 
 
@@ -193,18 +194,13 @@ def _read_group_pending_entry(partial: _PartialStream, cursor: RdbCursor) -> Non
 def _read_consumer(partial: _PartialStream, cursor: RdbCursor) -> None:
     """Read the name and times of the next consumer, and add it to the consumer group being loaded in `partial`.
 
-    If all its consumers have been read, set `partial.step` so that the next group is read.
+    If all its consumers have been read, set `partial.step` so that its released entries are read.
 
-    Raises: RdbError for a duplicate name, or if the finished group has a pending entry that is neither owned by a
-        consumer nor released with XNACK.
+    Raises: RdbError for a duplicate name.
     """
     if not partial.remaining[1]:
-        if partial.tag == TAG_STREAM_8_8:
-            _read_released_entries(partial, cursor)
-        if partial.pending:
-            raise RdbError("stream: a pending entry has no consumer")
-        _drop_placeholder_consumer(partial.group)
-        partial.step = _read_group
+        partial.remaining[1] = cursor.read_length() if partial.tag == TAG_STREAM_8_8 else 0
+        partial.step = _read_released_entry
         return
     name = cursor.read_string()
     if name in partial.group.consumers:
@@ -254,36 +250,50 @@ def _drop_placeholder_consumer(group: ConsumerGroup) -> None:
         del group.consumers[b""]
 
 
-def _read_released_entries(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read which pending entries of the consumer group being loaded were released with XNACK, and mark them as released.
+def _read_released_entry(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read one pending entry that was released with XNACK, or finish the group. Only RDB type 27 lists such entries.
 
-    Such entries, which only RDB type 27 lists, are pending but have no consumer.
-
-    Raises: RdbError if one is not pending in the group.
+    Raises: RdbError if it is not pending, or if the finished group has an entry that is neither owned nor released.
     """
-    entry_ids = [int.from_bytes(cursor.read_exactly(_ID_BYTES), "big") for _ in range(cursor.read_length())]
-    for entry_id in entry_ids:
-        delivery = partial.pending.pop(entry_id, None)
-        if delivery is None:
-            raise RdbError("stream: a released entry is not pending")
-        partial.group.nack(entry_id, delivery[1])
+    if not partial.remaining[1]:
+        if partial.pending:
+            raise RdbError("stream: a pending entry has no consumer")
+        _drop_placeholder_consumer(partial.group)
+        partial.step = _read_group
+        return
+    entry_id = int.from_bytes(cursor.read_exactly(_ID_BYTES), "big")
+    delivery = partial.pending.pop(entry_id, None)
+    if delivery is None:
+        raise RdbError("stream: a released entry is not pending")
+    partial.group.nack(entry_id, delivery[1])
+    partial.remaining[1] -= 1
 
 
 def _read_producers(partial: _PartialStream, cursor: RdbCursor) -> None:
-    """Read the stream's record of idempotent producers (XADD IDMP) into `partial`. This is the last step of loading.
+    """Read the duration, the size limit and the number of the stream's idempotent producers (XADD IDMP)."""
+    partial.stream.producers = Producers(cursor.read_length(), cursor.read_length())
+    partial.remaining = [cursor.read_length(), 0]
+    partial.step = _read_producer_item
 
-    The layout is a duration and a size limit, each producer's recent messages with their entry IDs, and two counters.
-    """
-    producers = Producers(cursor.read_length(), cursor.read_length())
-    for _ in range(cursor.read_length()):
-        messages = producers.by_name[cursor.read_string()] = OrderedDict()
-        for _ in range(cursor.read_length()):
-            message = cursor.read_string()
-            messages[message] = _read_id(cursor)
-    producers.added, producers.duplicates = cursor.read_length(), cursor.read_length()
-    if not producers.is_unused:
-        partial.stream.producers = producers
-    partial.step = None
+
+def _read_producer_item(partial: _PartialStream, cursor: RdbCursor) -> None:
+    """Read a message of the current producer, or else the next producer's name, or else the counters that end the stream."""
+    producers = partial.stream.producers
+    assert producers is not None
+    if partial.remaining[1]:
+        message = cursor.read_string()
+        producers.by_name[next(reversed(producers.by_name))][message] = _read_id(cursor)
+        partial.remaining[1] -= 1
+    elif partial.remaining[0]:
+        name = cursor.read_string()
+        partial.remaining = [partial.remaining[0] - 1, cursor.read_length()]
+        producers.by_name[name] = OrderedDict()
+        producers.by_name.move_to_end(name)
+    else:
+        producers.added, producers.duplicates = cursor.read_length(), cursor.read_length()
+        if producers.is_unused:
+            partial.stream.producers = None
+        partial.step = None
 
 
 # Writing --------------------------------------------------------------------------------------------------------------
@@ -321,7 +331,7 @@ def _encode_body(stream: Stream, tag: int, options: SaveOptions) -> Iterator[byt
     yield encode_length(len(nodes))
     for node in nodes:
         yield from _encode_node(node, options.compress)
-    yield from _encode_trailer(stream, tag, options)
+    yield from chain.from_iterable(_encode_trailer(stream, tag, options))
 
 
 def _encode_node(node: StreamNode, compress: bool) -> tuple[bytes, bytes]:
@@ -329,32 +339,35 @@ def _encode_node(node: StreamNode, compress: bool) -> tuple[bytes, bytes]:
     return encode_string(node.first.to_bytes(_ID_BYTES, "big"), False), encode_string(node.to_listpack(), compress)
 
 
-def _encode_trailer(stream: Stream, tag: int, options: SaveOptions) -> Iterator[bytes]:
-    """Return the RDB bytes that follow a stream's entries: its length, IDs and counters, then its consumer groups.
+def _encode_trailer(stream: Stream, tag: int, options: SaveOptions) -> Iterator[Iterable[bytes]]:
+    """Yield the sections that follow a stream's entries: its counters, its groups and, from `tag` 26 on, its producers.
 
-    From RDB type (`tag`) 26 on, the record of idempotent producers follows. Later changes to the stream do not affect the
-    result, although its pending entries are encoded only as it is read.
+    Later changes to the stream do not affect a section that has been yielded.
     """
-    counters = (
+    yield (
         encode_length(stream.length) + _encode_id(stream.last_id) + _encode_id(stream.first_id),
         _encode_id(stream.max_deleted_id) + encode_length(stream.entries_added) + encode_length(len(stream.groups)),
     )
-    sections: list[Iterable[bytes]] = [counters]
-    for name in sorted(stream.groups):
-        sections += _encode_group(name, stream.groups[name], tag, options)
+    for name in _order_names(stream.groups):
+        yield from _encode_group(name, stream.groups[name], tag, options)
     if tag >= TAG_STREAM_8_6:
-        sections.append(list(_encode_producers(stream.producers or Producers(), options)))
-    return chain.from_iterable(sections)
+        yield from _encode_producers(stream.producers or Producers(), options)
 
 
-def _encode_producers(producers: Producers, options: SaveOptions) -> Iterator[bytes]:
-    """Yield the RDB encoding of a stream's idempotent `producers` (XADD IDMP): limits, recent messages and counters."""
-    yield encode_length(producers.duration_s) + encode_length(producers.messages_max) + encode_length(len(producers.by_name))
-    for name, messages in producers.by_name.items():
-        yield encode_string(name, options.compress) + encode_length(len(messages))
-        for message, entry_id in messages.items():
-            yield encode_string(message, options.compress) + _encode_id(entry_id)
-    yield encode_length(producers.added) + encode_length(producers.duplicates)
+def _order_names(names: Collection[bytes]) -> list[bytes]:
+    """Return `names` sorted, as Redis writes them, unless that would take long. No reader depends on their order."""
+    return sorted(names) if len(names) <= _SORTED_NAMES_MAX else list(names)
+
+
+def _encode_producers(producers: Producers, options: SaveOptions) -> Iterator[Iterable[bytes]]:
+    """Yield the sections for a stream's idempotent `producers` (XADD IDMP): limits, recent messages and counters."""
+    names = list(producers.by_name)  # Even a read, XINFO STREAM, removes expired producers and messages.
+    yield [encode_length(producers.duration_s), encode_length(producers.messages_max), encode_length(len(names))]
+    for name in names:
+        messages = dict(producers.by_name.get(name, ()))
+        yield [encode_string(name, options.compress), encode_length(len(messages))]
+        yield (encode_string(message, options.compress) + _encode_id(entry_id) for message, entry_id in messages.items())
+    yield [encode_length(producers.added), encode_length(producers.duplicates)]
 
 
 def _encode_group(name: bytes, group: ConsumerGroup, tag: int, options: SaveOptions) -> Iterator[Iterable[bytes]]:
@@ -370,7 +383,7 @@ def _encode_group(name: bytes, group: ConsumerGroup, tag: int, options: SaveOpti
     if released and tag < TAG_STREAM_8_8:
         consumers = {b"": group.nack_consumer, **consumers}
     yield [encode_length(len(consumers))]
-    for consumer_name in sorted(consumers):
+    for consumer_name in _order_names(consumers):
         consumer = consumers[consumer_name]
         yield [encode_string(consumer_name, options.compress), _encode_time(consumer.seen_ms)]
         if tag >= TAG_STREAM_7_2:
@@ -408,16 +421,22 @@ def save(value: Stream, options: SaveOptions) -> tuple[bytes, bytes]:
 def save_chunked(value: Stream, options: SaveOptions) -> Iterator[bytes]:
     """Return an iterator over the RDB encoding of a stream in chunks, type byte first.
 
-    The stream may change at once: its nodes are shared, and its pending entries are read from snapshots.
+    Its nodes are shared. Detaching encodes the remaining consumers, and takes snapshots of their pending entries.
     """
     tag = _choose_tag(value, options)
     nodes = value.share_nodes()
     nodes.reverse()
     head = bytes((tag,)) + encode_length(len(nodes))
-    lists = [consumer.pending for group in value.groups.values() for consumer in group.consumers.values()]
-    lists += [group.pending for group in value.groups.values()]
-    chunks = _encode_chunks(head, nodes, _encode_trailer(value, tag, options), options.compress)
-    return ValueChunks(chunks, retained=[nodes, lists])
+    sections = RemainingItems(_encode_trailer(value, tag, options))
+    retained: list[object] = [nodes]
+
+    def detach() -> None:
+        sections.detach()
+        for group in value.groups.values():
+            retained.append([group.pending, *[consumer.pending for consumer in group.consumers.values()]])
+
+    trailer = (part for (section,) in iter(lambda: sections.take(1), []) for part in section)
+    return ValueChunks(_encode_chunks(head, nodes, trailer, options.compress), detach, retained)
 
 
 def _encode_chunks(head: bytes, nodes: list[StreamNode], trailer: Iterator[bytes], compress: bool) -> Iterator[bytes]:

@@ -6,11 +6,17 @@ The parts are the number of entries, and then each one's string, score and paylo
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Iterator
 
-from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader
+from hashslot.node.persistence.encodings.modules import (
+    Loading,
+    ModulePart,
+    ModuleType,
+    PartReader,
+)
 from hashslot.node.persistence.errors import EmptyValue, RdbError
-from hashslot.node.types.suggestions import Suggestions, fold_case
+from hashslot.node.types.suggestions import Suggestions
 
 
 def _iter_parts(value: Suggestions) -> Iterator[ModulePart]:
@@ -20,21 +26,24 @@ def _iter_parts(value: Suggestions) -> Iterator[ModulePart]:
         yield from (text + b"\0", score, payload + b"\0")
 
 
-def _from_parts(parts: list[ModulePart]) -> Suggestions:
-    """Build a dictionary from `parts`.
+def _from_parts(reader: PartReader) -> Loading[Suggestions]:
+    """Build a dictionary from its parts.
 
     Raises: RdbError if they are invalid; EmptyValue if there is no entry.
     """
-    reader, entries = PartReader(parts), {}
-    for _ in range(reader.read_integer(0, len(parts))):
+    value = Suggestions()
+    yield from reader.wait_for(1)
+    for _ in range(reader.read_integer(0, sys.maxsize)):
+        yield from reader.wait_for(3)
         text, score, payload = reader.read_string()[:-1], reader.read_double(), reader.read_string()[:-1]
         if math.isnan(score):
             raise RdbError("the score of a suggestion is not a number")
-        entries[text] = fold_case(text), text, score, payload
-    reader.expect_end()
-    if not entries:
+        value.load_entry(text, score, payload)
+    if not len(value):
+        yield from reader.wait_for_end()
+        reader.expect_end()
         raise EmptyValue("a suggestion dictionary is empty")
-    return Suggestions(entries.values())
+    return value
 
 
 MODULES = (

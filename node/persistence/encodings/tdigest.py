@@ -15,7 +15,13 @@ import sys
 from array import array
 from collections.abc import Iterator
 
-from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader
+from hashslot.node.persistence.encodings.modules import (
+    Loading,
+    ModulePart,
+    ModuleType,
+    PartReader,
+    load_at_end,
+)
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.count_min import decode_array
 from hashslot.node.types.tdigest import COMPRESSION_MAX, WEIGHT_MAX, TDigest
@@ -32,12 +38,12 @@ def _to_parts(value: TDigest) -> Iterator[ModulePart]:
         yield float(weight)
 
 
-def _from_parts(parts: list[ModulePart]) -> TDigest:
-    """Build a t-digest from `parts`, the numbers that RedisBloom stores for it in an RDB.
+def _from_parts(reader: PartReader) -> Loading[TDigest]:
+    """Build a t-digest from the numbers that RedisBloom stores for it in an RDB.
 
     Raises: RdbError if they are invalid.
     """
-    reader = PartReader(parts)
+    yield from reader.wait_for(9)
     compression = reader.read_double()
     if not 1 <= compression <= COMPRESSION_MAX:
         raise RdbError("a t-digest with an impossible compression")
@@ -49,14 +55,18 @@ def _from_parts(parts: list[ModulePart]) -> TDigest:
     value.compressions = reader.read_integer(0, WEIGHT_MAX)
     reader.read_double()
     reader.read_double()
-    value.means = array("d", [reader.read_double() for _ in range(count)])
-    weights = [reader.read_double() for _ in range(count)]
-    if not all(map(math.isfinite, value.means)) or not all(1 <= weight <= WEIGHT_MAX // 2 for weight in weights):
-        raise RdbError("a t-digest has impossible centroids")
-    value.weights = array("q", map(int, weights))
+    for _ in range(count):
+        yield from reader.wait_for(1)
+        value.means.append(reader.read_double())
+    for mean in value.means:
+        yield from reader.wait_for(1)
+        weight = reader.read_double()
+        if not math.isfinite(mean) or not 1 <= weight <= WEIGHT_MAX // 2:
+            raise RdbError("a t-digest has impossible centroids")
+        value.weights.append(int(weight))
     if count:  # Other servers store different bounds for an empty digest.
         value.low, value.high = low, high
-    return _validate_digest(reader, value)
+    return _validate_digest(value)
 
 
 def _swap_if_big_endian(numbers: array[float]) -> array[float]:
@@ -82,27 +92,24 @@ def _read_legacy_centroids(reader: PartReader, capacity: int) -> tuple[array[flo
     return means, weights
 
 
-def _from_legacy_parts(parts: list[ModulePart]) -> TDigest:
-    """Build a t-digest from `parts`, the numbers and strings of hashslot's old RDB format.
+def _from_legacy_parts(reader: PartReader) -> TDigest:
+    """Build a t-digest from the numbers and strings of hashslot's old RDB format.
 
     Raises: RdbError if they are invalid.
     """
-    reader = PartReader(parts)
     value = TDigest(reader.read_integer(1, COMPRESSION_MAX))
     value.compressions = reader.read_integer(0, (1 << 63) - 1)
     value.low, value.high = reader.read_double(), reader.read_double()
     value.means, value.weights = _read_legacy_centroids(reader, value.capacity)
     value.unmerged, value.unmerged_weights = _read_legacy_centroids(reader, value.capacity - len(value.means))
-    return _validate_digest(reader, value)
+    return _validate_digest(value)
 
 
-def _validate_digest(reader: PartReader, value: TDigest) -> TDigest:
+def _validate_digest(value: TDigest) -> TDigest:
     """Finish loading the t-digest `value`: compute its total weight, check it, and return it.
 
-    Raises: RdbError if `reader` has unread data, or the centroids are unsorted, too heavy or outside the digest's
-        bounds.
+    Raises: RdbError if the centroids are unsorted, too heavy or outside the digest's bounds.
     """
-    reader.expect_end()
     value.total = sum(value.weights) + sum(value.unmerged_weights)
     all_means = [*value.means, *value.unmerged]
     if list(value.means) != sorted(value.means) or value.total > WEIGHT_MAX:
@@ -117,5 +124,5 @@ def _validate_digest(reader: PartReader, value: TDigest) -> TDigest:
 MODULES = (
     ModuleType("TDIS-TYPE", 0, TDigest, _to_parts, _from_parts),
     # Only read: no digest is a legacy value.
-    ModuleType("TDIS-TYPE", 512, TDigest, _to_parts, _from_legacy_parts, legacy=True),
+    ModuleType("TDIS-TYPE", 512, TDigest, _to_parts, load_at_end(_from_legacy_parts), legacy=True),
 )

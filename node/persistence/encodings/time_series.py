@@ -13,7 +13,13 @@ from collections.abc import Iterator
 from itertools import chain, pairwise
 from struct import Struct
 
-from hashslot.node.persistence.encodings.modules import ModulePart, ModuleParts, ModuleType, PartReader
+from hashslot.node.persistence.encodings.modules import (
+    Loading,
+    ModulePart,
+    ModuleParts,
+    ModuleType,
+    PartReader,
+)
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.sample_buckets import COUNT, FIRST, LAST, MAX, MIN, SQUARES, SUM, Aggregator, WeightedAverage
 from hashslot.node.types.sample_chunks import HEADER, NO_WINDOW, TIMESTAMP_MAX, Chunk, decode_chunk, summarize_chunk
@@ -29,6 +35,7 @@ from hashslot.node.types.time_series import (
 _UNCOMPRESSED, _COMPRESSED = 1, 2
 _WORD_MAX = _NO_BUCKET = (1 << 64) - 1
 _STORED_CHUNK_BYTES_MAX = 16 * CHUNK_BYTES_MAX
+_HEADER_PARTS_MAX, _RULE_PARTS_MAX, _CHUNK_PARTS_MAX = 13, 15, 11
 _RAW_SAMPLE = Struct("<qd")
 _SINGLE_TOTALS = {Aggregator.SUM: SUM, Aggregator.COUNT: COUNT, Aggregator.LAST: LAST}
 _EXTREMES = (Aggregator.MIN, Aggregator.MAX, Aggregator.RANGE)
@@ -85,9 +92,9 @@ def _iter_chunk_parts(chunks: list[Chunk], is_compressed: bool, chunk_bytes: int
         yield data
 
 
-def _from_parts(parts: list[ModulePart]) -> TimeSeries:
-    """Build a time series from its `parts`. Raises: RdbError if they are invalid."""
-    reader = PartReader(parts)
+def _from_parts(reader: PartReader) -> Loading[TimeSeries]:
+    """Build a time series from its parts. Raises: RdbError if they are invalid."""
+    yield from reader.wait_for(_HEADER_PARTS_MAX)
     series = TimeSeries(reader.read_string())
     series.retention_ms = reader.read_integer(0, TIMESTAMP_MAX)
     series.chunk_bytes = reader.read_integer(RAW_SAMPLE_BYTES, CHUNK_BYTES_MAX) // 8 * 8
@@ -96,13 +103,20 @@ def _from_parts(parts: list[ModulePart]) -> TimeSeries:
     series.duplicate_policy = DuplicatePolicy(reader.read_integer(0, max(DuplicatePolicy)))
     series.source = reader.read_string() if reader.read_integer(0, 1) else None
     series.ignored_interval_ms, series.ignored_difference = reader.read_integer(0, TIMESTAMP_MAX), reader.read_double()
-    labels = tuple([(reader.read_string(), reader.read_string()) for _ in range(reader.read_integer(0, len(parts)))])
-    series.rules = tuple([_read_rule(reader) for _ in range(reader.read_integer(0, len(parts)))])
+    label_count = reader.read_integer(0, _WORD_MAX)
+    yield from reader.wait_for(2 * label_count + 1)
+    labels = tuple([(reader.read_string(), reader.read_string()) for _ in range(label_count)])
+    rule_count = reader.read_integer(0, _WORD_MAX)
+    yield from reader.wait_for(_RULE_PARTS_MAX * rule_count + 1)
+    series.rules = tuple([_read_rule(reader) for _ in range(rule_count)])
     read_chunk = _read_compressed_chunk if series.is_compressed else _read_raw_chunk
-    chunks = [chunk for _ in range(reader.read_integer(0, len(parts))) for chunk in read_chunk(reader, series)]
-    reader.expect_end()
-    if any(summarize_chunk(one)[1] >= summarize_chunk(other)[0] for one, other in pairwise(chunks)):
-        raise RdbError("the chunks of a time series overlap")
+    chunks: list[Chunk] = []
+    for _ in range(reader.read_integer(0, _WORD_MAX)):
+        yield from reader.wait_for(_CHUNK_PARTS_MAX)
+        for chunk in read_chunk(reader, series):
+            if chunks and summarize_chunk(chunks[-1])[1] >= summarize_chunk(chunk)[0]:
+                raise RdbError("the chunks of a time series overlap")
+            chunks.append(chunk)
     series.extend(chunks)
     last = series.last
     for rule in series.rules:

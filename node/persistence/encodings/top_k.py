@@ -10,52 +10,90 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterator
+from copy import copy
 from struct import Struct
 
-from hashslot.node.persistence.encodings.modules import ModulePart, ModuleType, PartReader, split_buffer
+from hashslot.node.persistence.encodings.modules import (
+    Loading,
+    ModulePart,
+    ModuleParts,
+    ModuleType,
+    PartReader,
+    SplitString,
+    load_at_end,
+    split_buffer,
+)
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.count_min import decode_array, encode_array
 from hashslot.node.types.top_k import CELLS_MAX, COUNT_MAX, INITIAL_RNG_STATE, K_MAX, TopK
 
 _HEAP_ENTRY = Struct("<IIQI4x")
+_PIECE_BUCKETS, _PIECE_HEAP_ENTRIES = 4096, 256
 
 
-def _to_parts(value: TopK) -> Iterator[ModulePart]:
+def _to_parts(value: TopK) -> ModuleParts:
     """Yield the numbers and byte strings that represent the top-k sketch `value` in an RDB, in RedisBloom's order."""
     yield from (value.k, value.width, value.depth, value.decay)
-    buckets = array("I", bytes(len(value.fingerprints) * 8))
-    buckets[::2], buckets[1::2] = value.fingerprints, value.counts
-    yield encode_array(buckets)
-    heap_entries = bytearray(value.k * _HEAP_ENTRY.size)
-    for position, item in value.heap.items():
-        entry = value.compute_fingerprint(item), len(item), 0, value.top[item]
-        _HEAP_ENTRY.pack_into(heap_entries, position * _HEAP_ENTRY.size, *entry)
-    heap_entries[8:16] = value.rng_state.to_bytes(8, "little")
-    yield heap_entries
+    yield SplitString(len(value.counts) * 8, _encode_buckets(value))
+    yield SplitString(value.k * _HEAP_ENTRY.size, _encode_heap(value))
     for position in range(value.k):
         yield value.heap.get(position, b"") + b"\0"
 
 
-def _from_parts(parts: list[ModulePart]) -> TopK:
-    """Build a top-k sketch from `parts`, the numbers and strings that RedisBloom stores for it in an RDB.
+def _encode_buckets(value: TopK) -> Iterator[bytes]:
+    """Yield the fingerprint and count of each bucket, in pieces."""
+    for start in range(0, len(value.counts), _PIECE_BUCKETS):
+        counts = value.counts[start : start + _PIECE_BUCKETS]
+        buckets = counts * 2
+        buckets[::2], buckets[1::2] = value.fingerprints[start : start + _PIECE_BUCKETS], counts
+        yield encode_array(buckets)
+
+
+def _encode_heap(value: TopK) -> Iterator[bytes]:
+    """Yield the `k` heap entries, in pieces."""
+    for start in range(0, value.k, _PIECE_HEAP_ENTRIES):
+        entries = []
+        for position in range(start, min(start + _PIECE_HEAP_ENTRIES, value.k)):
+            item, pointer = value.heap.get(position), 0 if position else value.rng_state
+            if item is None:
+                entries.append(_HEAP_ENTRY.pack(0, 0, pointer, 0))
+            else:
+                entries.append(_HEAP_ENTRY.pack(value.compute_fingerprint(item), len(item), pointer, value.top[item]))
+        yield b"".join(entries)
+
+
+def _replace_tables(value: TopK) -> None:
+    """Give the sketch `value` copies of its tables, so that it may change while a snapshot writes the originals."""
+    value.fingerprints, value.counts = value.fingerprints[:], value.counts[:]
+    value.top, value.heap = dict(value.top), dict(value.heap)
+
+
+def _from_parts(reader: PartReader) -> Loading[TopK]:
+    """Build a top-k sketch from the numbers and strings that RedisBloom stores for it in an RDB.
 
     Raises: RdbError if they are invalid.
     """
-    reader = PartReader(parts)
+    yield from reader.wait_for(4)
     value = _read_dimensions(reader)
-    buckets = decode_array("I", reader.read_buffer(value.width * value.depth * 8))
-    value.fingerprints, value.counts = buckets[::2], buckets[1::2]
-    heap_entries = list(_HEAP_ENTRY.iter_unpack(reader.read_buffer(value.k * _HEAP_ENTRY.size)))
-    value.legacy, value.rng_state = False, heap_entries[0][2] or INITIAL_RNG_STATE
-    top: dict[bytes, tuple[int, bytes, int]] = {}
-    for position, (_, _, _, count) in enumerate(heap_entries):
+    value.fingerprints, value.counts = array("I"), array("I")
+
+    def add_buckets(data: bytearray) -> None:
+        buckets = decode_array("I", data)
+        value.fingerprints += buckets[::2]
+        value.counts += buckets[1::2]
+
+    yield from reader.read_records(value.width * value.depth, 8, add_buckets)
+    yield from reader.wait_for(1)
+    heap_entries = reader.read_buffer(value.k * _HEAP_ENTRY.size)
+    value.legacy, value.rng_state = False, _HEAP_ENTRY.unpack_from(heap_entries)[2] or INITIAL_RNG_STATE
+    value.set_heap(())
+    for position, (_, _, _, count) in enumerate(_HEAP_ENTRY.iter_unpack(heap_entries)):
+        yield from reader.wait_for(1)
         item = reader.read_string()
-        if item[-1:] != b"\0" or (count and item[:-1] in top):
+        if item[-1:] != b"\0" or (count and item[:-1] in value.top):
             raise RdbError("a top-k sketch has an unterminated or duplicate item")
         if count:
-            top[item[:-1]] = position, item[:-1], count
-    reader.expect_end()
-    value.set_heap(top.values())
+            value.add_heap_entry(position, item[:-1], count)
     return value
 
 
@@ -81,12 +119,11 @@ def _to_legacy_parts(value: TopK) -> Iterator[ModulePart]:
         yield count
 
 
-def _from_legacy_parts(parts: list[ModulePart]) -> TopK:
-    """Build a top-k sketch from `parts`, the numbers and strings of hashslot's old RDB format.
+def _from_legacy_parts(reader: PartReader) -> TopK:
+    """Build a top-k sketch from the numbers and strings of hashslot's old RDB format.
 
     Raises: RdbError if they are invalid.
     """
-    reader = PartReader(parts)
     value = _read_dimensions(reader)
     value.legacy = True
     value.rng_state = reader.read_integer(1, (1 << 64) - 1)
@@ -101,11 +138,10 @@ def _from_legacy_parts(parts: list[ModulePart]) -> TopK:
     if len(top) != count:
         raise RdbError("a top-k sketch has the same item twice")
     value.set_top(top)
-    reader.expect_end()
     return value
 
 
 MODULES = (
-    ModuleType("TopK-TYPE", 0, TopK, _to_parts, _from_parts),
-    ModuleType("TopK-TYPE", 512, TopK, _to_legacy_parts, _from_legacy_parts, legacy=True),
+    ModuleType("TopK-TYPE", 0, TopK, lambda value: _to_parts(copy(value)), _from_parts, detach=_replace_tables),
+    ModuleType("TopK-TYPE", 512, TopK, _to_legacy_parts, load_at_end(_from_legacy_parts), legacy=True),
 )

@@ -6,13 +6,20 @@ layer, its links in each layer, and the vector's norm. Every link must be listed
 
 from __future__ import annotations
 
+import marshal
 from collections.abc import Iterator
 from struct import Struct
 from typing import Final
 
-from hashslot.node.persistence.encodings.modules import ModulePart, ModuleParts, ModuleType, PartReader
+from hashslot.node.persistence.encodings.modules import (
+    Loading,
+    ModulePart,
+    ModuleParts,
+    ModuleType,
+    PartReader,
+)
 from hashslot.node.persistence.errors import RdbError
-from hashslot.node.types.vector_graph import BITS, BYTES, compute_vector_size, read_int8_range
+from hashslot.node.types.vector_graph import BITS, BYTES, HnswGraph, compute_vector_size, read_int8_range
 from hashslot.node.types.vector_set import (
     DEFAULT_WIDTH,
     DIMENSIONS_MAX,
@@ -33,6 +40,7 @@ We write the older one, where the reader computes them.
 _VERSION_SHIFT = 24
 _LINKS_MAX = 4 * WIDTH_MAX
 _ULLONG_MAX: Final = (1 << 64) - 1
+_ID = Struct("Q")
 _NORM_AND_RANGE = Struct("<ff")
 
 
@@ -69,12 +77,12 @@ def _iter_parts(value: VectorSet, snapshot: VectorSetSnapshot) -> Iterator[Modul
         yield [len(row), *row]
 
 
-def _from_parts(parts: list[ModulePart]) -> VectorSet:
-    """Build a vector set from `parts`, the numbers and strings that an RDB stores for it.
+def _from_parts(reader: PartReader) -> Loading[VectorSet]:
+    """Build a vector set from the numbers and strings that an RDB stores for it.
 
     Raises: RdbError if they are invalid or the HNSW graph is inconsistent.
     """
-    reader = PartReader(parts)
+    yield from reader.wait_for(6)
     dimensions = reader.read_integer(1, DIMENSIONS_MAX)
     count = reader.read_integer(0, _ULLONG_MAX)
     form = reader.read_integer(0, (WIDTH_MAX << _KIND_BITS) + BITS)
@@ -85,39 +93,79 @@ def _from_parts(parts: list[ModulePart]) -> VectorSet:
     value = VectorSet(kind, dimensions, width)
     if flags & _HAS_MATRIX:
         value.matrix = bytes(reader.read_buffer(reader.read_integer(dimensions, DIMENSIONS_MAX) * dimensions * 4))
-    links: dict[int, list[list[int]]] = {}
+    linker = _GraphLinker(value.graph)
     for _ in range(count):
-        node, vector, node_links = _read_element(reader, value, bool(flags & _HAS_ATTRIBUTES))
+        node, vector, links = yield from _read_element(reader, value, bool(flags & _HAS_ATTRIBUTES))
         if node.name in value.id_by_name or node.id in value.by_id or not node.id:
             raise RdbError("a vector set has a duplicate element name or ID")
         value.register(node)
-        value.graph.add_unlinked(node.id, vector, len(node_links))
-        links[node.id] = node_links
-    reader.expect_end()
+        value.last_id = max(value.last_id, node.id)
+        value.graph.add_unlinked(node.id, vector, len(links))
+        linker.add(node.id, links)
     if not value.by_id:
         raise RdbError("an empty vector set")
-    for node_id, node_links in links.items():
-        if not all(links.keys() >= set(layer_links) for layer_links in node_links):
-            raise RdbError("a link in a vector set refers to a missing element")
-        value.graph.set_links(node_id, node_links)
-    if not value.graph.has_symmetric_links():
-        raise RdbError("a link in a vector set is duplicated or not mutual")
-    value.last_id = max(value.by_id)
+    linker.expect_end()
     return value
+
+
+class _GraphLinker:
+    """Links each element of a graph as soon as its last neighbour has been loaded, and checks that links are mutual.
+
+    Its tables hold only integers and bytes, which the garbage collector need not visit.
+    """
+
+    def __init__(self, graph: HnswGraph) -> None:
+        self._graph = graph
+        self._links: dict[int, bytes] = {}
+        """The marshalled links of each element that is not linked yet."""
+        self._missing: dict[int, int] = {}
+        """For each such element, how many of its links have not been listed from the other end."""
+        self._referrers: list[dict[int, bytes]] = []
+        """For each layer and element that has yet to be loaded, the packed IDs of the elements that link to it."""
+
+    def add(self, element_id: int, links: list[list[int]]) -> None:
+        """Take the `links` of a new element. Raises: RdbError if they contradict those of earlier elements."""
+        missing, packed_id, forward_count = self._missing, _ID.pack(element_id), 0
+        self._referrers += [{} for _ in range(len(self._referrers), len(links))]
+        for neighbours, referrers in zip(links, self._referrers, strict=False):
+            earlier, later = memoryview(referrers.pop(element_id, b"")).cast("Q").tolist(), set(neighbours)
+            if len(later) != len(neighbours) or not later.issuperset(earlier):
+                raise RdbError("a link in a vector set is duplicated or not mutual")
+            later.difference_update(earlier)
+            forward_count += len(later)
+            for other in later:
+                referrers[other] = referrers.get(other, b"") + packed_id
+            for other in earlier:
+                missing[other] -= 1
+                if not missing[other]:
+                    del missing[other]
+                    self._graph.set_links(other, marshal.loads(self._links.pop(other)))
+        if forward_count:
+            self._links[element_id], missing[element_id] = marshal.dumps(links), forward_count
+        else:
+            self._graph.set_links(element_id, links)
+
+    def expect_end(self) -> None:
+        """Raise RdbError unless every element has been linked."""
+        if self._missing:
+            raise RdbError("a link in a vector set refers to a missing element, or is not mutual")
 
 
 def _read_element(
     reader: PartReader, value: VectorSet, has_attributes: bool
-) -> tuple[VectorElement, bytes, list[list[int]]]:
+) -> Loading[tuple[VectorElement, bytes, list[list[int]]]]:
     """Read one element of the vector set `value`, without adding it to the set.
 
     Returns: the element, its stored vector, and the IDs of its neighbours in each HNSW layer.
     """
+    yield from reader.wait_for(4)
     name = reader.read_string()
     attributes = reader.read_string() if has_attributes else b""
     kind, dimensions = value.quantization, value.dimensions
     vector = bytes(reader.read_buffer(compute_vector_size(kind, dimensions) - (4 if kind == BYTES else 0)))
-    row = reader.read_integers(reader.read_integer(2, _ULLONG_MAX))
+    row_length = reader.read_integer(2, _ULLONG_MAX)
+    yield from reader.wait_for(row_length)
+    row = reader.read_integers(row_length)
     node_id, layers, index = row[0], row[1], 2
     farthest_fields = layers >> _VERSION_SHIFT == _WITH_FARTHEST
     links = []

@@ -11,7 +11,7 @@ from itertools import chain
 from struct import Struct
 
 from hashslot.node.persistence import listpack, ziplist
-from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader
+from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader, join_in_chunks
 from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
@@ -157,7 +157,7 @@ def _encode_skiplist_chunks(count: int, snapshot: ScoreSnapshot, options: SaveOp
     pack = _DOUBLE.pack
     yield b"\x05" + encode_length(count)
     while (batch := snapshot.take(_CHUNK_MEMBERS)) is not None:
-        yield b"".join([encode_string(member, compress) + pack(score) for member, score in batch])
+        yield from join_in_chunks(encode_string(member, compress) + pack(score) for member, score in batch)
 
 
 def save(value: ZSet, options: SaveOptions) -> tuple[bytes, bytes]:

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from hashslot.node.engine.errors import WRONG_TYPE
+from hashslot.node.persistence.encodings.modules import PartReader
 from hashslot.node.persistence.encodings.suggestions import MODULES
 from hashslot.node.persistence.errors import EmptyValue
 from hashslot.node.types import suggestions
@@ -85,7 +86,7 @@ def test_payload_of_redis_is_restored(redis):
 
 def test_empty_dictionary_of_redis_is_skipped():
     with pytest.raises(EmptyValue):
-        MODULES[0].from_parts([0])
+        next(MODULES[0].load(PartReader([0])))
 
 
 def is_within_one_edit(first, second):

@@ -14,10 +14,12 @@ from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.lazy_free import LazyFreeQueue
-from hashslot.node.migration import sender
+from hashslot.node.migration import sender, value_chunks
 from hashslot.node.migration.sender import ExportSender
+from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.persistence import snapshot_cursors
 from hashslot.node.replication.stream_parser import StreamParser
+from hashslot.node.types import sizes
 from tests.support.harness import Harness
 from tests.support.seeds import FUZZ_SEED
 
@@ -79,19 +81,24 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
     print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}")
     monkeypatch.setattr(sender, "COST_PER_SLICE", 6)
     monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 8)
+    monkeypatch.setattr(value_chunks, "CHUNK_BYTES", 16)
     if plain and NATIVE:
         # As if three other snapshots were running.
         monkeypatch.setattr(snapshot_cursors, "_KeyspaceSnapshot", SimpleNamespace(begin=lambda data: None))
     node, remains = Harness(clustered=True), LazyFreeQueue()
     monkeypatch.setattr(node.io, "call_later", lambda delay_ms, action: node.io.pending_callbacks.append(action))
     monkeypatch.setattr(node.io, "free_later", remains.add)
+    monkeypatch.setattr(node.node.migrations, "must_postpone", lambda *request: False)
     for _ in range(40):
         target, sent, job = Harness(clustered=True), bytearray(), FakeExport()
         for _ in range(100):
             change(node, rng)
         migrations = node.node.migrations
         parts = node.node.config, node.node.commands, node.node.databases[0], node.io, migrations
-        one = ExportSender(*parts, cast(ExportJob, job), sent.extend, lambda: 0, lambda: None)
+        features = TargetFeatures(accepts_chunks=rng.random() < 0.5)
+        monkeypatch.setattr(sizes, "LARGE_ELEMENTS", rng.choice((1, 3, 1024)))
+        target.client.mark_as_primary()
+        one = ExportSender(*parts, cast(ExportJob, job), sent.extend, lambda: 0, lambda: None, features)
         migrations._senders[cast(ExportJob, job)] = one
         migrations._update_slow_path_slots(())
         one.start_snapshot()
@@ -102,7 +109,7 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
             for action in later:
                 action()
             for _ in range(rng.randrange(4)):
-                if not migrations.paused_slots:
+                if not migrations.paused_slots or rng.random() < 0.2:  # The snapshot must not depend on the pause.
                     change(node, rng)
         for _ in range(rng.randrange(20)):
             change(node, rng)
@@ -117,4 +124,5 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
         parser.feed(bytes(sent))
         while (found := parser.next_request()) is not None:
             target.run(*found[0])
+        target.client = target.connect()
         assert content(target) == content(node)

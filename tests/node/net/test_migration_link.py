@@ -21,7 +21,7 @@ SNAPSHOT_BYTES = 8 << 20
 def create_link(lost):
     """Return a link that writes a snapshot as soon as it connects, and sets the event `lost` when it fails the job."""
     migrations = SimpleNamespace(
-        on_export_connected=lambda job, write, get_buffered, close: write(bytes(SNAPSHOT_BYTES)),
+        on_export_connected=lambda job, write, get_buffered, close, target: write(bytes(SNAPSHOT_BYTES)),
         step=lambda job, event: getattr(event, "connection_lost", False) and lost.set(),
         get_sender=lambda job: None,
     )

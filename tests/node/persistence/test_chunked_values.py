@@ -10,7 +10,6 @@ import orjson
 import pytest
 
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.persistence import snapshot
 from hashslot.node.persistence.encodings import json as json_encoding
 from hashslot.node.persistence.encodings import streams
 from hashslot.node.persistence.options import SaveOptions
@@ -19,6 +18,7 @@ from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.types import json as json_types
+from hashslot.node.types import sizes
 from tests.support.harness import Harness
 
 OPTIONS = SaveOptions(version=11)
@@ -77,7 +77,7 @@ def small_pieces() -> Any:
         patch.object(json_types, "_CHUNK_VALUES", 7),
         patch.object(json_encoding, "_PLAIN_VALUES", 10),
         patch.object(json_encoding, "_HELD_BYTES", 500),
-        patch.object(snapshot, "_LARGE_ELEMENTS", 30),
+        patch.object(sizes, "LARGE_ELEMENTS", 30),
         patch.object(streams, "_CHUNK_BYTES", 300),
     ):
         yield

@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.persistence import snapshot, snapshot_cursors
+from hashslot.node.persistence import snapshot_cursors
 from hashslot.node.persistence.encodings import hashes, sets, strings, zsets
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import EndOfFile, KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
-from hashslot.node.types import string_snapshot
+from hashslot.node.types import sizes, string_snapshot
 from hashslot.node.types.hash import FieldExpiries, Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
@@ -83,9 +83,9 @@ def small_units(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lower the size thresholds, so that small datasets exercise the code for large slots and values."""
     monkeypatch.setattr(snapshot_cursors, "_BATCH_MAX", 4)
     monkeypatch.setattr(snapshot_cursors, "_LIST_SLICE", 3)
-    monkeypatch.setattr(snapshot, "_LARGE_ELEMENTS", 30)
-    for module in (snapshot, strings):
-        monkeypatch.setattr(module, "LONG_STRING_BYTES", 5)
+    monkeypatch.setattr(sizes, "LARGE_ELEMENTS", 5)
+    monkeypatch.setattr(sizes, "BYTES_PER_ELEMENT", 1)
+    monkeypatch.setattr(strings, "LONG_STRING_BYTES", 5)
     monkeypatch.setattr(string_snapshot, "CHUNK_BYTES", 2)
     monkeypatch.setattr(hashes, "_CHUNK_BYTES", 300)
     monkeypatch.setattr(hashes, "_CHUNK_FIELDS", 4)

@@ -106,7 +106,7 @@ def test_handshake_sends_credentials_capabilities_and_position() -> None:
             "AUTH me secret",
             "REPLCONF listening-port 7001",
             "REPLCONF ip-address 10.0.0.1",
-            "REPLCONF capa eof capa psync2 capa setslot capa hashslot",
+            "REPLCONF capa eof capa psync2 capa setslot capa hashslot capa restore-chunk",
             "REPLCONF version 7.2.0",
         ]
     )

@@ -15,6 +15,7 @@ from hashslot.node.types.json import (
     JsonError,
     apply_arithmetic,
     apply_merge_patch,
+    count_values,
     deep_copy,
     estimate_memory,
     get_type_name,
@@ -80,7 +81,7 @@ def test_serialized_values_parse_back(value: Any) -> None:
     for between in ((b"  ", b"\n", b" "), (b"", b"", b" "), (b"\t", b"", b"")):
         assert is_equal(parse(serialize_pretty(value, *between)), value)
     assert is_equal(deep_copy(value), value)
-    assert Json(value).count_values() >= 1
+    assert count_values(value) >= 1
     assert estimate_memory(value) >= 8
 
 
@@ -94,7 +95,7 @@ def test_copy_is_independent() -> None:
     other = document.copy()
     other.root["a"].append(3)
     assert document.root == {"a": [1, 2]}
-    assert document.count_values() == 4
+    assert count_values(document.root) == 4
     assert document.encoding(None) == "raw"
 
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from hashslot.node.persistence.options import EncodingLimits
 from hashslot.node.settings.config import Config
-from hashslot.node.types import copy_value, count_elements, get_encoding, get_type_name, string
+from hashslot.node.types import copy_value, get_encoding, get_type_name, string
 from hashslot.node.types.hash import Hash
 
 LIMITS = EncodingLimits()
@@ -47,7 +47,7 @@ def test_copies_are_independent() -> None:
     found.put(b"b", b"2", Config())
     assert buffer_copy == b"a"
     assert hash_copy.as_mapping() == {b"a": b"1"}
-    assert count_elements(found) == 2
+    assert len(found) == 2
 
 
 def test_a_hash_stays_a_table_when_it_shrinks() -> None:

@@ -6,8 +6,6 @@ import zlib
 from pathlib import Path
 from random import Random
 
-from hashslot.node.migration import series_commands
-from hashslot.node.migration.value_commands import LARGE_VALUE_ELEMENTS
 from tests.support.certificates import CertificateSet
 from tests.system.generated.overlapping_run import OverlappingRun
 from tests.system.generated.plan import Plan, Result
@@ -21,7 +19,6 @@ from tests.system.generated.world import World
 
 def play(plan: Plan, directory: Path, certificates: CertificateSet) -> Result:
     """Play `plan` with its files in `directory`. This patches the process, which cannot play another."""
-    series_commands._ELEMENTS_PER_CHUNK = LARGE_VALUE_ELEMENTS  # Simulated nodes then migrate short series as long ones.
     platform = ProcessPlatform(directory) if plan.features.processes else SimulatedPlatform(plan.seed)
     if plan.features.small_thresholds:
         shrink_thresholds(Random(plan.seed))

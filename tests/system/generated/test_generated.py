@@ -33,7 +33,7 @@ PROCESS_SEEDS = (7,)
 _WITHOUT_TEMPLATE = {
     "clients._copy_through_dump": ("RESTORE", "BF.LOADCHUNK", "CF.LOADCHUNK"),
     "Operations.migrate_key_by_key": ("MIGRATE", "RESTORE-ASKING"),
-    "Operations.import_atomically": ("TRIMSLOTS", "TS._INSERTCHUNKS"),
+    "Operations.import_atomically": ("TRIMSLOTS", "TS._INSERTCHUNKS", "RESTORE-CHUNK"),
     "Operations.delete_all_keys": ("FLUSHALL", "FLUSHDB", "CLUSTER FLUSHSLOT"),
     "searches.search_documents": ("FT._SETCATALOG 1 x", *(change.format(name="x") for change in CATALOG_CHANGES)),
     "Operations.replace_functions": ("FUNCTION LOAD", "FUNCTION DELETE", "FUNCTION FLUSH", "FUNCTION RESTORE"),

@@ -12,13 +12,14 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.migration import json_commands, value_commands
-from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.migration.value_encoder import TargetFeatures, ValueEncoder
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
+from hashslot.node.types import sizes
 from hashslot.node.types.json import PACKED_BYTES_MAX
+from hashslot.node.types.rebuild import json as json_commands
 from tests.support.harness import Harness
+from tests.support.large_values import FUTURE_MS, LARGE_VALUES, split_request
 
-OPTIONS = SaveOptions(version=11)
 COUNT = 3000
 CHUNK_BYTES = 40_000
 
@@ -30,11 +31,13 @@ def get_value(node: Harness, key: bytes = b"k") -> Any:
 def rebuild_on_other_node(value: Any) -> tuple[Harness, list[bytes]]:
     """Return a node that has executed the commands that migrate `value`, and those commands."""
     target = Harness()
-    sent = list(value_commands.encode_as_commands(b"k", value, None, OPTIONS))
+    target.client.mark_as_primary()
+    sent = list(filter(None, ValueEncoder(TargetFeatures()).encode(b"k", value, None)))
     reader = hiredis.Reader()
     for chunk in sent:
         reader.feed(chunk)
-        assert target.wire(*reader.gets())[:1] != b"-", chunk
+        target.run(*reader.gets())
+    target.client = target.connect()
     return target, sent
 
 
@@ -104,7 +107,7 @@ def test_json_document_is_rebuilt_exactly(root: Any) -> None:
     """This holds however small the chunks are."""
     node = Harness()
     node.run("JSON.SET", "k", "$", orjson.dumps(root))
-    with patch.object(json_commands, "_CHUNK_VALUES", 3), patch.object(value_commands, "LARGE_VALUE_ELEMENTS", 2):
+    with patch.object(json_commands, "_CHUNK_VALUES", 3), patch.object(sizes, "LARGE_ELEMENTS", 2):
         target, _ = rebuild_on_other_node(get_value(node))
     assert target.run("JSON.GET", "k") == node.run("JSON.GET", "k")
 
@@ -146,3 +149,14 @@ def test_small_values_are_one_request() -> None:
     node.run("JSON.SET", "k", "$", '{"a": [1, 2, {"b": null}]}')
     target, sent = rebuild_on_other_node(get_value(node))
     assert len(sent) == 1 and target.run("JSON.GET", "k") == node.run("JSON.GET", "k")
+
+
+@pytest.mark.parametrize("last_write", ["PING", "XTRIM @ MAXLEN 0", "XTRIM @ MAXLEN 900", f"XDEL @ {FUTURE_MS}-2011"])
+def test_large_stream_keeps_its_producers_and_the_pending_entries_of_deleted_entries(last_write: str) -> None:
+    node = Harness()
+    for line in *LARGE_VALUES["stream"].create(2000), last_write:
+        node.run(*split_request(line, "k"))
+    target, sent = rebuild_on_other_node(get_value(node))
+    assert len(sent) > 1000
+    for line in "XADD @ IDMP p1 m1 * f v", "XRANGE @ - +", "XPENDING @ g - + 9999", "XINFO GROUPS @", "XINFO STREAM @":
+        assert target.query(*split_request(line, "k")) == node.query(*split_request(line, "k")), line

@@ -7,21 +7,22 @@ members at a time. Large or deep children are filled in the same way through the
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
-from hashslot.node.engine.resp import encode_request
-from hashslot.node.types.json import count_values_up_to, serialize
+from hashslot.node.types import sizes
+from hashslot.node.types.json import Json, count_values_up_to, serialize
+from hashslot.node.types.rebuild import Commands, Recipient, rebuild_from_dump
 
 _CONTAINERS = frozenset((dict, list))
 _CHUNK_VALUES = 256
 
 
-def encode_document(key: bytes, root: Any) -> Iterator[bytes]:
-    """Yield the RESP-encoded JSON.* commands that recreate the JSON document `root` at `key` on another node.
-
-    The document must not change during the iteration.
-    """
+def rebuild_document(key: bytes, value: Json, recipient: Recipient) -> Commands:
+    """Yield JSON.* commands for a large document, or one RESTORE."""
+    if value.text is not None or sizes.measure_document(value) <= sizes.LARGE_ELEMENTS:
+        yield from rebuild_from_dump(key, value, recipient)
+        return
+    root = value.root
     yield _encode_json_set(key, "$", _empty_if_container(root))
     yield from _fill_container(key, "$", root)
 
@@ -31,9 +32,9 @@ def _empty_if_container(value: Any) -> Any:
     return type(value)() if type(value) in _CONTAINERS else value
 
 
-def _encode_json_set(key: bytes, path: str, value: Any) -> bytes:
-    """Return the RESP request `JSON.SET key path value`, with `value` serialized as JSON."""
-    return encode_request([b"JSON.SET", key, path.encode(), serialize(value)])
+def _encode_json_set(key: bytes, path: str, value: Any) -> list[bytes]:
+    """Return the command `JSON.SET key path value`, with `value` serialized as JSON."""
+    return [b"JSON.SET", key, path.encode(), serialize(value)]
 
 
 def _member_path(path: str, name: str) -> str:
@@ -42,8 +43,8 @@ def _member_path(path: str, name: str) -> str:
     return f'{path}["{escaped}"]'
 
 
-def _fill_container(key: bytes, path: str, container: Any) -> Iterator[bytes]:
-    """Yield encoded commands that copy the contents of `container` into the empty object or array at `path` in `key`.
+def _fill_container(key: bytes, path: str, container: Any) -> Commands:
+    """Yield commands that copy the contents of `container` into the empty object or array at `path` in `key`.
 
     Yields nothing if `container` is a scalar.
     """
@@ -53,7 +54,7 @@ def _fill_container(key: bytes, path: str, container: Any) -> Iterator[bytes]:
         yield from _fill_array(key, path, container)
 
 
-def _fill_object(key: bytes, path: str, container: dict[str, Any]) -> Iterator[bytes]:
+def _fill_object(key: bytes, path: str, container: dict[str, Any]) -> Commands:
     """Yield commands that add the members of `container` to the empty object at `path`."""
     batch: dict[str, Any] = {}
     size = 0
@@ -72,8 +73,8 @@ def _fill_object(key: bytes, path: str, container: dict[str, Any]) -> Iterator[b
     yield from _encode_members(key, path, batch)
 
 
-def _encode_members(key: bytes, path: str, members: dict[str, Any]) -> Iterator[bytes]:
-    """Yield the encoded commands that add `members` to the JSON object at `path` in `key`.
+def _encode_members(key: bytes, path: str, members: dict[str, Any]) -> Commands:
+    """Yield the commands that add `members` to the JSON object at `path` in `key`.
 
     That is one JSON.MERGE, or one JSON.SET per member if the values may contain a null, which JSON.MERGE would treat as
     a deletion.
@@ -83,10 +84,10 @@ def _encode_members(key: bytes, path: str, members: dict[str, Any]) -> Iterator[
         for name, child in members.items():
             yield _encode_json_set(key, _member_path(path, name), child)
     elif members:
-        yield encode_request([b"JSON.MERGE", key, path.encode(), text])
+        yield [b"JSON.MERGE", key, path.encode(), text]
 
 
-def _fill_array(key: bytes, path: str, container: list[Any]) -> Iterator[bytes]:
+def _fill_array(key: bytes, path: str, container: list[Any]) -> Commands:
     """Yield commands that append the elements of `container` to the empty array at `path`."""
     texts: list[bytes] = []
     size = 0
@@ -95,9 +96,9 @@ def _fill_array(key: bytes, path: str, container: list[Any]) -> Iterator[bytes]:
         texts.append(serialize(child if count <= _CHUNK_VALUES else _empty_if_container(child)))
         size += count
         if size >= _CHUNK_VALUES:
-            yield encode_request([b"JSON.ARRAPPEND", key, path.encode(), *texts])
+            yield [b"JSON.ARRAPPEND", key, path.encode(), *texts]
             texts, size = [], 0
         if count > _CHUNK_VALUES:
             yield from _fill_container(key, f"{path}[{index}]", child)
     if texts:
-        yield encode_request([b"JSON.ARRAPPEND", key, path.encode(), *texts])
+        yield [b"JSON.ARRAPPEND", key, path.encode(), *texts]

@@ -1,0 +1,104 @@
+"""A large value of every type keeps its whole state wherever it is copied to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from redis.crc import key_slot
+
+from hashslot.node.persistence.payload import restore
+from hashslot.node.types import VALUE_TYPES, is_large
+from tests.support.cluster import ProcessCluster
+from tests.support.large_values import FUTURE_MS, LARGE_VALUES, list_reads, migrate_slot, send_lines
+from tests.support.servers import ServerProcess
+
+pytestmark = pytest.mark.real
+
+KEYS = {name: "{b}" + name.replace(" ", "-") for name in LARGE_VALUES}
+SLOT = key_slot(b"b")
+REPEATED_XADD = "XADD @ IDMP p1 m1 * f v"
+STREAM_READS = ("XRANGE @ - +", "XPENDING @ g", "XINFO GROUPS @", "PEXPIRETIME @")
+
+
+def start_cluster(directory: Path, kinds: list[str], settings: dict[str, str] | None = None) -> ProcessCluster:
+    """Return a cluster of a source, a target, and replicas of the target."""
+    slots, primary_keys = ((0, 8000), (8001, 16383)), [1] * (len(kinds) - 2)
+    return ProcessCluster(
+        directory, kinds, primaries=2, primary_keys=primary_keys, slots=slots, timeout_ms=15_000, settings=settings
+    )
+
+
+def create_values(server: ServerProcess, names: Iterable[str]) -> None:
+    for name in names:
+        value = LARGE_VALUES[name]
+        send_lines(server, [*value.create(value.count), f"PEXPIREAT @ {FUTURE_MS}"], KEYS[name])
+
+
+def read_states(server: ServerProcess, names: Iterable[str]) -> dict[str, Any]:
+    return {name: send_lines(server, list_reads(name), KEYS[name]) for name in names}
+
+
+def list_changed(server: ServerProcess, expected: dict[str, Any]) -> list[str]:
+    server.until(lambda: send_lines(server, ["EXISTS @"], "{b}"), "serving the slot")
+    return [name for name, state in read_states(server, expected).items() if state != expected[name]]
+
+
+def test_every_type_survives_migration_full_sync_aof_rewrite_and_restart(tmp_path: Path) -> None:
+    settings = {"appendonly": "yes", "cluster-replica-no-failover": "yes"}
+    with start_cluster(tmp_path, ["hashslot"] * 3, settings) as cluster:
+        source, target, replica = cluster.servers
+        source.execute("FT.CREATE", "index", "PREFIX", 1, KEYS["hash"], "SCHEMA", "f4999", "TAG")
+        create_values(source, KEYS)
+        values = [restore(source.client.dump(key)) for key in KEYS.values()]
+        assert {VALUE_TYPES[type(value)] for value in values} == set(VALUE_TYPES.values())
+        assert all(map(is_large, values))
+        original_id = send_lines(source, [REPEATED_XADD], KEYS["stream"])
+        expected = read_states(source, KEYS)
+
+        migrate_slot(source, target, SLOT)
+        assert "cmdstat_restore-chunk" in target.info("commandstats")
+        assert not list_changed(target, expected), "migration"
+        assert not list_changed(replica, expected), "replication stream"
+        found, series = send_lines(target, ["FT.SEARCH index @f4999:{v4999} NOCONTENT", "TS.QUERYINDEX unit=C"], "@")
+        assert found[b"total_results"] == len(series) == 1
+
+        cluster.kill(2)
+        target = cluster.restart(1)
+        assert not list_changed(target, expected), "AOF with the imported chunks"
+
+        cluster.delete_data(2)
+        replica = cluster.restart(2)
+        replica.until_in_sync()
+        assert target.info("stats")["sync_full"] == 1
+        assert not list_changed(replica, expected), "full sync"
+
+        target.client.bgrewriteaof()
+        target.until(lambda: target.info("persistence")["aof_base_size"] > 1_000_000, "rewritten")
+        cluster.until_healthy()
+        target = cluster.restart(1)
+        assert not list_changed(target, expected), "rewritten AOF"
+        assert "cmdstat_restore-chunk" not in target.info("commandstats")
+        assert send_lines(target, [REPEATED_XADD], KEYS["stream"]) == original_id
+
+
+@pytest.mark.parametrize("kinds", [["hashslot", "valkey"], ["hashslot", "hashslot", "redis8"]], ids="-".join)
+def test_other_servers_get_commands(tmp_path: Path, kinds: list[str]) -> None:
+    names, key = ["string", "list", "set", "sorted set", "hash"], KEYS["stream"]
+    with start_cluster(tmp_path, kinds) as cluster:
+        source, target, other = *cluster.servers[:2], cluster.servers[-1]
+        create_values(source, [*names, "stream"])
+        send_lines(source, [f"XACK @ g {FUTURE_MS}-6 {FUTURE_MS}-7"], key)  # Released entries would get a consumer.
+        source.execute("XADD", "{b}small", "IDMP", "p", "m", "*", "f", "v")
+        expected, (*stream, info) = read_states(source, names), send_lines(source, [*STREAM_READS, "XINFO STREAM @"], key)
+        full_syncs = target.info("stats")["sync_full"]
+        migrate_slot(source, target, SLOT)
+        assert not list_changed(other, expected)
+        *its_stream, its_info, length = send_lines(other, [*STREAM_READS, "XINFO STREAM @", "XLEN {b}small"], key)
+        assert its_stream == stream and length == 1
+        fields = [b"max-deleted-entry-id", b"entries-added", b"recorded-first-entry-id"]
+        fields += [b"idmp-duration", b"idmp-maxsize", b"iids-tracked"] if other.kind == "redis8" else []
+        assert [its_info[field] for field in fields] == [info[field] for field in fields]
+        assert target.info("stats")["sync_full"] == full_syncs
