@@ -19,6 +19,7 @@ from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.eviction import EvictionPolicy, EvictionSampler
 from hashslot.node.memory.release import MemoryReleaser
 from hashslot.node.memory.sizes import estimate_key_size
+from hashslot.node.memory.working import WorkingMemory
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
 if TYPE_CHECKING:
@@ -92,11 +93,10 @@ class MemoryLimiter:
         """Whether the last attempt to free memory found nothing to evict."""
         self.next_check_at_bytes = NO_LIMIT
         """The value of `Stats.net_input_bytes` at which `check_limits` is due."""
-        self.uncounted_bytes = 0
-        """Bytes exempt from `maxmemory`: the AOF buffer, and replica output beyond the backlog size.
-
-        Evicting keys for them would only make them grow.
-        """
+        self.working = WorkingMemory(node.config, node.io, node.clients, self._on_working_memory_changed)
+        self._synced_working_bytes = 0
+        self._exempt_buffer_bytes = 0
+        """The AOF buffer, replica output beyond the backlog size, and unsent replies to queries."""
         self._buffer_bytes = self._pending_free_bytes = self._peak = self.peak_ms = 0
         self._overhead_bytes = 0
         """What `_count_all_but_backlog` returned when the node last had no keys. A flush does not free that."""
@@ -128,7 +128,18 @@ class MemoryLimiter:
     @property
     def used(self) -> int:
         """The bytes of data and buffers (`used_memory`), excluding deleted values that are about to be freed."""
-        return max(_USED_MIN, self.accounting.count_data() - self._pending_free_bytes) + self._buffer_bytes
+        estimated = 0 if self.accounting.counts_garbage else self.working.held_bytes
+        return max(_USED_MIN, self.accounting.count_data() - self._pending_free_bytes) + self._buffer_bytes + estimated
+
+    @property
+    def uncounted_bytes(self) -> int:
+        """The part of `used` that is exempt from `maxmemory`, because evicting keys would not reduce it."""
+        return self._exempt_buffer_bytes + self.working.held_bytes
+
+    def _on_working_memory_changed(self) -> None:
+        """Keep the native engine from evicting keys for the memory of queries."""
+        if self.working.held_bytes != self._synced_working_bytes and self._node.config.maxmemory:
+            self._sync_native_limit()
 
     @property
     def peak(self) -> int:
@@ -138,11 +149,13 @@ class MemoryLimiter:
     def measure(self, *, with_buffers: bool = True) -> None:
         """Update the peak and, if `with_buffers`, recount the buffers, which takes time for each client."""
         node = self._node
-        self._buffer_bytes = self.uncounted_bytes = 0
+        self._buffer_bytes = self._exempt_buffer_bytes = 0
         if with_buffers:
             self._buffer_bytes = self.accounting.count_buffers()
             waiting = sum([client.output_bytes for client in list_busy_clients(node.clients.values()) if client.is_replica])
-            self.uncounted_bytes = max(0, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
+            self._exempt_buffer_bytes = max(0, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
+            # A last step may overshoot the limit. Far more than that is the output of other commands.
+            self._exempt_buffer_bytes += min(self.working.count_output(), 2 * self.working.limit)
         if self._pending_free_bytes and not node.io.is_freeing() and not self._is_flushed_data_in_use():
             self._pending_free_bytes = 0
         self._measure_overhead()
@@ -150,9 +163,9 @@ class MemoryLimiter:
             self._peak, self.peak_ms = used, node.now_ms
 
     def _count_all_but_backlog(self) -> int:
-        """Return the part of `used` that is neither in a buffer nor in the replication backlog."""
+        """Return the part of `used` that is not in a buffer, a query or the replication backlog."""
         backlog = self._node.replication.backlog
-        return self.used - self._buffer_bytes - (0 if backlog is None else backlog.length)
+        return self.used - self._buffer_bytes - self.working.held_bytes - (0 if backlog is None else backlog.length)
 
     def _measure_overhead(self) -> None:
         """Record the memory that the node uses without any data, if it has none now."""
@@ -216,6 +229,7 @@ class MemoryLimiter:
 
     def tick(self) -> None:
         """Measure memory, release what is unused, and start or stop eviction. Called ten times per second."""
+        self.working.forget_sent_replies()
         self.measure(with_buffers=self.limit != NO_LIMIT)
         if self.native is not None:
             self.native.release_large_buffers()
@@ -296,7 +310,7 @@ class MemoryLimiter:
         if self.native is None:
             return
         node, limit = self._node, self.limit
-        config = node.config
+        config, self._synced_working_bytes = node.config, self.working.held_bytes
         non_empty = [database for database in node.databases if len(database.data)] if limit != NO_LIMIT else []
         self._sole_database = non_empty[0] if len(non_empty) == 1 and self._can_evict() else None
         data_max = limit + self.uncounted_bytes - self._buffer_bytes

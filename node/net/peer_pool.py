@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, cast
 
 import hiredis
@@ -17,6 +18,7 @@ from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.node_io import PeerFailure, PeerReply
 from hashslot.node.engine.resp import encode_request
+from hashslot.node.memory.working import MemoryAccount
 from hashslot.node.net.sockets import enable_keepalive
 from hashslot.node.net.transports import TransportFactory, get_replication_port
 
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
 
 _CONNECT_TIMEOUT_S = 2.0
 _IDLE_TIMEOUT_S = 10.0
+_KEPT_BUFFER_BYTES = 16 << 10
 
 _Destination = tuple[str, int, bool, tuple[bytes, ...]]
 """The host, the port, whether to use TLS, and the AUTH request if any."""
@@ -55,7 +58,7 @@ class PeerPool:
             connection = _PeerConnection(self, destination, config.tcp_keepalive)
             self._connections[connection] = None
             connection.start_connecting(self._transports)
-        return connection.send(encode_request(args), done)
+        return connection.send(encode_request(args), done, node.memory.working.active)
 
     def on_idle(self, connection: _PeerConnection) -> None:
         """Keep `connection` for the next request."""
@@ -86,6 +89,11 @@ class PeerPool:
             self._sweep.cancel()
 
 
+def _create_parser() -> hiredis.Reader:
+    """Return a parser of replies, with an empty buffer."""
+    return hiredis.Reader(replyError=CommandError, notEnoughData=...)
+
+
 class _PeerConnection(asyncio.Protocol):
     """One connection to another node."""
 
@@ -93,7 +101,9 @@ class _PeerConnection(asyncio.Protocol):
         """Prepare a connection to `destination`."""
         self.destination = destination
         self._pool, self._keepalive_s = pool, keepalive_s
-        self._parser = hiredis.Reader(replyError=CommandError, notEnoughData=...)
+        self._parser = _create_parser()
+        self._account: MemoryAccount | None = None
+        """That of the query that waits for the reply."""
         self._transport: asyncio.Transport | None = None
         self._connecting: asyncio.Task[None] | None = None
         self._unsent = b""
@@ -115,9 +125,9 @@ class _PeerConnection(asyncio.Protocol):
         except (OSError, TimeoutError, UnicodeError):
             self._fail(PeerFailure.NOT_SENT if self._unsent else PeerFailure.NO_REPLY)
 
-    def send(self, request: bytes, done: Callable[[PeerReply], None]) -> Callable[[], None]:
+    def send(self, request: bytes, done: Callable[[PeerReply], None], account: MemoryAccount | None) -> Callable[[], None]:
         """Send the encoded `request` when possible, and pass its reply to `done`. Return a function that cancels it."""
-        self._done = done
+        self._done, self._account = done, account
         self._request_count = number = self._request_count + 1
         if self._transport is None:
             self._unsent = request
@@ -147,11 +157,14 @@ class _PeerConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Handle the reply to AUTH or to the request, once it is complete."""
-        self._parser.feed(data)
-        try:
-            reply = self._parser.gets()
-        except hiredis.ProtocolError:
-            reply = None
+        with self._account or nullcontext():
+            self._parser.feed(data)
+            try:
+                reply = self._parser.gets()
+            except hiredis.ProtocolError:
+                reply = None
+            if isinstance(reply, bytes) and len(reply) > _KEPT_BUFFER_BYTES:
+                self._parser = _create_parser()
         if reply is ... or self._is_closed:
             return
         if isinstance(reply, CommandError):
@@ -180,7 +193,7 @@ class _PeerConnection(asyncio.Protocol):
         """Close the connection without reporting the request in progress."""
         if self._is_closed:
             return
-        self._is_closed, self._done = True, None
+        self._is_closed, self._done, self._parser = True, None, _create_parser()
         self._pool.on_closed(self)
         if self._transport is not None:
             self._transport.abort()

@@ -52,6 +52,8 @@ class PeerCalls(Generic[Tag]):
         """Cancel the requests that have no reply yet."""
         for _node, cancel in self._pending.values():
             cancel()
+        self._pending.clear()
+        self._replies.clear()  # A timer may keep this object for longer than its query.
 
     def send(self, tag: Tag, node_id: NodeId, args: list[bytes]) -> None:
         """Send the request `args` to the node `node_id`.

@@ -8,6 +8,7 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import Reply
+from hashslot.node.memory.working import SMALL_QUERY_BYTES, MemoryAccount, WorkingMemory
 from hashslot.node.queries.tasks import Steps
 
 log = logging.getLogger("hashslot")
@@ -15,41 +16,71 @@ log = logging.getLogger("hashslot")
 SLICE_NS = 1_000_000
 TIMED_OUT = "Timeout limit was reached"
 CANNOT_WAIT = "ERR This command needs other shards, so it cannot run in a transaction or script"
+_SLICES_PER_ESTIMATE = 16
 
 
-def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0) -> Reply:
+def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0, *, is_limited: bool = True) -> Reply:
     """Return the result of `steps`, or a `Deferred` for it if they take more than one slice. A handler returns that.
 
-    After `timeout_ms`, unless that is 0, the reply is an error. In a transaction or script nothing is suspended.
+    After `timeout_ms`, unless that is 0, the reply is an error, as it is above `maxmemory-queries` if the query
+    `is_limited`. In a transaction or script nothing is suspended.
 
     Raises: CommandError from the first slice, or if the steps must wait where that is not allowed.
     """
     read_clock_ns, may_block = ctx.node.io.ticks_ns, ctx.may_block and not ctx.client.is_primary
-    began_ns = read_clock_ns()
+    began_ns, memory, slices = read_clock_ns(), ctx.node.memory.working, 0
     deadline_ns = began_ns + timeout_ms * 1_000_000 if timeout_ms else None
+    if is_limited and ctx.client.output_bytes > SMALL_QUERY_BYTES:
+        memory.check_limit()
+    account = MemoryAccount(memory)
+    outer = memory.activate(account)
     try:
         while (awaited := next(steps)) is None:
             now_ns = read_clock_ns()
-            if may_block and now_ns - began_ns >= SLICE_NS:
-                break
+            if now_ns - began_ns >= SLICE_NS:
+                began_ns, slices = now_ns, slices + 1
+                if is_limited:
+                    _check_memory(memory, account, steps, slices)
+                if may_block:
+                    break
             if deadline_ns is not None and now_ns >= deadline_ns:
-                steps.close()
                 raise CommandError(TIMED_OUT)
+        if not may_block:
+            raise CommandError(CANNOT_WAIT)
+        reply = _SuspendedQuery(ctx, steps, deadline_ns, account, is_limited).start(awaited)
     except StopIteration as end:
+        memory.activate(outer)
+        memory.close_when_sent(account, ctx.client, is_written=False)
         return end.value
-    if not may_block:
+    except BaseException:
         steps.close()
-        raise CommandError(CANNOT_WAIT)
-    return _SuspendedQuery(ctx, steps, deadline_ns).start(awaited)
+        memory.activate(outer)
+        account.close()
+        raise
+    memory.activate(outer)
+    memory.on_change()
+    return reply
+
+
+def _check_memory(memory: WorkingMemory, account: MemoryAccount, steps: Steps[Reply], slices: int) -> None:
+    """Measure the active query, which has run that many `slices`. Raises: CommandError if it must end to free memory."""
+    memory.activate(account)
+    if not slices % _SLICES_PER_ESTIMATE:
+        account.estimate(steps)
+    if account.size > SMALL_QUERY_BYTES:
+        memory.check_limit()
 
 
 class _SuspendedQuery:
     """A query that continues between other requests. Its client is blocked until it ends."""
 
-    def __init__(self, ctx: Context, steps: Steps[Reply], deadline_ns: int | None) -> None:
+    def __init__(
+        self, ctx: Context, steps: Steps[Reply], deadline_ns: int | None, account: MemoryAccount, is_limited: bool
+    ) -> None:
         """Take over the `steps` of the request that `ctx` is bound to. `deadline_ns` is a time of `NodeIO.ticks_ns`."""
         node = ctx.node
-        self._io, self._stats, self._clients, self._client_id = node.io, node.stats, node.clients, ctx.client.id
+        self._io, self._stats, self._clients, self._client = node.io, node.stats, node.clients, ctx.client
+        self._memory, self._account, self._is_limited, self._slices = node.memory.working, account, is_limited, 0
         self._steps, self._deadline_ns = steps, deadline_ns
         self._reply = Deferred(blocks_client=True)
 
@@ -66,10 +97,20 @@ class _SuspendedQuery:
         self._io.call_later(0, self._run_slice)
 
     def _run_slice(self) -> None:
-        """Run the steps for a millisecond, or until they wait or end. Abandon them if the client has gone."""
-        if self._reply.ready or self._client_id not in self._clients:
+        """Continue the query on its account. Abandon it if the client has gone."""
+        if self._reply.ready or self._client.id not in self._clients:
             self._steps.close()
+            self._account.close()
             return
+        with self._account:
+            self._advance()
+            if not self._reply.ready:
+                return
+            del self._reply  # The account keeps only what the connection has yet to send.
+        self._memory.close_when_sent(self._account, self._client, is_written=True)
+
+    def _advance(self) -> None:
+        """Run the steps for a millisecond, or until they wait or end."""
         read_clock_ns = self._io.ticks_ns
         began_ns = read_clock_ns()
         self._io.clock_ms()
@@ -78,6 +119,9 @@ class _SuspendedQuery:
                 raise CommandError(TIMED_OUT)
             while (awaited := next(self._steps)) is None and read_clock_ns() - began_ns < SLICE_NS:
                 continue
+            self._slices += 1
+            if self._is_limited:
+                _check_memory(self._memory, self._account, self._steps, self._slices)
         except StopIteration as end:
             self._reply.resolve(end.value)
         except CommandError as error:

@@ -167,10 +167,10 @@ class Node:
         self.tracking = ClientTracking(config, context, databases, io, observers, pubsub, self.clients)
         self.notifications = KeyspaceNotifier(config, context, observers, pubsub)
         self.search = SearchState(context, databases[0], observers, io)
-        self.cursors = CursorTable(io)
         self.catalog_loader = CatalogLoader(self.search)
 
         self.key_access, self.memory = self._create_memory_managers()
+        self.cursors = CursorTable(io, self.memory.working)
         self.script_runner = ScriptRunner(self)
         self.script_debugging = ScriptDebugMode(self)
         self.scripts = ScriptCache(self.script_runner, self.stats, self.commands.version)

@@ -8,6 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
+from zlib import crc32
+
+from msgspec import msgpack
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.search.definitions import IndexDefinition
@@ -78,6 +81,7 @@ class SearchIndex:
         expiries: When each document's key, or the next of its hash fields, expires.
         tags, numbers, vectors, columns: The tables of the other fields, by name. `numbers` also has the GEO fields.
         failures: By field name, and under None for all fields.
+        fingerprint: Identifies the definition, on every node.
         version: Changes with every change of the tables.
     """
 
@@ -92,9 +96,16 @@ class SearchIndex:
         self.columns: dict[bytes, SortColumn] = {}
         self.redefine(definition)
 
+    def is_continued_by(self, definition: IndexDefinition | None) -> bool:
+        """Return whether `definition` is this index's, or could result from it by FT.ALTER and FT.SYNUPDATE."""
+        arguments = self.definition.arguments
+        return definition is not None and definition.arguments[: len(arguments)] == arguments
+
     def redefine(self, definition: IndexDefinition) -> None:
         """Adopt a `definition` that has the same fields as before, and perhaps more. The documents stay as they are."""
         self.definition, self.schema = definition, parse_schema(definition.arguments)
+        encoded = msgpack.encode(definition)
+        self.fingerprint = b"%x-%x" % (len(encoded), crc32(encoded))
         self.only_slot = self.schema.only_slot
         self.has_document_scores = self.schema.score != 1 or b"SCORE_FIELD" in self.schema.special_fields
         self._fields = list(self.schema.fields.values())

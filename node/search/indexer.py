@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import math
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
@@ -65,6 +65,11 @@ class Indexer:
         self._lapsed_keys: set[bytes] = set()
         """The keys that were left out as expired, and that the database still has. They return if the clock goes back."""
         self._latest_lapse_ms = -1
+        self._on_dropped: Callable[[bytes], None] = lambda name: None
+
+    def watch_drops(self, on_dropped: Callable[[bytes], None]) -> None:
+        """Call `on_dropped` with the name of each index that is dropped, or whose database is flushed or replaced."""
+        self._on_dropped = on_dropped
 
     # Definitions ------------------------------------------------------------------------------------------------------
 
@@ -73,6 +78,9 @@ class Indexer:
         if skips_scan:  # Earlier writes must not get the new definitions either.
             self.index_changed(len(self.changed_keys))
         old, self.indexes, self.definitions = self.indexes, {}, definitions
+        for name in [name for name, each in old.items() if not each.is_continued_by(definitions.indexes.get(name))]:
+            self._discard([old.pop(name)])
+            self._on_dropped(name)
         for name, definition in definitions.indexes.items():
             index = old.get(name)
             if index is not None and index.definition == definition:
@@ -153,6 +161,8 @@ class Indexer:
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """Start again with empty indexes. They are filled later, when the database has its new keys."""
         if database is self.database:
+            for name in self.indexes:
+                self._on_dropped(name)
             self.rebuild()
 
     def relieve_backlog(self) -> None:

@@ -8,12 +8,11 @@ from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import OrderedSet, Reply
-from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.tasks import KeyScope, Steps
 from hashslot.node.search.index import IndexingFailures, SearchIndex
 from hashslot.node.search.options import QueryOptions
 from hashslot.node.search.schema import FieldKind, Schema, SchemaField
-from hashslot.node.search.selection import PreparedQuery, Selection, merge_rows
+from hashslot.node.search.selection import PreparedQuery, Selection, gather_from_index, merge_rows
 from hashslot.node.search.text import DEFAULT_STOP_WORDS
 
 if TYPE_CHECKING:
@@ -38,9 +37,11 @@ Failure = tuple[bytes | None, int, bytes, bytes]
 """A field name (None for all fields), the number of failures, and the last reason and key."""
 
 
-def _select_everything(node: Node, name: bytes, scope: KeyScope) -> Steps[Selection]:
+def _select_everything(node: Node, name: bytes, fingerprint: bytes, scope: KeyScope) -> Steps[Selection]:
     """Return the selection of all documents of the index `name` that are in `scope`."""
-    prepared = PreparedQuery(QueryOptions(name, b"*", 2, 0, "DOCSCORE"), needs_scores=False, ties_by_key=False)
+    prepared = PreparedQuery(
+        QueryOptions(name, b"*", 2, 0, "DOCSCORE"), needs_scores=False, ties_by_key=False, fingerprint=fingerprint
+    )
     return Selection.start(node, prepared, scope, is_scored=False)
 
 
@@ -59,10 +60,11 @@ class UsageTask(Struct):
     result_type: ClassVar[Any] = IndexUsage
 
     index: bytes
+    fingerprint: bytes = b""
 
     def run(self, node: Node, scope: KeyScope) -> Steps[IndexUsage]:
         """Return the size of the index, once it has all keys."""
-        selection = yield from _select_everything(node, self.index, scope)
+        selection = yield from _select_everything(node, self.index, self.fingerprint, scope)
         count, index = (yield from selection.collect_statistics()).document_count, selection.index
         inverted = [index.text, *index.tags.values()]
         sizes = {
@@ -138,7 +140,7 @@ def _describe_failures(failures: list[Failure], name: bytes | None) -> dict[str,
 
 def report_index(node: Node, index: SearchIndex, resp: int) -> Steps[Reply]:
     """Return the reply to FT.INFO. It waits for the initial scan, so `indexing` is always 0."""
-    shards = yield from gather(node, UsageTask(index.name), index.only_slot)
+    shards = yield from gather_from_index(node, index, UsageTask(index.name, index.fingerprint))
     nodes, schema = {shard.node_id: shard for shard in shards}.values(), index.schema
     failures = [failure for each in nodes for failure in each.failures]
     count = sum(shard.documents for shard in shards)
@@ -179,10 +181,11 @@ class TagsTask(Struct):
 
     index: bytes
     field: bytes
+    fingerprint: bytes = b""
 
     def run(self, node: Node, scope: KeyScope) -> Steps[list[list[bytes]]]:
         """Return the tags of the documents in `scope`, as sorted runs."""
-        selection = yield from _select_everything(node, self.index, scope)
+        selection = yield from _select_everything(node, self.index, self.fingerprint, scope)
         if (table := selection.index.tags.get(self.field)) is None:
             raise CommandError("Not a tag field" if self.field in selection.index.schema.fields else "No such field")
         cursor, runs = None, []
@@ -200,6 +203,6 @@ class TagsTask(Struct):
 
 def list_tags(node: Node, index: SearchIndex, field: bytes) -> Steps[Reply]:
     """Return the reply to FT.TAGVALS, in order."""
-    shards = yield from gather(node, TagsTask(index.name, field), index.only_slot)
+    shards = yield from gather_from_index(node, index, TagsTask(index.name, field, index.fingerprint))
     runs: list[Any] = [run for runs in shards for run in runs]
     return OrderedSet(dict.fromkeys((yield from merge_rows(runs, 1 << 62))))

@@ -1,4 +1,4 @@
-"""FT.SEARCH: each shard finds its best documents and loads their fields, and the coordinator merges them. No I/O."""
+"""FT.SEARCH: each shard finds its best documents, and the coordinator merges them. See also `late_loading.py`. No I/O."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import EncodedReply, FlatMap, Reply, encode2, encode3
-from hashslot.node.queries.gathering import gather
+from hashslot.node.memory.reachable import RowHolder
 from hashslot.node.queries.tasks import KeyScope, Steps
-from hashslot.node.search import syntax
+from hashslot.node.search import late_loading, syntax
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.kernels import KERNEL_COST, Matches
 from hashslot.node.search.options import (
@@ -34,6 +34,7 @@ from hashslot.node.search.selection import (
     PreparedQuery,
     Row,
     Selection,
+    gather_from_index,
     merge_rows,
     prepare_query,
 )
@@ -253,7 +254,7 @@ def _make_rows(request: SearchRequest, values: list[Any], ranks: list[Any], item
     ]
 
 
-class _HitLoader:
+class _HitLoader(RowHolder):
     """Loads what the reply says about documents into `hits`, by key."""
 
     def __init__(self, selection: Selection, request: SearchRequest) -> None:
@@ -368,8 +369,48 @@ def run_search(node: Node, index: SearchIndex, options: QueryOptions, request: S
         and request.sort_by not in prepared.distance_names
     ):
         raise CommandError(f"Property `{show(request.sort_by)}` not loaded nor in schema")
+    if node.clustered and _loads_late(index, prepared, request):
+        ranking = replace(request, has_content=False, with_payloads=False, returned=None, highlighted=None)
+        for _ in range(late_loading.ATTEMPTS):
+            total, hits = yield from _find_page(node, index, prepared, ranking)
+            if (yield from _load_page(node, index, prepared, request, hits)):
+                return (yield from _format_reply(total, hits, request, resp))
+    total, hits = yield from _find_page(node, index, prepared, request)
+    return (yield from _format_reply(total, hits, request, resp))
+
+
+def _loads_late(index: SearchIndex, prepared: PreparedQuery, request: SearchRequest) -> bool:
+    """Return whether the shards would otherwise send many documents that are not in the reply."""
+    candidates = prepared.nearest_count or request.offset + request.count
+    has_surplus = index.only_slot is None or candidates > request.count
+    has_documents = request.count > 0 and (request.has_content or request.with_payloads)
+    return has_documents and has_surplus and late_loading.is_worth_a_phase(candidates)
+
+
+def _load_page(
+    node: Node, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest, hits: list[SearchHit]
+) -> Steps[bool]:
+    """Give `hits` their fields and payloads. Return False if one no longer matches, or has another sort value."""
+    for start in range(0, len(hits), late_loading.KEYS_PER_REQUEST):
+        part = hits[start : start + late_loading.KEYS_PER_REQUEST]
+        query = late_loading.restrict_to_keys(prepared, [hit.key for hit in part])
+        shards = yield from gather_from_index(node, index, SearchTask(query, replace(request, offset=0, count=len(part))))
+        loaded = {hit.key: hit for shard in shards for hit in shard.hits}
+        for hit in part:
+            current = loaded.get(hit.key)
+            if current is None or (current.sort_value, current.nearness) != (hit.sort_value, hit.nearness):
+                return False
+            hit.fields, hit.payload = current.fields, current.payload
+        yield None
+    return True
+
+
+def _find_page(
+    node: Node, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest
+) -> Steps[tuple[int, list[SearchHit]]]:
+    """Return the number of matches on all shards, and those that LIMIT selects."""
     skipped = 0 if node.clustered or prepared.nearest_count is not None else request.offset
-    shards = yield from gather(node, SearchTask(prepared, request, skipped), index.only_slot)
+    shards = yield from gather_from_index(node, index, SearchTask(prepared, request, skipped))
     total, hits = sum([shard.total for shard in shards]), shards[0].hits if len(shards) == 1 else []
     if len(shards) > 1 or prepared.nearest_count is not None:
         hits = [hit for shard in shards for hit in shard.hits]
@@ -377,8 +418,7 @@ def run_search(node: Node, index: SearchIndex, options: QueryOptions, request: S
             hits = yield from _sort_hits(hits, prepared.nearest_count, None)
         total = total if prepared.nearest_count is None else len(hits)
         hits = yield from _sort_hits(hits, request.offset + request.count, request)
-    hits = hits[request.offset - skipped :] if request.count else []
-    return (yield from _format_reply(total, hits, request, resp))
+    return total, hits[request.offset - skipped :] if request.count else []
 
 
 def _sort_hits(hits: list[SearchHit], count: int, request: SearchRequest | None) -> Steps[list[SearchHit]]:

@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.memory.reachable import RowHolder
 from hashslot.node.queries.gathering import gather
-from hashslot.node.queries.tasks import KeyScope, Steps
+from hashslot.node.queries.tasks import KeyScope, ShardTask, Steps, T
 from hashslot.node.search import plan, scoring, syntax
 from hashslot.node.search.documents import Document, load_all_fields, open_document
 from hashslot.node.search.index import SearchIndex
@@ -36,7 +37,7 @@ _GRAPH_COST_MAX = 400_000
 _COMPARISONS_PER_EFFORT = 25
 """About how many vectors a search of the graph compares for each one that it returns."""
 _MERGED_PER_STEP = 512
-_REDEFINED = "TRYAGAIN The index was rebuilt while the query was running"
+REDEFINED = "TRYAGAIN The index was rebuilt while the query was running"
 
 Row = tuple[Any, ...]
 
@@ -47,6 +48,7 @@ class PreparedQuery(Struct, dict=True):
     Attributes:
         statistics: Those of the whole cluster; None if a shard's own are those of all documents, or none are needed.
         nearest_count: The k of a KNN clause.
+        fingerprint: That of the index for which the query was authorized and planned. Older releases send none.
     """
 
     options: QueryOptions
@@ -55,6 +57,7 @@ class PreparedQuery(Struct, dict=True):
     nearest_count: int | None = None
     distance_names: list[bytes] = []
     statistics: TermStatistics | None = None
+    fingerprint: bytes = b""
 
     def get_tree(self) -> syntax.Clause:
         """Return the parsed query. It is parsed once on each node."""
@@ -64,13 +67,32 @@ class PreparedQuery(Struct, dict=True):
         return tree
 
 
+def check_definition(index: SearchIndex, fingerprint: bytes) -> None:
+    """Raise CommandError (TRYAGAIN) if a query has begun with a `fingerprint` that is not that of `index`."""
+    if fingerprint and fingerprint != index.fingerprint:
+        raise CommandError(REDEFINED)
+
+
+def gather_from_index(node: Node, index: SearchIndex, task: ShardTask[T]) -> Steps[list[T]]:
+    """Return the results of `task` from the shards of `index`.
+
+    Raises: CommandError as `gather` does, or if the index has been replaced, which a shard of an older release ignores.
+    """
+    results = yield from gather(node, task, index.only_slot)
+    if node.search.indexer is not None and (current := node.search.indexer.find(index.name)) is not None:
+        check_definition(current, index.fingerprint)
+    return results
+
+
 def prepare_query(node: Node, index: SearchIndex, options: QueryOptions, needs_scores: bool) -> Steps[PreparedQuery]:
     """Parse a query and, if it `needs_scores`, collect its statistics from all shards.
 
     Raises: CommandError if it is invalid.
     """
     options.index = index.name
-    prepared = PreparedQuery(options, needs_scores, node.clustered or node.config.search_ties_by_key)
+    prepared = PreparedQuery(
+        options, needs_scores, node.clustered or node.config.search_ties_by_key, fingerprint=index.fingerprint
+    )
     tree = prepared.get_tree()
     if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
         prepared.nearest_count = tree.count
@@ -82,7 +104,7 @@ def prepare_query(node: Node, index: SearchIndex, options: QueryOptions, needs_s
                 raise CommandError(f"Property `{show(name)}` {where}")
     index.uses += 1
     if needs_scores and node.clustered and options.scorer not in ("DISMAX", "DOCSCORE"):
-        prepared.statistics = scoring.add_statistics((yield from gather(node, StatisticsTask(prepared), index.only_slot)))
+        prepared.statistics = scoring.add_statistics((yield from gather_from_index(node, index, StatisticsTask(prepared))))
     return prepared
 
 
@@ -118,7 +140,7 @@ def merge_rows(runs: list[list[Row]], count: int, is_descending: bool = False) -
     return rows
 
 
-class BestRows:
+class BestRows(RowHolder):
     """Collects rows, and keeps the first `count` in their order."""
 
     def __init__(self, count: int, is_descending: bool = False) -> None:
@@ -151,7 +173,7 @@ class Selection:
         indexer = node.search.indexer
         assert indexer is not None
         self._indexer, self._context, self._scope, self._is_scored = indexer, node.context, scope, is_scored
-        self.index, self.prepared = index, prepared
+        self.index, self.prepared, self._memory = index, prepared, node.memory.working
         self.planner = QueryPlanner(index, prepared.options, node.config.search_max_prefix_expansions)
         self._root: plan.Operator
         self._nearest: syntax.VectorClause | None = None
@@ -166,9 +188,10 @@ class Selection:
         indexer, name = node.search.indexer, prepared.options.index
         index = None if indexer is None else indexer.find(name)
         if indexer is not None and index is not None and not indexer.is_current(index):
-            index = yield from indexer.catch_up(name)
+            index = yield from node.memory.working.run_uncharged(indexer.catch_up(name))
         if indexer is None or index is None:
             raise CommandError(f"{show(name)}: no such index")
+        check_definition(index, prepared.fingerprint)
         self, tree = Selection(node, index, prepared, scope, is_scored), prepared.get_tree()
         if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
             self._nearest = tree if find_vector_field(index, tree) else None
@@ -221,8 +244,8 @@ class Selection:
 
     def _catch_up(self) -> Steps[None]:
         """Wait until the index is current. Raises: CommandError if it has been dropped or replaced."""
-        if (yield from self._indexer.catch_up(self.index.name)) is not self.index:
-            raise CommandError(_REDEFINED)
+        if (yield from self._memory.run_uncharged(self._indexer.catch_up(self.index.name))) is not self.index:
+            raise CommandError(REDEFINED)
 
     def pause(self) -> Steps[None]:
         """Let the query be suspended, and then wait until the index is current again."""

@@ -19,6 +19,7 @@ class MemorySettings:
         "volatile-lru volatile-lfu volatile-random volatile-ttl volatile-lrm "
         "allkeys-lru allkeys-lfu allkeys-random allkeys-lrm noeviction",
     )
+    maxmemory_queries = MemorySize(0)
     maxmemory_samples = Int(5, low=1, high=64)
     maxmemory_eviction_tenacity = Int(10, high=100)
     lfu_log_factor = Int(10)

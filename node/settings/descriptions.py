@@ -179,6 +179,10 @@ SUPPORTED = {
         "frequently used (`lfu`), `random`, or shortest TTL (`ttl`); among all keys (`allkeys`) or those with a TTL "
         "(`volatile`). `noeviction` rejects writes instead."
     ),
+    "maxmemory-queries": (
+        "Memory for all queries and cursors, in addition to `maxmemory`. 0 "
+        "means a quarter of `maxmemory` but at least 128 MB, or 2 GB if that is unset."
+    ),
     "maxmemory-samples": (
         "Number of keys sampled per eviction. The best candidate among them and earlier samples is evicted."
     ),

@@ -209,6 +209,8 @@ def _format_memory_section(node: Node) -> str:
         f"mem_fragmentation_ratio:{usage.resident / (usage.used or 1):.2f}\r\n"
         f"mem_fragmentation_bytes:{usage.resident - usage.used}\r\n"
         f"mem_not_counted_for_evict:{usage.uncounted}\r\n"
+        f"mem_queries:{node.memory.working.used}\r\n"
+        f"maxmemory_queries:{node.memory.working.limit}\r\n"
         f"mem_replication_backlog:{usage.backlog}\r\n"
         f"mem_total_replication_buffers:{usage.backlog + usage.replicas}\r\n"
         f"mem_clients_slaves:{usage.replicas}\r\n"

@@ -17,7 +17,9 @@ from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
+    from hashslot.node.search.aggregation.replies import ResultRows
     from hashslot.node.search.aggregation.request import AggregateRequest
+    from hashslot.node.search.index import SearchIndex
 
 group = CommandGroup("module")
 
@@ -48,9 +50,7 @@ def ft_aggregate(ctx: Context, args: Args) -> Reply:
 
 def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: int, encodes: bool) -> Steps[Reply]:
     """Return the reply to `request`. See `ResultRows.take_reply` for `protocol` and `encodes`."""
-    from hashslot.node.queries.forwarding import TAG_LIMIT, get_node_tag
-    from hashslot.node.queries.gathering import gather
-    from hashslot.node.search.aggregation.pipeline import AggregationTask, finish_plan
+    from hashslot.node.search.aggregation.phases import run_plan
     from hashslot.node.search.aggregation.plan import ROWS_MAX
     from hashslot.node.search.aggregation.planner import build_plan
     from hashslot.node.search.aggregation.replies import ResultRows
@@ -61,18 +61,57 @@ def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: 
     check_index_access(node, client, index)
     query = yield from prepare_query(node, index, request.options, request.adds_scores)
     plan = yield from build_plan(request, index.schema, query, node.random.randrange(_SERIAL_LIMIT))
-    results = yield from gather(node, AggregationTask(query, plan), index.only_slot)
-    rows = ResultRows(plan, *(yield from finish_plan(plan, results)))
-    reply = yield from rows.take_reply(request.cursor_count or ROWS_MAX, protocol, encodes)
-    if request.cursor_count is None:
-        return reply
-    cursor_id = 0
-    if rows:
+    rows = ResultRows(plan, *(yield from run_plan(node, index, query, plan)))
+    if request.cursor_count is None or len(rows) <= request.cursor_count:
+        reply = yield from rows.take_reply(ROWS_MAX, protocol, encodes)
+        return reply if request.cursor_count is None else [reply, 0]
+    cursor = _create_cursor(node, index, rows, request.cursor_count, request.idle_ms)
+    return (yield from _read_cursor(node, _choose_cursor_id(node), cursor, protocol, encodes))
+
+
+def _create_cursor(node: Node, index: SearchIndex, rows: ResultRows, count: int, idle_ms: int) -> Cursor:
+    """Return a cursor for `rows`, which takes over the memory of the running query.
+
+    Raises: CommandError if a limit is reached, or `index` has been dropped or flushed since the query began.
+    """
+    from hashslot.node.search.selection import REDEFINED
+
+    indexer = node.search.indexer
+    if indexer is None or indexer.find(index.name) is not index:
+        raise CommandError(REDEFINED)
+    indexer.watch_drops(node.cursors.delete_all)
+    account = rows.account = node.memory.working.split_active()
+    account.estimate(rows)
+    try:
         node.cursors.check_capacity(index.name)
-        while not cursor_id or cursor_id in node.cursors:
-            cursor_id = node.random.randrange(_SERIAL_LIMIT) * TAG_LIMIT + get_node_tag(node)
-        node.cursors.put(cursor_id, Cursor(index.name, rows, request.cursor_count, request.idle_ms))
-    return [reply, cursor_id]
+    except CommandError:
+        account.close()
+        raise
+    return Cursor(index.name, rows, account, count, idle_ms)
+
+
+def _choose_cursor_id(node: Node) -> int:
+    """Return an unused cursor ID that names `node`."""
+    from hashslot.node.queries.forwarding import TAG_LIMIT, get_node_tag
+
+    cursor_id = 0
+    while not cursor_id or cursor_id in node.cursors:
+        cursor_id = node.random.randrange(_SERIAL_LIMIT) * TAG_LIMIT + get_node_tag(node)
+    return cursor_id
+
+
+def _read_cursor(node: Node, cursor_id: int, cursor: Cursor, protocol: int, encodes: bool) -> Steps[Reply]:
+    """Return the reply with the next rows of `cursor`. Keep the cursor, unless they are its last or are lost to an error."""
+    node.cursors.put(cursor_id, cursor)
+    steps = cursor.rows.take_reply(cursor.count, protocol, encodes)
+    next_id, reply = cursor_id if cursor.rows else 0, None
+    try:
+        reply = yield from steps
+    finally:
+        if reply is None or not next_id:
+            node.cursors.delete(cursor_id)
+    cursor.account.estimate(cursor.rows)
+    return [reply, next_id]
 
 
 @group.command(
@@ -96,7 +135,7 @@ def ft_cursor(ctx: Context, args: Args) -> Reply:
     if count is None or count < 0:
         raise CommandError("Bad value for COUNT")
     steps = _use_cursor(ctx.node, ctx.client, args, cursor_id, count, ctx.client.resp, ctx.may_block)
-    return run_query(ctx, steps, ctx.node.config.search_timeout)
+    return run_query(ctx, steps, ctx.node.config.search_timeout, is_limited=False)  # Reading frees a cursor's memory.
 
 
 def _use_cursor(
@@ -110,14 +149,11 @@ def _use_cursor(
     check_index_access(node, client, index)
     if node.cluster is not None and cursor_id % TAG_LIMIT != get_node_tag(node):
         return (yield from forward_to_tagged_node(node, cursor_id % TAG_LIMIT, args, protocol))
-    cursor = node.cursors.take(cursor_id, index.name)
+    cursor = node.cursors.find(cursor_id, index.name)
     if cursor is None:
         raise CommandError(_NOT_FOUND[action])
     if action == b"DEL":
-        node.io.free_later([[cursor]])
+        node.cursors.delete(cursor_id)
         return OK
     cursor.count = count or cursor.count
-    steps = cursor.rows.take_reply(cursor.count, protocol, encodes)
-    if has_more := bool(cursor.rows):
-        node.cursors.put(cursor_id, cursor)
-    return [(yield from steps), cursor_id if has_more else 0]
+    return (yield from _read_cursor(node, cursor_id, cursor, protocol, encodes))

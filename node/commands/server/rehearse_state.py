@@ -86,6 +86,7 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
     if len(args) > 2 and args[2].upper() != b"EXCEPT":
         raise CommandError(SYNTAX)
     node, baselines = ctx.node, ctx.node.baselines
+    node.cursors.delete_all()
     if not ctx.client.is_primary:
         _close_stateful_clients(ctx, {parse_integer(number) for number in args[3:]})
         node.fault_injection.clear_faults()

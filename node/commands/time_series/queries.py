@@ -222,7 +222,9 @@ class _Replier:
             labels = [(label, value), (b"__reducer__", reducer_name), (b"__source__", b",".join(keys))]
             metadata = [{b"reducers": [reducer_name]}, {b"sources": keys}] if self._resp == 3 else []
             shown = labels[:1] if metadata and self._selected is None else labels
-            members = [found.samples for found in groups[value]]
+            members = [
+                (memoryview(found.timestamps).cast("q"), memoryview(found.values).cast("d")) for found in groups[value]
+            ]
             if self._task.query is not None and self._task.query.is_reverse != query.is_reverse:
                 members = [(timestamps[::-1], values[::-1]) for timestamps, values in members]
             reduced = reduce_series(members, reducer, query)

@@ -213,7 +213,9 @@ def _fold(runs: Iterable[Samples], aggregator: Aggregator, query: RangeQuery) ->
         yield array("q", (start,)), array("d", (compute_aggregate(aggregator, totals),))
 
 
-def reduce_series(members: Iterable[Samples], reducer: Aggregator, query: RangeQuery) -> Iterator[Samples]:
+def reduce_series(
+    members: Iterable[tuple[Iterable[int], Iterable[float]]], reducer: Aggregator, query: RangeQuery
+) -> Iterator[Samples]:
     """Yield, in runs, the aggregate at each timestamp of the results `members` of `query`. NaN counts as no value."""
     merged = heapq.merge(*[zip(*samples, strict=True) for samples in members], key=itemgetter(0), reverse=query.is_reverse)
     run, work = create_samples(), 0

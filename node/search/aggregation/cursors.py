@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.memory.working import MemoryAccount, WorkingMemory
 
 if TYPE_CHECKING:
     from hashslot.node.engine.node_io import NodeIO
@@ -28,17 +30,18 @@ class Cursor(Struct):
 
     index_name: bytes
     rows: ResultRows
+    account: MemoryAccount
     count: int
     idle_ms: int
     used_ms: int = 0
 
 
 class CursorTable:
-    """The cursors of one node. A cursor is deleted when it has not been read for its `idle_ms`."""
+    """The cursors of one node. A cursor is deleted with its index, or when it has not been read for its `idle_ms`."""
 
-    def __init__(self, io: NodeIO) -> None:
+    def __init__(self, io: NodeIO, memory: WorkingMemory) -> None:
         """Start without cursors."""
-        self._io = io
+        self._io, self._memory = io, memory
         self._cursors: dict[int, Cursor] = {}
         self._is_sweep_scheduled = False
 
@@ -46,10 +49,11 @@ class CursorTable:
         return cursor_id in self._cursors
 
     def check_capacity(self, index_name: bytes) -> None:
-        """Raise CommandError if the index cannot have another cursor."""
+        """Raise CommandError if the index cannot have another cursor, or there is no memory for it."""
         self._delete_idle()
         if sum(cursor.index_name == index_name for cursor in self._cursors.values()) >= CURSORS_PER_INDEX_MAX:
             raise CommandError("Too many cursors allocated for index")
+        self._memory.check_limit()
 
     def put(self, cursor_id: int, cursor: Cursor) -> None:
         """Store `cursor`, and start its idle time."""
@@ -57,20 +61,32 @@ class CursorTable:
         self._cursors[cursor_id] = cursor
         self._schedule_sweep()
 
-    def take(self, cursor_id: int, index_name: bytes) -> Cursor | None:
-        """Remove and return the cursor, or return None if the index has no such cursor."""
+    def find(self, cursor_id: int, index_name: bytes) -> Cursor | None:
+        """Return the cursor, or None if the index has no such cursor or its last rows are being read."""
         cursor = self._cursors.get(cursor_id)
-        if cursor is None or cursor.index_name != index_name:
+        if cursor is None or cursor.index_name != index_name or not cursor.rows:
             return None
-        del self._cursors[cursor_id]
         return cursor if self._io.monotonic_ms() - cursor.used_ms < cursor.idle_ms else None
+
+    def delete(self, cursor_id: int) -> None:
+        """Delete the cursor if it exists, and free its rows incrementally."""
+        if (cursor := self._cursors.pop(cursor_id, None)) is not None:
+            garbage = LazyFreeQueue()
+            garbage.add(cursor.rows.take_all())
+            self._memory.free_and_close(cursor.account, garbage)
+
+    def delete_all(self, index_name: bytes | None = None) -> None:
+        """Delete the cursors of the index `index_name`, or of all indexes."""
+        for cursor_id, cursor in list(self._cursors.items()):
+            if index_name in (None, cursor.index_name):
+                self.delete(cursor_id)
 
     def _delete_idle(self) -> None:
         """Delete the cursors whose idle time has passed."""
         now_ms = self._io.monotonic_ms()
-        idle = [number for number, cursor in self._cursors.items() if now_ms - cursor.used_ms >= cursor.idle_ms]
-        if idle:
-            self._io.free_later([[self._cursors.pop(number) for number in idle]])
+        for cursor_id, cursor in list(self._cursors.items()):
+            if now_ms - cursor.used_ms >= cursor.idle_ms:
+                self.delete(cursor_id)
 
     def _schedule_sweep(self) -> None:
         """Look for idle cursors in a second, if there are any cursors."""

@@ -12,6 +12,7 @@ from itertools import product
 from typing import Any
 
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.memory.reachable import RowHolder
 from hashslot.node.queries.tasks import Steps
 from hashslot.node.search.aggregation.ordering import Sorter, check_row_count, make_sort_columns, split_batches
 from hashslot.node.search.aggregation.plan import Group
@@ -26,7 +27,7 @@ _SUMMARIZED_INPUTS = 1024
 Row = tuple[Any, ...]
 
 
-class Grouper:
+class Grouper(RowHolder):
     """The groups of one GROUPBY. A group's key is the value of its property, or a tuple if there is not exactly one."""
 
     def __init__(self, step: Group, seed: int) -> None:

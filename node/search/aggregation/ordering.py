@@ -13,6 +13,7 @@ from operator import neg
 from typing import Any
 
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.memory.reachable import RowHolder
 from hashslot.node.queries.tasks import Steps
 from hashslot.node.search.aggregation.plan import ROWS_MAX
 from hashslot.node.search.values import Value
@@ -59,7 +60,7 @@ def drain(items: list[Any]) -> Iterator[Any]:
         yield items.pop()
 
 
-class Sorter:
+class Sorter(RowHolder):
     """Collects comparable items in sorted runs, and merges those. With a `count`, only that many of the least are kept."""
 
     def __init__(self, count: int | None = None) -> None:

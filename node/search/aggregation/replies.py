@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
+from contextlib import nullcontext
 from typing import Any
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import EncodedReply, Reply, encode2, encode3
+from hashslot.node.memory.reachable import RowHolder
+from hashslot.node.memory.working import MemoryAccount
 from hashslot.node.queries.tasks import Steps
 from hashslot.node.search.aggregation.ordering import drain
 from hashslot.node.search.aggregation.pipeline import Batch
@@ -18,17 +21,27 @@ REPLY_BYTES_MAX = 512 << 20
 _ROWS_PER_STEP = 16
 
 
-class ResultRows:
+class ResultRows(RowHolder):
     """The rows that have not been sent yet."""
 
     def __init__(self, plan: Plan, total: int, batches: list[Batch]) -> None:
         """Hold the `batches` that `plan` has produced. Every reply reports `total`."""
         self._names, self._loaded, self._total = plan.names, plan.loaded, total
         self._batches = deque(batches)
+        self.account: MemoryAccount | None = None
+        """The account that holds the rows, unless it is that of the running query."""
 
     def __bool__(self) -> bool:
         """Return whether any row is left."""
         return bool(self._batches)
+
+    def __len__(self) -> int:
+        return sum([len(batch.ranks) for batch in self._batches])
+
+    def take_all(self) -> deque[Batch]:
+        """Remove and return all rows."""
+        batches, self._batches = self._batches, deque()
+        return batches
 
     def take_reply(self, count: int, protocol: int, encodes: bool) -> Steps[Reply]:
         """Remove the next `count` rows at once, and return the steps that build their reply for this RESP version.
@@ -39,7 +52,8 @@ class ResultRows:
         while count and self._batches:
             columns, ranks = self._batches.popleft()
             if len(ranks) > count:
-                self._batches.appendleft(Batch({name: columns[name][count:] for name in self._names}, ranks[count:]))
+                with self.account or nullcontext():
+                    self._batches.appendleft(Batch({name: columns[name][count:] for name in self._names}, ranks[count:]))
             taken.append(Batch(columns, ranks[:count]))
             count -= len(taken[-1].ranks)
         return self._build_reply(taken, protocol, encodes)
@@ -65,6 +79,8 @@ class ResultRows:
                     items.append(row)
                 if position % _ROWS_PER_STEP == 0:
                     yield None
+            with self.account or nullcontext():
+                columns.clear()
         rows = EncodedReply(encoded) if encodes else items
         if protocol == 3:
             return {"attributes": [], "total_results": self._total, "format": "STRING", "results": rows, "warning": []}

@@ -1,0 +1,123 @@
+"""On a real node that is close to `maxmemory`, a long read neither evicts keys nor makes writes fail."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import closing, suppress
+
+import hiredis
+import pytest
+
+from hashslot import Cluster, Server
+from tests.support.eviction_run import Connection
+from tests.support.servers import start
+
+pytestmark = pytest.mark.real
+
+MIB = 1 << 20
+WITH_CURSOR = ("FT.AGGREGATE", "i", "*", "LOAD", "*", "WITHCURSOR", "COUNT", 10)
+
+
+@pytest.fixture
+def server(tmp_path):
+    with start("hashslot", tmp_path) as process:
+        yield process
+
+
+@pytest.fixture
+def client(server):
+    with closing(Connection(server.port)) as connection:
+        yield connection
+
+
+def store_documents(*clients):
+    """Store 3,000 hashes of 4 KB. A cluster node refuses those of other shards."""
+    assert clients[0].run("FT.CREATE", "i", "PREFIX", 1, "d", "SCHEMA", "n", "NUMERIC") == b"OK"
+    for client in clients:
+        for first in range(0, 3000, 50):
+            client.run_all(("HSET", f"d{n}", "n", n, "text", b"%04d" % n * 1000) for n in range(first, first + 50))
+    assert clients[0].run("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [3000]
+
+
+def leave_little_room(client, policy="allkeys-lru"):
+    limit = client.info("used_memory") + MIB // 2
+    assert client.run("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy) == b"OK"
+
+
+def check_writable(*clients):
+    for client in clients:
+        assert client.info("used_memory") and "OOM" not in str(client.run("SET", "k", "v"))
+        assert client.info("evicted_keys") == 0
+
+
+def read_while_writing(port, writers, *request):
+    """Return the reply to `request`. It is read slowly, with writes in between."""
+    with socket.create_connection(("127.0.0.1", port)) as reader:
+        reader.settimeout(0.005)
+        reader.sendall(hiredis.pack_command(request))
+        parser = hiredis.Reader()
+        while (reply := parser.gets()) is False:
+            check_writable(*writers)
+            with suppress(TimeoutError):
+                data = reader.recv(1 << 18)
+                assert data
+                parser.feed(data)
+    check_writable(*writers)
+    return reply
+
+
+def test_ranges_of_time_series_evict_nothing_and_fail_at_their_own_limit(server, client):
+    for key in range(20):
+        client.run("TS.CREATE", key, "LABELS", "a", "b")
+        client.run("TS.MADD", key, 1, 1, key, 10_000, 1)
+    leave_little_room(client)
+    request = ("TS.MRANGE", "-", "+", "AGGREGATION", "sum", 1, "EMPTY", "FILTER", "a=b", "GROUPBY", "a", "REDUCE", "avg")
+    assert len(read_while_writing(server.port, [client], *request)[0][2]) == 10_000
+    client.run("CONFIG", "SET", "maxmemory-queries", "1mb")
+    assert "raise maxmemory-queries" in str(read_while_writing(server.port, [client], *request))
+    assert "raise maxmemory-queries" in str(client.run_all([["MULTI"], request, ["EXEC"]])[2])
+    server.until(lambda: client.info("mem_queries") == 0, "rid of the queries")
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
+def test_cursors_and_unsent_replies_leave_maxmemory_to_the_keys(server, client, policy):
+    store_documents(client)
+    leave_little_room(client, policy)
+    assert len(read_while_writing(server.port, [client], "FT.SEARCH", "i", "*", "LIMIT", 0, 3000)) == 6001
+    client.run("CONFIG", "SET", "maxmemory-queries", "32mb")
+    first, second, refusal = (read_while_writing(server.port, [client], *WITH_CURSOR) for _ in range(3))
+    assert "FT.CURSOR DEL" in str(refusal) and 20 * MIB < client.info("mem_queries") < 32 * MIB
+    client.run("CONFIG", "SET", "maxmemory-queries", "10mb")
+    assert client.run("FT.SEARCH", "i", "*")[0] == 3000
+    assert len(read_while_writing(server.port, [client], "FT.CURSOR", "READ", "i", first[1], "COUNT", 2900)[0]) == 2901
+    assert client.run("FT.CURSOR", "DEL", "i", second[1]) == b"OK"
+    server.until(lambda: check_writable(client) or client.info("mem_queries") < 2 * MIB, "rid of the rows")
+    replies = client.run_all(("SET", n, "v" * 10_000) for n in range(200))
+    assert client.info("evicted_keys") or "OOM" in str(replies[-1])
+    client.run("FLUSHALL")
+    server.until(lambda: client.info("mem_queries") == 0, "rid of the cursors")
+
+
+def test_replies_of_shards_evict_nothing_on_any_node():
+    with Cluster(2, replicas=0) as cluster:
+        ports = [node.port for node in cluster.nodes]
+        with closing(Connection(ports[0])) as one, closing(Connection(ports[1])) as other:
+            store_documents(one, other)
+            leave_little_room(one)
+            leave_little_room(other)
+            page = read_while_writing(ports[0], [one, other], "FT.SEARCH", "i", "*", "SORTBY", "n", "LIMIT", 2900, 2)
+            assert page[1::2] == [b"d2900", b"d2901"]
+            cursor = read_while_writing(ports[0], [one, other], *WITH_CURSOR)[1]
+            assert (
+                len(read_while_writing(ports[1], [one, other], "FT.CURSOR", "READ", "i", cursor, "COUNT", 3000)[0]) == 2991
+            )
+
+
+def test_reset_deletes_the_cursors_of_a_seeded_index():
+    with Server() as server, closing(Connection(server.nodes[0].port)) as client:
+        server.load(lambda _: store_documents(client))
+        for _ in range(2):
+            cursor = client.run(*WITH_CURSOR)[1]
+            server.reset()
+            assert str(client.run("FT.CURSOR", "READ", "i", cursor)) == "Cursor not found"
+            assert client.run("FT._LIST") == [b"i"]
