@@ -19,6 +19,7 @@ from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.eviction import EvictionPolicy, EvictionSampler
 from hashslot.node.memory.release import MemoryReleaser
 from hashslot.node.memory.sizes import estimate_key_size
+from hashslot.node.memory.transfers import TransferMemory
 from hashslot.node.memory.working import WorkingMemory
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
@@ -93,8 +94,9 @@ class MemoryLimiter:
         """Whether the last attempt to free memory found nothing to evict."""
         self.next_check_at_bytes = NO_LIMIT
         """The value of `Stats.net_input_bytes` at which `check_limits` is due."""
-        self.working = WorkingMemory(node.config, node.io, node.clients, self._on_working_memory_changed)
-        self._synced_working_bytes = 0
+        self.working = WorkingMemory(node.config, node.io, node.clients, self._on_accounts_changed)
+        self.transfers = TransferMemory(self._on_accounts_changed)
+        self._synced_uncounted_bytes = 0
         self._exempt_buffer_bytes = 0
         """The AOF buffer, replica output beyond the backlog size, and unsent replies to queries."""
         self._buffer_bytes = self._pending_free_bytes = self._peak = self.peak_ms = 0
@@ -134,11 +136,11 @@ class MemoryLimiter:
     @property
     def uncounted_bytes(self) -> int:
         """The part of `used` that is exempt from `maxmemory`, because evicting keys would not reduce it."""
-        return self._exempt_buffer_bytes + self.working.held_bytes
+        return self._exempt_buffer_bytes + self.working.held_bytes + self.transfers.count_bytes()
 
-    def _on_working_memory_changed(self) -> None:
-        """Keep the native engine from evicting keys for the memory of queries."""
-        if self.working.held_bytes != self._synced_working_bytes and self._node.config.maxmemory:
+    def _on_accounts_changed(self) -> None:
+        """Keep the native engine from evicting keys for the memory of queries and transfers."""
+        if self._node.config.maxmemory and self.uncounted_bytes != self._synced_uncounted_bytes:
             self._sync_native_limit()
 
     @property
@@ -153,7 +155,9 @@ class MemoryLimiter:
         if with_buffers:
             self._buffer_bytes = self.accounting.count_buffers()
             waiting = sum([client.output_bytes for client in list_busy_clients(node.clients.values()) if client.is_replica])
-            self._exempt_buffer_bytes = max(0, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
+            replicas = node.replication.primary_side.replicas.values()
+            payloads = sum([replica.client.output_bytes for replica in replicas if not replica.streaming])
+            self._exempt_buffer_bytes = max(payloads, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
             # A last step may overshoot the limit. Far more than that is the output of other commands.
             self._exempt_buffer_bytes += min(self.working.count_output(), 2 * self.working.limit)
         if self._pending_free_bytes and not node.io.is_freeing() and not self._is_flushed_data_in_use():
@@ -163,9 +167,9 @@ class MemoryLimiter:
             self._peak, self.peak_ms = used, node.now_ms
 
     def _count_all_but_backlog(self) -> int:
-        """Return the part of `used` that is not in a buffer, a query or the replication backlog."""
-        backlog = self._node.replication.backlog
-        return self.used - self._buffer_bytes - self.working.held_bytes - (0 if backlog is None else backlog.length)
+        """Return the part of `used` that is not in a buffer, an account or the replication backlog."""
+        backlog, held = self._node.replication.backlog, self.working.held_bytes + self.transfers.count_bytes()
+        return self.used - self._buffer_bytes - held - (0 if backlog is None else backlog.length)
 
     def _measure_overhead(self) -> None:
         """Record the memory that the node uses without any data, if it has none now."""
@@ -310,7 +314,7 @@ class MemoryLimiter:
         if self.native is None:
             return
         node, limit = self._node, self.limit
-        config, self._synced_working_bytes = node.config, self.working.held_bytes
+        config, self._synced_uncounted_bytes = node.config, self.uncounted_bytes
         non_empty = [database for database in node.databases if len(database.data)] if limit != NO_LIMIT else []
         self._sole_database = non_empty[0] if len(non_empty) == 1 and self._can_evict() else None
         data_max = limit + self.uncounted_bytes - self._buffer_bytes

@@ -2,27 +2,18 @@
 
 Redis runs a query in one step, so eviction never sees its temporary memory. Here other requests run between a query's
 slices, and would evict keys to make room for it.
-
-Each query and cursor has a `MemoryAccount`. On the native engine, every change of the allocator's count is charged to the
-account that is active. The Python engine has no such count, and estimates what the account's owner refers to.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping
-from contextlib import closing
-from typing import TypeVar, cast
+from collections.abc import Callable, Mapping
 
-from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.lazy_free import LazyFreeQueue
 from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.memory.reachable import estimate_reachable_bytes
+from hashslot.node.memory.accounts import IS_ESTIMATED, AccountGroup, MemoryAccount
 from hashslot.node.settings.config import Config
-
-Yielded = TypeVar("Yielded")
-Result = TypeVar("Result")
 
 SMALL_QUERY_BYTES = 256 << 10
 """A query that holds no more than this runs even at the limit, so that large ones cannot lock out all others."""
@@ -31,89 +22,18 @@ _FREE_STEP_ELEMENTS = 2000
 _OUTPUT_MEASURED_MS = 300
 """The time after which `Client.output_bytes` includes a reply that is held back."""
 
-_count_allocated: Callable[[], int] = prefer_native("allocated_bytes", int)
-_IS_ESTIMATED = _count_allocated is int
 
-
-class MemoryAccount:
-    """The bytes that one query or cursor holds. Within its `with` block, which must not yield, it is the active account."""
-
-    __slots__ = ("_is_open", "_memory", "_outer", "size")
-
-    def __init__(self, memory: WorkingMemory) -> None:
-        """Open an empty account, which adds to the total of `memory`."""
-        self._memory, self.size, self._is_open = memory, 0, True
-
-    def __enter__(self) -> None:
-        """Become the active account."""
-        self._outer = self._memory.activate(self)
-
-    def __exit__(self, *_: object) -> None:
-        """Make the previous account the active one again."""
-        self._memory.activate(self._outer)
-        self._outer = None
-        self._memory.on_change()
-
-    def resize(self, size: int) -> None:
-        """Set the bytes that the account holds, unless it is closed."""
-        if self._is_open:
-            size = max(size, 0)
-            self._memory.held_bytes += size - self.size
-            self.size = size
-
-    def estimate(self, owner: object) -> None:
-        """On the Python engine, set the size to about that of the objects that `owner` refers to."""
-        if _IS_ESTIMATED:
-            self.resize(estimate_reachable_bytes(owner))
-
-    def close(self) -> None:
-        """Release the account. Whatever is still allocated counts toward `maxmemory` from now on."""
-        self.resize(0)
-        self._is_open = False
-        self._memory.on_change()
-
-
-class WorkingMemory:
-    """The accounts of one node. `held_bytes` is their total, and `active` the one that is being charged, if any."""
+class WorkingMemory(AccountGroup):
+    """The accounts of a node's queries and cursors."""
 
     def __init__(self, config: Config, io: NodeIO, clients: Mapping[int, Client], on_change: Callable[[], None]) -> None:
-        """Start without accounts. `on_change` is called after `held_bytes` has changed, before another request runs."""
-        self._config, self._io, self._clients, self.on_change = config, io, clients, on_change
-        self.held_bytes = self._allocated = 0
-        self.active: MemoryAccount | None = None
+        """Start without any query."""
+        super().__init__(on_change)
+        self._config, self._io, self._clients = config, io, clients
         self._replied_ms: dict[Client, int] = {}
         """The clients that may have unsent replies to queries, with the time of the latest."""
         self._replies: list[tuple[Client, MemoryAccount]] = []
         """The accounts of large replies that a connection holds as Python objects."""
-
-    def activate(self, account: MemoryAccount | None) -> MemoryAccount | None:
-        """Bring the active account up to date and return it. Charge `account` from now on."""
-        previous, allocated = self.active, _count_allocated()
-        if previous is not None:
-            previous.resize(previous.size + allocated - self._allocated)
-        self.active, self._allocated = account, allocated
-        return previous
-
-    def run_uncharged(self, steps: Generator[Yielded, None, Result]) -> Generator[Yielded, None, Result]:
-        """Run `steps`, by which a query changes the node's data, without charging that query."""
-        with closing(steps):
-            while True:
-                account = self.activate(None)
-                try:
-                    awaited = next(steps)
-                except StopIteration as end:
-                    return cast(Result, end.value)
-                finally:
-                    self.activate(account)
-                yield awaited
-
-    def split_active(self) -> MemoryAccount:
-        """Move all that the active account holds to a new account, and return that."""
-        source, account = self.activate(self.active), MemoryAccount(self)
-        assert source is not None
-        account.resize(source.size)
-        source.resize(0)
-        return account
 
     # The limit --------------------------------------------------------------------------------------------------------
 
@@ -138,6 +58,11 @@ class WorkingMemory:
                 "delete unused cursors with FT.CURSOR DEL, or raise maxmemory-queries"
             )
 
+    def waive_limit(self) -> None:
+        """Let the running query finish even above the limit, because that frees memory."""
+        assert self.active is not None
+        self.active.is_limited = False
+
     # What outlasts a query --------------------------------------------------------------------------------------------
 
     def free_and_close(self, account: MemoryAccount, garbage: LazyFreeQueue) -> None:
@@ -155,7 +80,7 @@ class WorkingMemory:
         If it `is_written` to the connection, the account has what that holds. Otherwise it has the reply before encoding.
         """
         self._replied_ms[client] = self._io.monotonic_ms()
-        if _IS_ESTIMATED or account.size <= SMALL_QUERY_BYTES:
+        if IS_ESTIMATED or account.size <= SMALL_QUERY_BYTES:
             account.close()
             return
         if is_written:

@@ -117,7 +117,7 @@ class _MigrateConnection(asyncio.Protocol):
         self._version: int | None = None
         """The RDB version that the target accepts, as learned from the previous batch."""
         self._pool = pool
-        self._loop = pool.loop
+        self._loop, self._memory = pool.loop, pool.node.memory.transfers
         self._transport: asyncio.Transport | None = None
         self._batch: MigrateBatch | None = None
         self._chunks: Iterator[bytes] = iter(())
@@ -142,7 +142,7 @@ class _MigrateConnection(asyncio.Protocol):
         self._stop_timer()
         self._batch = batch
         self._received.clear()
-        self._chunks = batch.encode_requests(self.selected, self._version)
+        self._chunks = self._memory.exempt_chunks(batch.encode_requests(self.selected, self._version))
         self._progress_s = self._loop.time()
         self._timer = self._loop.call_later(batch.request.timeout_ms / 1000, self._check_timeout)
         self._write_chunks()
@@ -173,7 +173,7 @@ class _MigrateConnection(asyncio.Protocol):
                 size += len(chunk)
         self._progress_s = began_s
         if parts:
-            transport.write(b"".join(parts))
+            transport.write(self._memory.exempt_output(b"".join(parts)))
         if more and not self._congested:
             self._write_scheduled = True
             self._loop.call_soon(self._write_chunks)
@@ -214,7 +214,7 @@ class _MigrateConnection(asyncio.Protocol):
                 self._complete_batch()
                 return
         if batch.has_retries:
-            self._chunks = batch.encode_retries()
+            self._chunks = self._memory.exempt_chunks(batch.encode_retries())
             self._write_chunks()
         if len(rest) > _LINE_MAX:
             self.abort()
@@ -251,7 +251,7 @@ class _MigrateConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Remove this connection from the pool, and retry or fail the MIGRATE that it was carrying, if any."""
-        self._transport = None
+        self._transport, self._chunks = None, iter(())
         self._stop_timer()
         self._pool.remove(self)
         self._retry_or_fail_batch()

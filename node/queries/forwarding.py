@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import msgpack
 
-from hashslot.node.engine.deferred import Deferred
+from hashslot.node.commands.search.aggregate import prepare_cursor_request
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import EncodedReply, Reply
 from hashslot.node.queries.peers import PeerCalls, decode_reply, is_reachable
@@ -53,15 +53,11 @@ def forward_to_tagged_node(node: Node, tag: int, args: list[bytes], resp: int) -
 
 
 def serve_request(ctx: Context, args: list[bytes]) -> Steps[bytes]:
-    """Run the request `args` that another node has forwarded. Return its reply or error in RESP, wrapped in MessagePack."""
+    """Run the forwarded FT.CURSOR request `args`. Return its reply or error in RESP, wrapped in MessagePack."""
     client = ctx.client
     try:
-        command = ctx.node.commands.resolve(args)
-        command.check_arity(args)
-        reply = command.handler(ctx, args)
+        ctx.node.commands.resolve(args).check_arity(args)
+        reply = yield from prepare_cursor_request(ctx, args)
     except CommandError as error:
         reply = error
-    if isinstance(reply, Deferred):
-        yield reply
-        reply = reply.value
     return msgpack.encode(bytes(client.encode_reply(reply)))

@@ -8,7 +8,8 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import Reply
-from hashslot.node.memory.working import SMALL_QUERY_BYTES, MemoryAccount, WorkingMemory
+from hashslot.node.memory.accounts import MemoryAccount
+from hashslot.node.memory.working import SMALL_QUERY_BYTES, WorkingMemory
 from hashslot.node.queries.tasks import Steps
 
 log = logging.getLogger("hashslot")
@@ -19,18 +20,18 @@ CANNOT_WAIT = "ERR This command needs other shards, so it cannot run in a transa
 _SLICES_PER_ESTIMATE = 16
 
 
-def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0, *, is_limited: bool = True) -> Reply:
+def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0) -> Reply:
     """Return the result of `steps`, or a `Deferred` for it if they take more than one slice. A handler returns that.
 
-    After `timeout_ms`, unless that is 0, the reply is an error, as it is above `maxmemory-queries` if the query
-    `is_limited`. In a transaction or script nothing is suspended.
+    After `timeout_ms`, unless that is 0, the reply is an error, as it is above `maxmemory-queries`.
+    In a transaction or script nothing is suspended.
 
     Raises: CommandError from the first slice, or if the steps must wait where that is not allowed.
     """
     read_clock_ns, may_block = ctx.node.io.ticks_ns, ctx.may_block and not ctx.client.is_primary
     began_ns, memory, slices = read_clock_ns(), ctx.node.memory.working, 0
     deadline_ns = began_ns + timeout_ms * 1_000_000 if timeout_ms else None
-    if is_limited and ctx.client.output_bytes > SMALL_QUERY_BYTES:
+    if ctx.client.output_bytes > SMALL_QUERY_BYTES:
         memory.check_limit()
     account = MemoryAccount(memory)
     outer = memory.activate(account)
@@ -39,15 +40,14 @@ def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0, *, is_limi
             now_ns = read_clock_ns()
             if now_ns - began_ns >= SLICE_NS:
                 began_ns, slices = now_ns, slices + 1
-                if is_limited:
-                    _check_memory(memory, account, steps, slices)
+                _check_memory(memory, account, steps, slices)
                 if may_block:
                     break
             if deadline_ns is not None and now_ns >= deadline_ns:
                 raise CommandError(TIMED_OUT)
         if not may_block:
             raise CommandError(CANNOT_WAIT)
-        reply = _SuspendedQuery(ctx, steps, deadline_ns, account, is_limited).start(awaited)
+        reply = _SuspendedQuery(ctx, steps, deadline_ns, account).start(awaited)
     except StopIteration as end:
         memory.activate(outer)
         memory.close_when_sent(account, ctx.client, is_written=False)
@@ -67,20 +67,18 @@ def _check_memory(memory: WorkingMemory, account: MemoryAccount, steps: Steps[Re
     memory.activate(account)
     if not slices % _SLICES_PER_ESTIMATE:
         account.estimate(steps)
-    if account.size > SMALL_QUERY_BYTES:
+    if account.is_limited and account.size > SMALL_QUERY_BYTES:
         memory.check_limit()
 
 
 class _SuspendedQuery:
     """A query that continues between other requests. Its client is blocked until it ends."""
 
-    def __init__(
-        self, ctx: Context, steps: Steps[Reply], deadline_ns: int | None, account: MemoryAccount, is_limited: bool
-    ) -> None:
+    def __init__(self, ctx: Context, steps: Steps[Reply], deadline_ns: int | None, account: MemoryAccount) -> None:
         """Take over the `steps` of the request that `ctx` is bound to. `deadline_ns` is a time of `NodeIO.ticks_ns`."""
         node = ctx.node
         self._io, self._stats, self._clients, self._client = node.io, node.stats, node.clients, ctx.client
-        self._memory, self._account, self._is_limited, self._slices = node.memory.working, account, is_limited, 0
+        self._memory, self._account, self._slices = node.memory.working, account, 0
         self._steps, self._deadline_ns = steps, deadline_ns
         self._reply = Deferred(blocks_client=True)
 
@@ -120,8 +118,7 @@ class _SuspendedQuery:
             while (awaited := next(self._steps)) is None and read_clock_ns() - began_ns < SLICE_NS:
                 continue
             self._slices += 1
-            if self._is_limited:
-                _check_memory(self._memory, self._account, self._steps, self._slices)
+            _check_memory(self._memory, self._account, self._steps, self._slices)
         except StopIteration as end:
             self._reply.resolve(end.value)
         except CommandError as error:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.memory.transfers import ExemptSnapshot
 from hashslot.node.persistence.catalog import build_catalog_fields
 from hashslot.node.persistence.errors import UnsupportedValueError
 from hashslot.node.persistence.options import (
@@ -20,7 +21,6 @@ from hashslot.node.persistence.options import (
     supports_field_expiry,
 )
 from hashslot.node.persistence.rdb import build_aux_fields
-from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.replication import compatibility
 from hashslot.node.replication.compatibility import FeatureLevel
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
@@ -147,8 +147,13 @@ class PrimarySide:
 
     def deliver(self, data: bytes) -> None:
         """Send `data`, the next bytes of the replication stream, to every replica, or buffer it for those in a full sync."""
+        buffered = b""
         for replica in self.replicas.values():
-            replica.deliver(data)
+            if replica.streaming:
+                replica.deliver(data)
+            else:
+                buffered = buffered or self._node.memory.transfers.exempt_output(data)
+                replica.deliver(buffered)
         self._node.stats.net_repl_output_bytes += len(data) * len(self.replicas)
         if self._syncs:
             self._enforce_buffer_limits()
@@ -330,9 +335,9 @@ class PrimarySide:
         offset = replication.offset
         options = self._build_save_options(replicas, level)
         library_sources = node.libraries.list_sources()
-        snapshot = IncrementalSnapshot(
-            node.databases, options, self._build_aux_fields(), keys=keys, functions=library_sources, free=node.io.free_later,
-            eviction_info=node.key_access.rdb_access_encoder,
+        snapshot = ExemptSnapshot(
+            node.memory.transfers, node.databases, options, self._build_aux_fields(), keys=keys, functions=library_sources,
+            free=node.io.free_later, eviction_info=node.key_access.rdb_access_encoder,
         )  # fmt: skip
         for replica in replicas:
             node.stats.sync_full += 1

@@ -125,6 +125,11 @@ def _read_cursor(node: Node, cursor_id: int, cursor: Cursor, protocol: int, enco
 )
 def ft_cursor(ctx: Context, args: Args) -> Reply:
     """Handle FT.CURSOR READ and FT.CURSOR DEL. A COUNT also applies to later reads."""
+    return run_query(ctx, prepare_cursor_request(ctx, args), ctx.node.config.search_timeout)
+
+
+def prepare_cursor_request(ctx: Context, args: Args) -> Steps[Reply]:
+    """Return the steps of the FT.CURSOR request `args`. Raises: CommandError if an argument is invalid."""
     if args[1].upper() not in _NOT_FOUND:
         raise CommandError("Unknown subcommand")
     if (cursor_id := parse_int(args[3])) is None:
@@ -134,8 +139,7 @@ def ft_cursor(ctx: Context, args: Args) -> Reply:
     count = parse_int(args[5]) if len(args) > 4 else 0
     if count is None or count < 0:
         raise CommandError("Bad value for COUNT")
-    steps = _use_cursor(ctx.node, ctx.client, args, cursor_id, count, ctx.client.resp, ctx.may_block)
-    return run_query(ctx, steps, ctx.node.config.search_timeout, is_limited=False)  # Reading frees a cursor's memory.
+    return _use_cursor(ctx.node, ctx.client, args, cursor_id, count, ctx.client.resp, ctx.may_block)
 
 
 def _use_cursor(
@@ -144,6 +148,7 @@ def _use_cursor(
     """Return the reply to the FT.CURSOR request `args`, from the node that holds the cursor. `count` is 0 if not given."""
     from hashslot.node.queries.forwarding import TAG_LIMIT, forward_to_tagged_node, get_node_tag
 
+    node.memory.working.waive_limit()
     action = args[1].upper()
     index = yield from find_index(node, args[2], _NOT_FOUND[action])
     check_index_access(node, client, index)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from contextlib import closing, suppress
+from random import Random
 
 import hiredis
 import pytest
@@ -99,7 +100,7 @@ def test_cursors_and_unsent_replies_leave_maxmemory_to_the_keys(server, client, 
 
 
 def test_replies_of_shards_evict_nothing_on_any_node():
-    with Cluster(2, replicas=0) as cluster:
+    with Cluster(nodes=2, replicas=0) as cluster:
         ports = [node.port for node in cluster.nodes]
         with closing(Connection(ports[0])) as one, closing(Connection(ports[1])) as other:
             store_documents(one, other)
@@ -121,3 +122,20 @@ def test_reset_deletes_the_cursors_of_a_seeded_index():
             server.reset()
             assert str(client.run("FT.CURSOR", "READ", "i", cursor)) == "Cursor not found"
             assert client.run("FT._LIST") == [b"i"]
+
+
+@pytest.mark.parametrize("command", ["PSYNC ? -1", "MIGRATE 127.0.0.1 {} large 0 60000 COPY"])
+def test_buffers_of_a_transfer_evict_nothing(server, client, command):
+    """Neither the replica nor the target reads. The writes replace values with others of the same size."""
+    value = Random(1).randbytes(2000)
+    client.run("CONFIG", "SET", "repl-backlog-size", "16kb", "repl-diskless-sync-delay", 0)
+    for first in range(0, 5000, 50):
+        client.run_all(each for n in range(first, first + 50) for each in (("HSET", "large", n, value), ("SET", n, value)))
+    leave_little_room(client)
+    with socket.create_server(("127.0.0.1", 0)) as target, socket.create_connection(("127.0.0.1", server.port)) as sender:
+        sender.sendall(b"REPLCONF capa eof\r\n%b\r\n" % command.format(target.getsockname()[1]).encode())
+        assert sender.recv(5) == b"+OK\r\n"
+        for first in range(0, 5000, 10):
+            client.run_all(("SET", n, value) for n in range(first, first + 10))
+            check_writable(client)
+    server.until(lambda: check_writable(client) or client.info("mem_not_counted_for_evict") == 0, "rid of the buffers")
