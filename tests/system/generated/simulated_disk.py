@@ -28,6 +28,9 @@ class SimulatedDisk:
         self._model = DiskModel(directory)
         self._jobs: list[Callable[[], None]] = []
 
+    def close(self) -> None:
+        self._model.close()
+
     def fsync(self, descriptor: int) -> None:
         self._model.fsync(descriptor)
 
