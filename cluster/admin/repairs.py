@@ -199,10 +199,12 @@ class _RepairPlanner:
         Outside a migration, it is contested if `claims` lists more than one primary that claims it.
         """
         target = self._views[owner].migrating.get(slot)
-        if target in self._views and self._views[target].importing.get(slot) == owner:
+        if target in self._views:
+            # A failover may have outdated the target's mark. Its keys cannot return, because the owner would redirect them.
             if self._keys.get(target, {}).get(slot):
                 return target, "partly migrated", False
-            return owner, "no keys migrated", False
+            if self._views[target].importing.get(slot) == owner:
+                return owner, "no keys migrated", False
         contested = len(claims) > 1
         return owner, "several owners" if contested else "", contested
 

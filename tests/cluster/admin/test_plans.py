@@ -401,6 +401,12 @@ def test_interrupted_migration_is_completed_only_if_keys_have_arrived() -> None:
     assert plan == {1: (B, (A,), "partly migrated"), 2: (A, (), "no keys migrated"), 3: (A, (), "open")}
 
 
+def test_migration_is_completed_although_the_target_has_lost_its_mark() -> None:
+    fake = healthy_cluster()
+    fake.opened = {A: ({1: B}, {})}
+    assert repairs_by_slot(fake, {A: {1: 4}, B: {1: 1}}) == {1: (B, (A,), "partly migrated")}
+
+
 def test_a_target_that_has_taken_over_already_keeps_the_slot() -> None:
     # The target got SETSLOT NODE and bumped its epoch, and the tool died before it informed the source.
     fake = healthy_cluster()
