@@ -161,6 +161,16 @@ class AppendOnlyFile:
         """The replication offset up to which the data is as durable as `appendfsync` requires. None if all of it is."""
         return self.writer.safe_offset
 
+    def request_fsync(self) -> int:
+        """Fsync all that was appended in the background, whatever `appendfsync` says. Return the position that ends it."""
+        if self._is_complete:
+            self.writer.request_sync()
+        return self.writer.appended
+
+    def is_awaiting_fsync(self, position: int) -> bool:
+        """Return whether a restart would load this AOF, and it is not yet fsynced up to `position`."""
+        return self._is_complete and self.writer.synced < position
+
     @property
     def storage(self) -> str:
         """The name of what these files guarantee after a restart (`persistence/storage.py`)."""
