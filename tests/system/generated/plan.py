@@ -94,7 +94,7 @@ PLANNED_OPERATIONS = {
 """The operations of every cluster, with their weights."""
 FAULTS = {"kill_node": 3, "kill_all_nodes": 1, "pause_node": 2, "kill_during_handover": 3}
 """These lose writes unless the cluster is synchronous."""
-OCCASIONAL_OPERATIONS = {"add_used_primary": 0.25, "reach_maxmemory": 0.0, "restart_primary": 0.1, "lose_flush": 0.7}
+OCCASIONAL_OPERATIONS = {"add_used_primary": 0.25, "reach_maxmemory": 0.2, "restart_primary": 0.1, "lose_flush": 0.7}
 """A plan has each of these at most once, with the given chance. `lose_flush` is a fault that needs a partition."""
 OVERLAPPING_FAULTS = {
     "kill_process": 3, "power_off_host": 5, "power_off_all_hosts": 2, "pause_process": 2, "partition_host": 3,

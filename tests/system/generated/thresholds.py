@@ -13,6 +13,7 @@ _SMALL_VALUES = {
     "migration.slot_cleaner._KEYS_PER_COMMAND": _COUNTS,
     "migration.slot_cleaner._KEYS_PER_SLICE": _COUNTS,
     "migration.slot_snapshot._KEYS_PER_MSET": _COUNTS,
+    "migration.value_chunks.CHUNK_BYTES": (64, 512),
     "persistence.encodings.arrays._CHUNK_ELEMENTS": _COUNTS,
     "persistence.encodings.hashes._CHUNK_FIELDS": _COUNTS,
     "persistence.encodings.sets._CHUNK_MEMBERS": _COUNTS,
@@ -24,6 +25,7 @@ _SMALL_VALUES = {
     "replication.disk_load.BYTES_PER_SLICE": _BYTES,
     "replication.replica_side.COMMANDS_PER_SLICE": _COUNTS,
     "search.deletion._KEYS_PER_STEP": _COUNTS,
+    "types.sizes.LARGE_ELEMENTS": (0, 0, 1, 4),
 }
 """The choices for each constant, by its path in `hashslot.node`."""
 
