@@ -30,6 +30,7 @@ BY_SOURCE, BY_TARGET, CLASSIC = "atomic (MIGRATESLOTS)", "atomic (MIGRATION IMPO
 _POLL_S = 0.05
 _TAKE_OVER_TIMEOUT_S = 20.0
 _STALL_S = 30.0
+_FAILED_STATES = ("failed", "cancelled", "canceled")
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,12 +159,15 @@ class SlotMover:
                 if job["name"] not in old_names and job.get("target_node") == move.target
             ]
             state = new_jobs[0].get("state", "") if new_jobs else ""
-            if state in ("failed", "cancelled", "canceled"):
+            if state in _FAILED_STATES:
+                self._wait_for_end_of_import(move.target, new_jobs[0]["name"])
                 raise _AtomicMoveFailed(self._describe_failure(move, state, self._find_cause(move, new_jobs[0])))
             if state == "success":
                 break
             if stall_detector.is_stalled(new_jobs):
                 self._cluster.execute(move.source, "CLUSTER", "CANCELSLOTMIGRATIONS")
+                for job in new_jobs:
+                    self._wait_for_end_of_import(move.target, job["name"])
                 raise _AtomicMoveFailed(
                     self._describe_failure(move, f"stalled for {_STALL_S:g} s in state {state or 'unknown'!r}", "")
                 )
@@ -171,15 +175,15 @@ class SlotMover:
         self._wait_for_end_of_import(move.target, new_jobs[0]["name"])
 
     def _wait_for_end_of_import(self, target: NodeId, name: str) -> None:
-        """Wait until `target` has ended its side of the successful job `name`, since it refuses to move those slots before.
+        """Wait until `target` has ended its side of the job `name`, since it refuses to move those slots before.
 
-        The slots have moved, so neither a timeout nor an unreachable target is an error.
+        The outcome is known, so neither a timeout nor an unreachable target is an error.
         """
         deadline = time.monotonic() + _TAKE_OVER_TIMEOUT_S
         with suppress(AdminError):
             while time.monotonic() < deadline and not self._interrupt.stop_requested:
                 states = {job["name"]: job.get("state") for job in self._list_migrations(target)}
-                if states.get(name) != "failover-granted":
+                if states.get(name) in (None, "success", *_FAILED_STATES):
                     return
                 time.sleep(_POLL_S)
 
@@ -213,7 +217,7 @@ class SlotMover:
             found = self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "STATUS", "ID", task)
             status = reply_to_dict(found[0]) if found else {}
             state = status.get("state", "")
-            if state in ("failed", "canceled", "cancelled"):
+            if state in _FAILED_STATES:
                 # Redis retries a failed task until it is cancelled, and blocks any other migration of its slots
                 # meanwhile.
                 self._cluster.execute(move.target, "CLUSTER", "MIGRATION", "CANCEL", "ID", task)
