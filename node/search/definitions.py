@@ -18,6 +18,10 @@ class IndexDefinition(Struct, frozen=True, omit_defaults=True):
     arguments: tuple[bytes, ...]
     synonyms: dict[bytes, tuple[bytes, ...]] = {}
 
+    def is_continued_by(self, other: IndexDefinition | None) -> bool:
+        """Return whether `other` is this definition, or could result from it by FT.ALTER and FT.SYNUPDATE."""
+        return other is not None and other.arguments[: len(self.arguments)] == self.arguments
+
 
 class Definitions(Struct, frozen=True, omit_defaults=True):
     """The indexes by name, and the index name that each alias stands for."""
@@ -45,7 +49,8 @@ def decode_definitions(data: bytes) -> Definitions:
 def describe_dropped_indexes(old: Definitions, new: Definitions) -> Iterator[str]:
     """Yield the FT.CREATE command, as redis-cli reads it, of each index of `old` that `new` neither keeps nor extends."""
     for name, definition in old.indexes.items():
-        arguments, successor = definition.arguments, new.indexes.get(name)
-        if successor is None or successor.arguments[: len(arguments)] != arguments:
-            quoted = [argument if argument.isalnum() else quote_bytes(argument) for argument in (name, *arguments)]
+        if not definition.is_continued_by(new.indexes.get(name)):
+            quoted = [
+                argument if argument.isalnum() else quote_bytes(argument) for argument in (name, *definition.arguments)
+            ]
             yield b" ".join([b"FT.CREATE", *quoted]).decode()

@@ -11,6 +11,7 @@ from hashslot.node.engine.admission import check_writable
 from hashslot.node.queries.peers import pause
 from hashslot.node.queries.tasks import KeyScope, Steps
 from hashslot.node.search.index import SearchIndex
+from hashslot.node.search.selection import check_definition
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
@@ -24,12 +25,14 @@ class DeleteDocuments(Struct):
     result_type: ClassVar[Any] = int
 
     index: bytes
+    fingerprint: bytes = b""
 
     def run(self, node: Node, scope: KeyScope) -> Steps[int]:
         """Delete the documents in the slots of `scope`. A key that MIGRATE is sending waits for the outcome."""
         indexer, database, start, count = node.search.indexer, node.databases[0], 0, 0
         previous: SearchIndex | None = None
         while indexer is not None and (index := (yield from indexer.catch_up(self.index))) is not None:
+            check_definition(index, self.fingerprint)
             documents, start, previous = index.documents, start if index is previous else 0, index
             if start >= documents.end:
                 break

@@ -96,11 +96,6 @@ class SearchIndex:
         self.columns: dict[bytes, SortColumn] = {}
         self.redefine(definition)
 
-    def is_continued_by(self, definition: IndexDefinition | None) -> bool:
-        """Return whether `definition` is this index's, or could result from it by FT.ALTER and FT.SYNUPDATE."""
-        arguments = self.definition.arguments
-        return definition is not None and definition.arguments[: len(arguments)] == arguments
-
     def redefine(self, definition: IndexDefinition) -> None:
         """Adopt a `definition` that has the same fields as before, and perhaps more. The documents stay as they are."""
         self.definition, self.schema = definition, parse_schema(definition.arguments)

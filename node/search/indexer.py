@@ -78,7 +78,9 @@ class Indexer:
         if skips_scan:  # Earlier writes must not get the new definitions either.
             self.index_changed(len(self.changed_keys))
         old, self.indexes, self.definitions = self.indexes, {}, definitions
-        for name in [name for name, each in old.items() if not each.is_continued_by(definitions.indexes.get(name))]:
+        for name in [
+            name for name, each in old.items() if not each.definition.is_continued_by(definitions.indexes.get(name))
+        ]:
             self._discard([old.pop(name)])
             self._on_dropped(name)
         for name, definition in definitions.indexes.items():

@@ -132,7 +132,7 @@ def _change_in_steps(node: Node, client: Client, args: Args) -> Steps[Reply]:
     _check_change_access(node, client, args)
     if deletes_documents(args) and (index := _get_index(node, args[1])) is not None:
         edit_catalog(node.search.catalog.data, args)  # An invalid command deletes nothing.
-        yield from gather(node, DeleteDocuments(index.name))
+        yield from gather(node, DeleteDocuments(index.name, index.fingerprint))
     if node.clustered:
         yield from submit_change(node, args, edit_catalog)
     else:

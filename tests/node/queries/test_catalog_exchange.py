@@ -266,6 +266,20 @@ def test_dropindex_dd_deletes_nothing_on_a_shard_that_refuses_writes(cluster):
     assert cluster.nodes[C].run("DBSIZE") == count > 0 and list_indexes(cluster.nodes[C]) == [b"first"]
 
 
+def test_dropindex_dd_spares_the_documents_of_an_index_that_has_taken_its_name(cluster):
+    cluster.nodes[C].run("HSET", "a", "color", "red")
+    reply = cluster.start(B, "FT.DROPINDEX", "first", "DD")
+    while (C, b"FT._GATHER") not in cluster.sent:
+        cluster.step()
+    other = Harness()
+    other.query("FT.CREATE", "first", "SCHEMA", "color", "TAG")
+    for node_id in VOTERS:
+        cluster.nodes[node_id].node.search.install(Catalog(3, other.node.search.catalog.data))
+    with pytest.raises(CommandError, match=r"^TRYAGAIN"):
+        cluster.finish(reply)
+    assert cluster.nodes[C].run("EXISTS", "a")
+
+
 def test_cluster_reset_forgets_the_catalog(cluster):
     cluster.nodes[B].run("CLUSTER", "RESET")
     assert cluster.nodes[B].node.search.catalog == Catalog()
