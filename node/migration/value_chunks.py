@@ -19,7 +19,7 @@ from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
 from hashslot.node.persistence.payload import PayloadDecoder, dump_chunks
 
-CHUNK_BYTES = 8 * 1024
+CHUNK_BYTES = 4 * 1024
 """The most bytes of a payload in one command. Decoding them takes a few milliseconds for the slowest types."""
 _CATCH_UP_FACTOR = 3
 """A decoder that is behind decodes this many chunks for each that arrives."""

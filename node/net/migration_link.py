@@ -38,8 +38,8 @@ _REQUEST_TIMEOUT_S = 2.0
 _WRITE_HIGH_BYTES = 1 << 20
 _RECEIVE_BYTES = 32 * 1024
 """The socket receive buffer of an import, which the kernel doubles. It bounds how much is read at once."""
-_APPLIED_BYTES = 8 * 1024
-"""The bytes of an import that are applied in one iteration of the event loop."""
+_APPLIED_BYTES, _SLICE_NS = 4 * 1024, 2_000_000
+"""An import is applied in pieces of this size, and other clients are served after this time."""
 _CHUNKS_OFFER = [b"CLUSTER", b"SYNCSLOTS", b"CAPA", CHUNKS_CAPABILITY]
 """A target accepts by repeating it. Valkey and older versions of hashslot do not reply."""
 _DRAIN_ITERATIONS = 64
@@ -275,8 +275,12 @@ class _ImportLink(asyncio.Protocol):
         if not self._unapplied:
             transport.resume_reading()
             return
-        data, self._unapplied = self._unapplied[:_APPLIED_BYTES], self._unapplied[_APPLIED_BYTES:]
-        self._connection.data_received(data)
+        end_ns = time.perf_counter_ns() + _SLICE_NS
+        while self._unapplied and not transport.is_closing():
+            data, self._unapplied = self._unapplied[:_APPLIED_BYTES], self._unapplied[_APPLIED_BYTES:]
+            self._connection.data_received(data)
+            if time.perf_counter_ns() >= end_ns:
+                break
         self._loop.call_soon(self._apply_slice)
 
     def pause_writing(self) -> None:

@@ -44,8 +44,8 @@ BYTES_PER_SLICE, _FIRST_BYTES = 16 * 1024, 1024
 
 The first slice is smaller: its keys are parsed in Python, because the kind of sync is not known yet.
 """
-_PYTHON_BYTES_PER_SLICE = 8 * 1024
-"""A slice also ends after this many bytes of commands that the native engine does not apply."""
+_LONG_COMMAND_BYTES, _SLICE_NS = 1024, 2_000_000
+"""A slice also ends once commands of this size have taken this long. Shorter ones are not worth timing."""
 _BUSY = int(SlowPathFlags.BUSY)
 _EXTRA_ACKS = 10
 _READ_AHEAD_MAX = 16 << 20
@@ -542,7 +542,7 @@ class ReplicaSide:
             return False
         parser = self._parser
         replication = self._replication
-        python_bytes = 0
+        spent_ns = 0
         try:
             for _ in range(COMMANDS_PER_SLICE):
                 if replication.native_apply is not None and client.transaction is None:
@@ -556,6 +556,7 @@ class ReplicaSide:
                 if (request := parser.next_request()) is None:
                     return False
                 args, raw = request
+                began_ns = self._node.io.ticks_ns() if len(raw) >= _LONG_COMMAND_BYTES else None
                 if args:
                     _apply_replicated_command(self._node, client, args)
                 if self.client is not client:
@@ -570,9 +571,10 @@ class ReplicaSide:
                     )
                     self._transaction_bytes.clear()
                     self._transaction_commands.clear()
-                python_bytes += len(raw)
-                if python_bytes >= _PYTHON_BYTES_PER_SLICE and parser.buffered_bytes:
-                    return True
+                if began_ns is not None:
+                    spent_ns += self._node.io.ticks_ns() - began_ns
+                    if spent_ns >= _SLICE_NS:
+                        return True
         except ProtocolError as error:
             self._parser = StreamParser()
             self._unprocessed = []

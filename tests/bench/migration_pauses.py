@@ -47,6 +47,7 @@ SIZES = {
     "t-digest": (10_000, "centroids"),
 }
 _FREEING_S = 0.5
+_SLOTS = ((0, 8191), (8192, 16383))
 
 
 def measure_longest_ping_ms(server: ServerProcess, stop: threading.Event, uses_cpu_time: bool) -> float:
@@ -66,7 +67,8 @@ def measure_longest_ping_ms(server: ServerProcess, stop: threading.Event, uses_c
 def measure(cluster: ProcessCluster, name: str, uses_cpu_time: bool) -> tuple[float, list[float]]:
     """Create the value `name` and migrate it. Return the seconds that this took, and each node's longest pause in ms."""
     source, target, source_replica, target_replica = cluster.servers
-    key = f"{{{name.replace(' ', '-')}}}"
+    tags = (f"{{{name.replace(' ', '-')}{number}}}" for number in range(100))
+    key = next(tag for tag in tags if key_slot(tag.encode()) <= _SLOTS[0][1])
     send_lines(source, LARGE_VALUES[name].create(SIZES[name][0]), key)
     source_replica.until_caught_up(source)
     expected = source.client.dbsize(), source.client.type(key)
@@ -94,10 +96,10 @@ def main() -> None:
     parser.add_argument("types", nargs="*", default=list(LARGE_VALUES), help=", ".join(LARGE_VALUES))
     options = parser.parse_args()
     print("| Value | Size | Seconds | Source | Target | Source's replica | Target's replica |\n|---|---|" + "---:|" * 5)
-    longest_ms, slots = 0.0, ((0, 15999), (16000, 16383))
+    longest_ms = 0.0
     with (
         tempfile.TemporaryDirectory(prefix="hashslot-migration-") as directory,
-        ProcessCluster(Path(directory), ["hashslot"] * 4, primaries=2, slots=slots, timeout_ms=15_000) as cluster,
+        ProcessCluster(Path(directory), ["hashslot"] * 4, primaries=2, slots=_SLOTS, timeout_ms=15_000) as cluster,
     ):
         gc.disable()  # A collection in this process would look like a pause of every node.
         for name in options.types:

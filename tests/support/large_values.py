@@ -149,10 +149,11 @@ def migrate_slot(source: ServerProcess, target: ServerProcess, slot: int) -> Non
     """Migrate `slot` atomically, and wait until that has succeeded on both nodes."""
     source.execute("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.execute("CLUSTER", "MYID"))
     for server in source, target:
+        server.until(lambda server=server: read_newest_job(server)[b"state"] in (b"success", b"failed"), "migrated", 120)
+        assert read_newest_job(server)[b"state"] == b"success", (read_newest_job(server), target.log_text()[-1000:])
 
-        def read_job(server: ServerProcess = server) -> dict[bytes, Any]:
-            job = server.execute("CLUSTER", "GETSLOTMIGRATIONS")[0]
-            return job if isinstance(job, dict) else dict(zip(job[::2], job[1::2], strict=True))
 
-        server.until(lambda: read_job()[b"state"] in (b"success", b"failed"), "migrated", 120)
-        assert read_job()[b"state"] == b"success", (read_job(), target.log_text()[-1000:])
+def read_newest_job(server: ServerProcess) -> dict[bytes, Any]:
+    """Return the first entry of CLUSTER GETSLOTMIGRATIONS."""
+    job = server.execute("CLUSTER", "GETSLOTMIGRATIONS")[0]
+    return job if isinstance(job, dict) else dict(zip(job[::2], job[1::2], strict=True))

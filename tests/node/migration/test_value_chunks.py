@@ -13,6 +13,8 @@ from hashslot.node.engine.lazy_free import LazyFreeQueue
 from hashslot.node.migration import value_chunks
 from hashslot.node.persistence.encodings import CHUNKED_SAVERS, modules
 from hashslot.node.persistence.encodings.base import ValueChunks
+from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.replication.compatibility import required_level, supported_level
 from hashslot.node.replication.connected_replica import ReplicaCapabilities
 from hashslot.node.types import VALUE_TYPES
@@ -141,3 +143,14 @@ def test_partial_value_is_freed_once_an_aborted_import_has_deleted_its_key() -> 
 def test_replica_of_an_older_version_is_not_sent_chunks() -> None:
     older, newer = (ReplicaCapabilities(port=1, is_hashslot=True, value_chunks=has) for has in (False, True))
     assert supported_level(older, True) < required_level([b"RESTORE-CHUNK", b"k"]) <= supported_level(newer, False)
+
+
+def test_vector_set_is_loaded_only_if_its_links_are_mutual() -> None:
+    value = create_source("vector set").node.databases[0].slots[0][b"k"]
+    assert restore(dump(value)).graph.has_symmetric_links()
+    for element_id, other in (1, 1), (1, 48), (48, 1), (1, value.graph.links(1)[0][0]):
+        damaged = value.copy()
+        damaged.graph.set_links(element_id, [[other]])
+        assert not damaged.graph.has_symmetric_links()
+        with pytest.raises(PayloadError):
+            restore(dump(damaged))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,8 @@ from redis.crc import key_slot
 from hashslot.node.persistence.payload import restore
 from hashslot.node.types import VALUE_TYPES, is_large
 from tests.support.cluster import ProcessCluster
-from tests.support.large_values import FUTURE_MS, LARGE_VALUES, list_reads, migrate_slot, send_lines
+from tests.support.large_values import FUTURE_MS, LARGE_VALUES, list_reads, migrate_slot, read_newest_job, send_lines
+from tests.support.polling import until
 from tests.support.servers import ServerProcess
 
 pytestmark = pytest.mark.real
@@ -102,3 +104,50 @@ def test_other_servers_get_commands(tmp_path: Path, kinds: list[str]) -> None:
         fields += [b"idmp-duration", b"idmp-maxsize", b"iids-tracked"] if other.kind == "redis8" else []
         assert [its_info[field] for field in fields] == [info[field] for field in fields]
         assert target.info("stats")["sync_full"] == full_syncs
+
+
+def suspend_in_the_middle_of_a_value(cluster: ProcessCluster) -> None:
+    """Start the migration of `SLOT`, and suspend the source once the target has received a chunk."""
+    source, target = cluster.servers[:2]
+    target.client.config_resetstat()
+    source.execute("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", cluster.ids[1])
+    until(lambda: "cmdstat_restore-chunk" in target.info("commandstats"), "receiving", interval_s=0.001)
+    cluster.signal(0, signal.SIGSTOP)
+
+
+def test_target_may_fail_rewrite_its_aof_and_sync_a_replica_in_the_middle_of_a_value(tmp_path: Path) -> None:
+    name, settings = "Bloom filter", {"appendonly": "yes", "cluster-replica-no-failover": "yes"}
+    with start_cluster(tmp_path, ["hashslot"] * 3, settings) as cluster:
+        source, target, _ = cluster.servers
+        send_lines(source, LARGE_VALUES[name].create(12_000_000), KEYS[name])
+        expected = read_states(source, [name])
+
+        def until_nothing_is_left() -> None:
+            source.until(lambda: read_newest_job(source)[b"state"] == b"failed", "failed")
+            for server in cluster.servers[1:]:
+                server.until(lambda server=server: not server.info("keyspace"), "empty")
+                server.until(lambda server=server: read_newest_job(server)[b"state"] == b"failed", "failed")
+            cluster.until_healthy()
+
+        target.client.config_set("maxmemory", target.info("memory")["used_memory"] + 3_000_000)
+        source.execute("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", cluster.ids[1])
+        until_nothing_is_left()
+        assert b"OOM" in read_newest_job(target)[b"message"]
+        target.client.config_set("maxmemory", 0)
+
+        suspend_in_the_middle_of_a_value(cluster)
+        target = cluster.restart(1)
+        cluster.signal(0, signal.SIGCONT)
+        until_nothing_is_left()
+
+        suspend_in_the_middle_of_a_value(cluster)
+        target.client.bgrewriteaof()
+        cluster.kill(2)
+        cluster.delete_data(2)
+        cluster.restart(2).until_in_sync()
+        target.until(lambda: not target.info("persistence")["aof_rewrite_in_progress"], "rewritten")
+        assert read_newest_job(target)[b"state"] == b"receiving-snapshot"
+        cluster.signal(0, signal.SIGCONT)
+        target.until(lambda: read_newest_job(target)[b"state"] == b"success", "migrated")
+        assert not list_changed(cluster.nodes[2], expected)
+        assert not list_changed(cluster.restart(1), expected)
