@@ -23,11 +23,11 @@ IS_ESTIMATED = count_allocated is int
 class MemoryAccount:
     """The bytes that a query, cursor or transfer holds. Within its `with` block, which must not yield, it is active."""
 
-    __slots__ = ("_is_open", "_memory", "_outer", "is_limited", "size")
+    __slots__ = ("_memory", "_outer", "is_limited", "is_open", "size")
 
     def __init__(self, memory: AccountGroup) -> None:
         """Open an empty account, which adds to the total of `memory`."""
-        self._memory, self.size, self._is_open = memory, 0, True
+        self._memory, self.size, self.is_open = memory, 0, True
         self.is_limited = True
         """Whether its owner fails above the limit of its group."""
 
@@ -43,7 +43,7 @@ class MemoryAccount:
 
     def resize(self, size: int) -> None:
         """Set the bytes that the account holds, unless it is closed."""
-        if self._is_open:
+        if self.is_open:
             size = max(size, 0)
             self._memory.held_bytes += size - self.size
             self.size = size
@@ -56,7 +56,7 @@ class MemoryAccount:
     def close(self) -> None:
         """Release the account. Whatever is still allocated counts toward `maxmemory` from now on."""
         self.resize(0)
-        self._is_open = False
+        self.is_open = False
         self._memory.on_change()
 
 
@@ -72,8 +72,10 @@ class AccountGroup:
     def activate(self, account: MemoryAccount | None) -> MemoryAccount | None:
         """Bring the active account up to date and return it. Charge `account` from now on."""
         previous, allocated = self.active, count_allocated()
-        if previous is not None:
-            previous.resize(previous.size + allocated - self._allocated)
+        if previous is not None and previous.is_open:  # `resize`, inlined
+            change = max(allocated - self._allocated, -previous.size)
+            previous.size += change
+            self.held_bytes += change
         self.active, self._allocated = account, allocated
         return previous
 

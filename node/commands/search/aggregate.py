@@ -103,6 +103,7 @@ def _choose_cursor_id(node: Node) -> int:
 def _read_cursor(node: Node, cursor_id: int, cursor: Cursor, protocol: int, encodes: bool) -> Steps[Reply]:
     """Return the reply with the next rows of `cursor`. Keep the cursor, unless they are its last or are lost to an error."""
     node.cursors.put(cursor_id, cursor)
+    magnitude = len(cursor.rows).bit_length()
     steps = cursor.rows.take_reply(cursor.count, protocol, encodes)
     next_id, reply = cursor_id if cursor.rows else 0, None
     try:
@@ -110,7 +111,8 @@ def _read_cursor(node: Node, cursor_id: int, cursor: Cursor, protocol: int, enco
     finally:
         if reply is None or not next_id:
             node.cursors.delete(cursor_id)
-    cursor.account.estimate(cursor.rows)
+    if len(cursor.rows).bit_length() < magnitude:  # An estimate takes longer than a short read.
+        cursor.account.estimate(cursor.rows)
     return [reply, next_id]
 
 

@@ -27,20 +27,16 @@ class ResultRows(RowHolder):
     def __init__(self, plan: Plan, total: int, batches: list[Batch]) -> None:
         """Hold the `batches` that `plan` has produced. Every reply reports `total`."""
         self._names, self._loaded, self._total = plan.names, plan.loaded, total
-        self._batches = deque(batches)
+        self._batches, self._count = deque(batches), sum([len(batch.ranks) for batch in batches])
         self.account: MemoryAccount | None = None
         """The account that holds the rows, unless it is that of the running query."""
 
-    def __bool__(self) -> bool:
-        """Return whether any row is left."""
-        return bool(self._batches)
-
     def __len__(self) -> int:
-        return sum([len(batch.ranks) for batch in self._batches])
+        return self._count
 
     def take_all(self) -> deque[Batch]:
         """Remove and return all rows."""
-        batches, self._batches = self._batches, deque()
+        batches, self._batches, self._count = self._batches, deque(), 0
         return batches
 
     def take_reply(self, count: int, protocol: int, encodes: bool) -> Steps[Reply]:
@@ -49,6 +45,7 @@ class ResultRows(RowHolder):
         If `encodes`, the steps also encode the rows, which would otherwise be done without a pause.
         """
         taken: list[Batch] = []
+        self._count = max(0, self._count - count)
         while count and self._batches:
             columns, ranks = self._batches.popleft()
             if len(ranks) > count:
