@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
 from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.memory.transfers import ExemptSnapshot
 from hashslot.node.persistence.catalog import build_catalog_fields
 from hashslot.node.persistence.errors import UnsupportedValueError
 from hashslot.node.persistence.options import (
@@ -335,8 +334,8 @@ class PrimarySide:
         offset = replication.offset
         options = self._build_save_options(replicas, level)
         library_sources = node.libraries.list_sources()
-        snapshot = ExemptSnapshot(
-            node.memory.transfers, node.databases, options, self._build_aux_fields(), keys=keys, functions=library_sources,
+        snapshot = node.memory.transfers.create_snapshot(
+            node.databases, options, self._build_aux_fields(), keys=keys, functions=library_sources,
             free=node.io.free_later, eviction_info=node.key_access.rdb_access_encoder,
         )  # fmt: skip
         for replica in replicas:
