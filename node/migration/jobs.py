@@ -554,21 +554,23 @@ class SlotMigrations:
     def _wait_for_replicas(self, job: ImportJob) -> None:
         """Send `job` a `ReplicasSynced` event once the AOF and the replicas have the imported data. Does not block.
 
-        That way the data survives a restart or a failover after this node has taken the slots. The job has the timeout.
+        That way the data survives a power loss or failover after this node has taken the slots. The job has the timeout.
         """
         replication = self._node.replication
         replication.request_acks()
         replication.flush()
-        self._poll_replicas(job, replication.offset)
+        self._poll_replicas(job, replication.offset, self._node.aof.request_fsync())
 
-    def _poll_replicas(self, job: ImportJob, offset: int) -> None:
-        """Report to `job` if every replica that could be elected has `offset`, and otherwise check again soon."""
+    def _poll_replicas(self, job: ImportJob, offset: int, aof_position: int) -> None:
+        """Report to `job` once the AOF is fsynced to `aof_position` and every replica that could be elected has `offset`."""
         if not job.in_progress or job.tracking:
             return
-        if self._node.replication.held_replies.tracker.offset >= offset and self._have_candidates_reached(offset):
+        node = self._node
+        is_stored = node.replication.held_replies.tracker.offset >= offset and not node.aof.is_awaiting_fsync(aof_position)
+        if is_stored and self._have_candidates_reached(offset):
             self.step(job, migration.ReplicasSynced())
         else:
-            self._node.io.call_later(_REPLICA_POLL_MS, lambda: self._poll_replicas(job, offset))
+            node.io.call_later(_REPLICA_POLL_MS, lambda: self._poll_replicas(job, offset, aof_position))
 
     def _have_candidates_reached(self, offset: int) -> bool:
         """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.
