@@ -312,7 +312,7 @@ def create_file_snapshot(node: Node, aux: Iterable[tuple[bytes, bytes | int]], v
         node.io.free_later,
         node.key_access.rdb_access_encoder,
     )
-    return IncrementalSnapshot(
+    return node.memory.transfers.create_snapshot(
         node.databases, options, aux, functions=library_sources, free=free, eviction_info=eviction_info
     )
 

@@ -124,7 +124,7 @@ def test_reset_deletes_the_cursors_of_a_seeded_index():
             assert client.run("FT._LIST") == [b"i"]
 
 
-@pytest.mark.parametrize("command", ["PSYNC ? -1", "MIGRATE 127.0.0.1 {} large 0 60000 COPY"])
+@pytest.mark.parametrize("command", ["BGSAVE", "BGREWRITEAOF", "PSYNC ? -1", "MIGRATE 127.0.0.1 {} large 0 60000 COPY"])
 def test_buffers_of_a_transfer_evict_nothing(server, client, command):
     """Neither the replica nor the target reads. The writes replace values with others of the same size."""
     value = Random(1).randbytes(2000)
