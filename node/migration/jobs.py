@@ -32,6 +32,7 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command
+from hashslot.node.memory.accounts import MemoryAccount
 from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
 from hashslot.node.migration.sender import ExportSender
@@ -108,7 +109,8 @@ class SlotMigrations:
         self.slow_path_slots = bytearray(SLOT_COUNT)
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = SlotCleaner(node)
-        self.partial_values = PartialValues(lambda dropped: node.io.free_later(dropped))
+        self.partial_values = PartialValues(lambda dropped: node.io.free_later(dropped), self._exempt_payload_bytes)
+        self._payload_account: MemoryAccount | None = None
         self.tasks = ImportTasks(node.config, node.cluster, node.random, self)
         self.network: MigrationNetwork | None = None
         self.clock_ms: Callable[[], int] = lambda: node.now_ms
@@ -123,6 +125,13 @@ class SlotMigrations:
         """The config epoch reserved for each import."""
         self._polled_ms: dict[MigrationJob, int] = {}
         """When each job first polled the cluster since the last event that made earlier answers stale."""
+
+    def _exempt_payload_bytes(self, change: int) -> None:
+        """Exempt `change` more bytes of partly received payloads from `maxmemory`, or fewer if it is negative."""
+        transfers = self._node.memory.transfers
+        account = self._payload_account = self._payload_account or MemoryAccount(transfers)
+        account.resize(account.size + change)
+        transfers.on_change()
 
     # Queries ----------------------------------------------------------------------------------------------------------
 
@@ -557,9 +566,11 @@ class SlotMigrations:
         That way the data survives a power loss or failover after this node has taken the slots. The job has the timeout.
         """
         replication = self._node.replication
+        replication.flush()
+        offset = replication.offset  # The answer to a GETACK does not include that command itself.
         replication.request_acks()
         replication.flush()
-        self._poll_replicas(job, replication.offset, self._node.aof.request_fsync())
+        self._poll_replicas(job, offset, self._node.aof.request_fsync())
 
     def _poll_replicas(self, job: ImportJob, offset: int, aof_position: int) -> None:
         """Report to `job` once the AOF is fsynced to `aof_position` and every replica that could be elected has `offset`."""

@@ -25,7 +25,7 @@ from hashslot.node.types import VALUE_TYPES, is_large, sizes
 
 _KEYS_PER_MSET = 128
 """Strings without an expiry time are combined into MSET commands of this many keys."""
-_COLLECTION_COST, _SMALL_BYTES_PER_COST = 8, 64
+_COLLECTION_COST, _SMALL_BYTES_PER_COST = 16, 64
 """The cost of a small value, in small strings: `_COLLECTION_COST`, its size, and 1 per `_SMALL_BYTES_PER_COST` bytes."""
 _CHUNK_COST, _CHUNK_BYTES_PER_COST = 8, 12
 """The cost of a chunk of a large value: `_CHUNK_COST`, plus 1 per `_CHUNK_BYTES_PER_COST` bytes."""
@@ -167,6 +167,7 @@ class SlotSnapshot:
                 elif cursor.batch:
                     keys = cursor.slots[cursor.slot]
                     self._large_keys = [key for key in cursor.batch if is_large(keys[key])]
+                    budget -= len(cursor.batch)
         self.paused_slot = cursor.slot if self._queue or self._large_keys else -1
 
     def _start_large_value(self, key: bytes) -> None:

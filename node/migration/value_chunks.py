@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from sys import getsizeof
 from typing import Any
 
 from hashslot.node.engine.keyspace import Database, Value
@@ -48,10 +49,15 @@ def _encode_requests(key: bytes, expire_ms: int | None, payload: Iterator[bytes]
 
 
 class PartialValues:
-    """The values that this node has begun to decode, by key. `free` releases abandoned ones incrementally."""
+    """The values that this node has begun to decode, by key.
 
-    def __init__(self, free: Callable[[list[Any]], None]) -> None:
-        self._free = free
+    `free` releases abandoned ones incrementally. `exempt` receives each change in the size of their payloads, which must
+    not count toward `maxmemory`: a value that fits would otherwise evict keys while it is held twice.
+    """
+
+    def __init__(self, free: Callable[[list[Any]], None], exempt: Callable[[int], None]) -> None:
+        self._free, self._exempt = free, exempt
+        self._payload_sizes: dict[bytes, int] = {}
         self._decoders: dict[bytes, PayloadDecoder] = {}
 
     def __len__(self) -> int:
@@ -65,7 +71,10 @@ class PartialValues:
         decoder = self._decoders.get(key)
         if decoder is None:
             decoder = self._decoders[key] = PayloadDecoder()
-        start = len(decoder)
+        start, size = len(decoder), getsizeof(received)
+        if change := size - self._payload_sizes.get(key, 0):
+            self._payload_sizes[key] = size
+            self._exempt(change)
         try:
             decoder.feed(received[start : None if is_complete else start + _CATCH_UP_FACTOR * CHUNK_BYTES])
             value = decoder.finish() if is_complete else None
@@ -74,12 +83,14 @@ class PartialValues:
             raise
         if is_complete:
             del self._decoders[key]
+            self._exempt(-self._payload_sizes.pop(key))
         return value
 
     def discard(self, key: bytes) -> None:
         """Forget what has been decoded for `key`, if anything."""
         if key in self._decoders:
             self._free([self._decoders.pop(key)])
+            self._exempt(-self._payload_sizes.pop(key))
 
     def discard_deleted(self, database: Database) -> None:
         """Forget the values whose keys have been deleted from `database`, as those of a failed import are."""

@@ -151,3 +151,14 @@ def test_target_may_fail_rewrite_its_aof_and_sync_a_replica_in_the_middle_of_a_v
         target.until(lambda: read_newest_job(target)[b"state"] == b"success", "migrated")
         assert not list_changed(cluster.nodes[2], expected)
         assert not list_changed(cluster.restart(1), expected)
+
+
+def test_value_that_fits_once_evicts_nothing_on_the_target(tmp_path: Path) -> None:
+    with start_cluster(tmp_path, ["hashslot"] * 2, {"maxmemory-policy": "allkeys-lru"}) as cluster:
+        source, target = cluster.servers
+        source.execute("CMS.INITBYDIM", "{b}", 500_000, 4)
+        target.client.set("a", "own")
+        target.client.config_set("maxmemory", target.info("memory")["used_memory"] + 12_000_000)
+        migrate_slot(source, target, SLOT)
+        assert target.client.dbsize() == 2 and not target.info("stats")["evicted_keys"]
+        assert target.info("memory")["mem_not_counted_for_evict"] < 1_000_000
