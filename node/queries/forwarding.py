@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from msgspec import msgpack
 
-from hashslot.node.commands.search.aggregate import prepare_cursor_request
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import EncodedReply, Reply
 from hashslot.node.queries.peers import PeerCalls, decode_reply, is_reachable
@@ -52,12 +52,12 @@ def forward_to_tagged_node(node: Node, tag: int, args: list[bytes], resp: int) -
     raise CommandError(error)
 
 
-def serve_request(ctx: Context, args: list[bytes]) -> Steps[bytes]:
-    """Run the forwarded FT.CURSOR request `args`. Return its reply or error in RESP, wrapped in MessagePack."""
+def serve_request(ctx: Context, args: list[bytes], prepare: Callable[[Context, list[bytes]], Steps[Reply]]) -> Steps[bytes]:
+    """Run the steps that `prepare` gives for `args`. Return the reply or error in RESP, wrapped in MessagePack."""
     client = ctx.client
     try:
         ctx.node.commands.resolve(args).check_arity(args)
-        reply = yield from prepare_cursor_request(ctx, args)
+        reply = yield from prepare(ctx, args)
     except CommandError as error:
         reply = error
     return msgpack.encode(bytes(client.encode_reply(reply)))

@@ -8,6 +8,7 @@ from __future__ import annotations
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.access.selectors import READ, WRITE
 from hashslot.node.commands.cluster.commands import require_cluster
+from hashslot.node.commands.search.aggregate import prepare_cursor_request
 from hashslot.node.commands.search.catalog import edit_catalog, is_catalog_command
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
@@ -126,4 +127,4 @@ def forward(ctx: Context, args: Args) -> Reply:
     if args[1] not in (b"2", b"3") or args[2].upper() != b"FT.CURSOR":
         raise CommandError(SYNTAX)
     ctx.client.set_protocol(int(args[1]))
-    return run_query(ctx, serve_request(ctx, args[2:]))
+    return run_query(ctx, serve_request(ctx, args[2:], prepare_cursor_request))
