@@ -66,6 +66,21 @@ def renew_ttls(client: Client) -> None:
         client.execute(*(build_single(*request) for request in (("INCR", key), short, long)))
 
 
+def process_stream(client: Client) -> None:
+    """Keep a stream that has all kinds of state: settings, idempotent producers, and pending entries that were deleted."""
+    random = client.random
+    for _ in client.world.take_turns(0.2):
+        key = client.choose_key(b"jobs")
+        requests = [
+            ("XGROUP", "CREATE", key, "workers", 0, "MKSTREAM"),
+            ("XCFGSET", key, "IDMP-DURATION", 5000),
+            ("XADD", key, "IDMP", "producer", random.randrange(20), "*", "job", 1),
+            ("XREADGROUP", "GROUP", "workers", random.choice("ab"), "STREAMS", key, ">"),
+            ("XTRIM", key, "MAXLEN", 5),
+        ]
+        client.execute(*(build_single(*request, keys=[key]) for request in requests))
+
+
 BLOCKING_COMMANDS = (
     ("BLPOP q 0", "RPUSH q a b"), ("BRPOP r q 0", "LPUSH q a"), ("BLMOVE q r LEFT RIGHT 0", "RPUSH q a"),
     ("BRPOPLPUSH q r 0", "RPUSH q a"), ("BLMPOP 0 2 r q LEFT COUNT 2", "RPUSH q a b c"), ("BZPOPMIN q 0", "ZADD q 1 a 2 b"),

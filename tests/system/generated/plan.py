@@ -145,6 +145,10 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
         if flip(chance) and (name != "lose_flush" or "partition_nodes" in weights):
             index = random.randint(1, len(steps))
             steps = steps[:index] + to_steps([name]) + steps[index:]
+    names = {step.name for step in (*steps, *client_steps)}
+    if "add_used_primary" in names and "search_documents" not in names and not upgrade_from:
+        client_steps += to_steps(["search_documents"])
+    client_steps += to_steps(["process_stream"] * (features.small_thresholds or flip(0.2)))
     return Plan(seed, features, client_steps, steps)
 
 

@@ -5,16 +5,23 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from hashslot.cluster import catalog
+from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.net import bus
 from hashslot.node.persistence import storage
 from hashslot.node.persistence.files import Durability
 from hashslot.node.queries import catalog_exchange
+from hashslot.node.queries.catalog_keeper import CatalogKeeper
 from tests.system.generated.patching import replace_everywhere
+from tests.system.generated.thresholds import migrate_as_commands
 
 
 def _skip_aof_fsync() -> None:
     IncrementFile.sync = lambda file: None
+
+
+def _skip_fsync_of_imports() -> None:
+    AppendOnlyFile.request_fsync = lambda aof: 0
 
 
 def _rename_unsynced_nodes_conf() -> None:
@@ -25,9 +32,22 @@ def _ignore_reboots() -> None:
     replace_everywhere(storage.__name__, "get_written_aof_storage", lambda: "aof-0")
 
 
+def _migrate_streams_without_producers() -> None:
+    migrate_as_commands()
+    replace_everywhere("hashslot.node.types.rebuild.stream", "_rebuild_producers", lambda key, producers: ())
+
+
 def _trust_loaded_catalogs() -> None:
+    """Let the catalog with the higher version win, even on a node that has brought it from elsewhere."""
     replace_everywhere(catalog.__name__, "admit_loaded_catalog", lambda loaded, *_, **__: loaded)
     replace_everywhere(catalog.__name__, "choose_catalog_without_slots", lambda own, **_: own)
+    store = CatalogKeeper.store
+
+    def store_unless_older(keeper: CatalogKeeper, new: catalog.Catalog, **options: bool) -> None:
+        if not keeper._node.search.catalog.is_newer_than(new):
+            store(keeper, new, **options)
+
+    CatalogKeeper.store = store_unless_older
 
 
 def _trust_announced_catalogs() -> None:
@@ -37,8 +57,10 @@ def _trust_announced_catalogs() -> None:
 
 REMOVALS = {
     "aof-fsync": _skip_aof_fsync,
+    "import-fsync": _skip_fsync_of_imports,
     "nodes-conf-fsync": _rename_unsynced_nodes_conf,
     "boot-id": _ignore_reboots,
+    "stream-state": _migrate_streams_without_producers,
     "loaded-catalog-check": _trust_loaded_catalogs,
     "announced-catalog-check": _trust_announced_catalogs,
 }

@@ -108,7 +108,11 @@ class SimulatedPlatform(logging.Handler):
         self.network.plug_in(host.ip)
 
         async def serve() -> None:
-            server = _SimulatedServer(options, loop, disk, random)
+            try:
+                server = _SimulatedServer(options, loop, disk, random)
+            except process.StartError as error:
+                self.actors.report(Finding("lost node", f"{host.name} does not start: {error}"))
+                return
             self._nodes[host] = loop, server
             loop.before_callback()
             await server.start()

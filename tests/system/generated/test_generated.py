@@ -14,13 +14,17 @@ from tests.support.harness import Harness
 from tests.system.generated.clients import BLOCKING_COMMANDS
 from tests.system.generated.plan import (
     FAULTS,
+    INTERRUPTED_OPERATIONS,
     LISTENERS,
+    OCCASIONAL_OPERATIONS,
+    OVERLAPPING_FAULTS,
     PLANNED_OPERATIONS,
     SEARCHERS,
     Features,
     Plan,
     Result,
     Step,
+    generate_overlapping_plan,
     generate_plan,
 )
 from tests.system.generated.requests import TEMPLATES
@@ -29,6 +33,7 @@ from tests.system.generated.searches import CATALOG_CHANGES
 
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127, 800037, 800076, 3000111, 5000086, 6000135, 6000167, 6400146)
 PROCESS_SEEDS = (7,)
+OVERLAPPING_SEEDS = (7, 13, 113)
 
 _WITHOUT_TEMPLATE = {
     "clients._copy_through_dump": ("RESTORE", "BF.LOADCHUNK", "CF.LOADCHUNK"),
@@ -69,6 +74,18 @@ def test_operations_are_invisible_to_the_clients_of_real_processes(runner: Runne
     require_success(runner, generate_plan(seed, native=NATIVE, processes=True))
 
 
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", OVERLAPPING_SEEDS)
+def test_overlapping_faults_lose_only_what_the_manual_allows(runner: Runner, seed: int) -> None:
+    require_success(runner, generate_overlapping_plan(seed, native=NATIVE))
+
+
+def test_plan_with_power_losses_replays_exactly(runner: Runner) -> None:
+    plan = generate_overlapping_plan(1, native=NATIVE)
+    plan = replace(plan, operations=(Step("start_rewrite", 1), Step("power_off_all_hosts", 1)))
+    assert require_success(runner, plan) == require_success(runner, plan)
+
+
 def test_write_may_be_uncommitted_while_one_of_two_synchronous_primaries_restarts(runner: Runner) -> None:
     """The other primary loses its majority, and with it the right to acknowledge the writes that are in flight."""
     features = Features(native=NATIVE, shards=2, appendfsync="always", sync=True)
@@ -101,11 +118,16 @@ def test_write_command_without_a_generator_is_refused_in_a_cluster(line: str) ->
 def test_fixed_seeds_include_every_client_operation_and_feature() -> None:
     plans = [generate_plan(seed) for seed in SEEDS]
     steps = {step.name for plan in plans for step in (*plan.clients, *plan.operations)}
-    assert steps >= {*SEARCHERS}
+    assert steps >= {*SEARCHERS, *OCCASIONAL_OPERATIONS, "watch_keyspace", "process_stream"}
     assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses", "delay_input"} - steps == set()
     features = plans[0].features.__struct_fields__
     constant = [name for name in features if len({getattr(plan.features, name) for plan in plans}) == 1]
     assert constant == ["processes", "upgrade_from"]
+
+
+def test_fixed_seeds_include_every_overlapping_fault() -> None:
+    steps = {step.name for seed in OVERLAPPING_SEEDS for step in generate_overlapping_plan(seed).operations}
+    assert steps == {*OVERLAPPING_FAULTS, *INTERRUPTED_OPERATIONS}
 
 
 def test_reduction_keeps_only_what_the_failure_needs() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+from hashslot.node.migration.jobs import SlotMigrations
 from tests.system.generated.patching import replace_everywhere
 
 _COUNTS, _BYTES = (1, 2, 5), (512, 4096)
@@ -31,7 +32,14 @@ _SMALL_VALUES = {
 
 
 def shrink_thresholds(random: Random) -> None:
-    """Give each threshold a small value, for all simulated nodes."""
+    """Give each threshold a small value, for all simulated nodes. Sometimes migrate values as to other servers."""
     for path, choices in _SMALL_VALUES.items():
         module, _, name = path.rpartition(".")
         replace_everywhere(f"hashslot.node.{module}", name, random.choice(choices))
+    if random.random() < 0.3:
+        migrate_as_commands()
+
+
+def migrate_as_commands() -> None:
+    """Make the target of each atomic migration decline RDB chunks, as earlier versions do."""
+    SlotMigrations.accepts_chunks = lambda migrations: False

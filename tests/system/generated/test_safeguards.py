@@ -1,0 +1,48 @@
+"""The generated test notices when a safeguard is taken out. Each plan here has only the steps that this takes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from msgspec.structs import replace
+
+from hashslot.node.engine.choice import NATIVE
+from tests.system.generated.plan import Features, Plan, Step
+from tests.system.generated.runner import Runner
+from tests.system.generated.safeguards import REMOVALS
+
+_TWO_NODES = Features(native=NATIVE, shards=2, replicas=0, appendfsync="always")
+_EVERYSEC = replace(_TWO_NODES, appendfsync="everysec")
+_CASES = {
+    "aof-fsync": (0, _TWO_NODES, "append_and_read", "power_off_all_hosts", "lost data"),
+    "import-fsync": (3, _EVERYSEC, "append_and_read", "start_atomic_migration power_off_all_hosts", "lost data"),
+    "nodes-conf-fsync": (0, _TWO_NODES, "append_and_read", "start_key_migration power_off_all_hosts", "lost node"),
+    "boot-id": (0, replace(_EVERYSEC, sync=True), "append_and_read", "power_off_all_hosts", "lost data"),
+    "stream-state": (0, replace(_TWO_NODES, small_thresholds=True), "process_stream", "migrate_atomically", "different"),
+    "loaded-catalog-check": (0, _TWO_NODES, "search_documents", "add_used_primary", "different"),
+    "announced-catalog-check": (0, Features(native=NATIVE, sync=True), "search_documents", "lose_flush", "different"),
+}
+"""For each safeguard: the first seed to try, the features, the client, the operations, and the start of the finding."""
+_ATTEMPTS = 40
+"""A change of the nodes' timing can make a fault miss its moment, so the following seeds are tried too."""
+
+
+@pytest.fixture(scope="module")
+def runner() -> Iterator[Runner]:
+    with Runner() as started:
+        yield started
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("safeguard", REMOVALS)
+def test_plan_fails_only_without_the_safeguard(runner: Runner, safeguard: str) -> None:
+    first_seed, features, client, operations, finding = _CASES[safeguard]
+    for seed in range(first_seed, first_seed + _ATTEMPTS):
+        steps = tuple(Step(name, seed) for name in operations.split())
+        plan = Plan(seed, features, (Step(client, seed),), steps, is_overlapping=client == "append_and_read")
+        if kind := runner.play(replace(plan, removed_safeguard=safeguard)).kind:
+            break
+    print(f"{safeguard}: seed {seed}")
+    assert kind.startswith(finding)
+    assert runner.play(plan).details == ""
