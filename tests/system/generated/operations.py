@@ -69,6 +69,9 @@ class Operations(Operator):
         changes = [("FT.CREATE", "former", "SCHEMA", "a", "TAG"), ("FLUSHALL",)] * (world.counts["changes of indexes"] + 30)
         for request in changes[: self.random.choice((None, -1))]:
             world.call(host, *request)
+        if "appendonly" in world.settings and self.random.random() < 0.8:  # Only a snapshot stores the catalog's version.
+            world.call(host, "BGREWRITEAOF")
+            world.actors.poll(lambda: world.read_info(host, "persistence")["aof_rewrite_in_progress"] == "0", 30, 0.1)
         world.stop([host])
 
     def _broadcast(self, *request: bytes | str | int) -> None:
