@@ -32,7 +32,6 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command
-from hashslot.node.memory.accounts import MemoryAccount
 from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
 from hashslot.node.migration.sender import ExportSender
@@ -110,7 +109,6 @@ class SlotMigrations:
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = SlotCleaner(node)
         self.partial_values = PartialValues(lambda dropped: node.io.free_later(dropped), self._exempt_payload_bytes)
-        self._payload_account: MemoryAccount | None = None
         self.tasks = ImportTasks(node.config, node.cluster, node.random, self)
         self.network: MigrationNetwork | None = None
         self.clock_ms: Callable[[], int] = lambda: node.now_ms
@@ -129,8 +127,7 @@ class SlotMigrations:
     def _exempt_payload_bytes(self, change: int) -> None:
         """Exempt `change` more bytes of partly received payloads from `maxmemory`, or fewer if it is negative."""
         transfers = self._node.memory.transfers
-        account = self._payload_account = self._payload_account or MemoryAccount(transfers)
-        account.resize(account.size + change)
+        transfers.release_later(-change)
         transfers.on_change()
 
     # Queries ----------------------------------------------------------------------------------------------------------

@@ -2,9 +2,9 @@
 
     python -m tests.bench.migration_pauses [--cpu] [TYPE ...]
 
-One client per node sends a PING every two milliseconds, from the start of the migration until the source and its replica
-have freed the value. The result is each node's slowest PING. With --cpu it is the most CPU time that the node's main thread
-used during one PING, which leaves out waiting for a core (Linux only). The exit status is 1 if any is above 25 ms.
+One client per node sends a PING every two milliseconds, from the start of the migration until half a second after its end,
+to include the freeing. The result is each node's slowest PING. With --cpu it is the most CPU time that its main thread
+used during one PING, which a busy machine distorts less (Linux only). The exit status is 1 if any is above 25 ms.
 """
 
 from __future__ import annotations
