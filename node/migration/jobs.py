@@ -34,6 +34,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
+from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.slot_cleaner import SlotCleaner
 from hashslot.node.migration.value_chunks import PartialValues
@@ -480,9 +481,8 @@ class SlotMigrations:
         handshake fills in `target` before the snapshot starts.
         """
         node = self._node
-        self._senders[job] = ExportSender(
-            node.config, node.commands, node.databases[0], node.io, self, job, write, unsent, close, target
-        )
+        queue = SendQueue(node.io, MemoryAccount(node.memory.transfers), write, unsent, close)
+        self._senders[job] = ExportSender(node.config, node.commands, node.databases[0], node.io, self, job, queue, target)
 
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:
         """Carry out an action that the export `job` requested, such as sending the snapshot or pausing writes."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import migration
@@ -11,6 +10,7 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.registry import Args, CommandTable
+from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.slot_snapshot import SlotSnapshot
 from hashslot.node.migration.value_encoder import TargetFeatures, ValueEncoder
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
@@ -28,7 +28,7 @@ _DRAIN_POLL_MS = 2
 
 
 class ExportSender:
-    """Sends the data of one export to its target, through the callbacks of a connection."""
+    """Sends the data of one export to its target."""
 
     def __init__(
         self,
@@ -38,23 +38,15 @@ class ExportSender:
         io: NodeIO,
         migrations: SlotMigrations,
         job: ExportJob,
-        write: Callable[[bytes], None],
-        unsent: Callable[[], int],
-        close: Callable[[], None],
+        queue: SendQueue,
         target: TargetFeatures,
     ) -> None:
-        """Create the sender that streams the keys and writes of the slot migration `job` to the target node.
-
-        No keys are sent until `start_snapshot`. The callbacks operate on the connection to the target: `write` sends
-        bytes, `unsent` returns how many bytes are still buffered, and `close` closes the connection.
-        """
+        """Create the sender that streams the keys and writes of the slot migration `job` through `queue`."""
         self._config, self._commands, self._database, self._io = config, commands, database, io
         self._migrations = migrations
         self._job = job
         self._target = target
-        self._write = write
-        self._unsent = unsent
-        self._close = close
+        self._queue = queue
         self._output: list[bytes] = []
         self._flush_scheduled = False
         self._snapshot: SlotSnapshot | None = None
@@ -64,7 +56,7 @@ class ExportSender:
     @property
     def unsent_bytes(self) -> int:
         """The number of bytes waiting to be sent to the migration's target, in this sender or in its connection."""
-        return 0 if self._closed else self._unsent() + sum(map(len, self._output))
+        return 0 if self._closed else self._queue.count_unsent() + sum(map(len, self._output))
 
     @property
     def refusal_hint(self) -> str:
@@ -114,9 +106,9 @@ class ExportSender:
         data = self._output[0] if len(self._output) == 1 else b"".join(self._output)
         self._output.clear()
         self._migrations.export_bytes += len(data)
-        self._write(data)
+        self._queue.write(data)
         limit = self._config.client_output_buffer_limit.replica
-        if limit.hard and self._unsent() > limit.hard:
+        if limit.hard and self._queue.count_unsent() > limit.hard:
             self._migrations.step(
                 self._job, migration.JobFailure("The target cannot keep up (client-output-buffer-limit exceeded)")
             )
@@ -138,7 +130,7 @@ class ExportSender:
         snapshot = self._snapshot
         if snapshot is None or self._closed:
             return
-        if self._unsent() > CONGESTED_BYTES:
+        if self._queue.count_unsent() > CONGESTED_BYTES:
             self._io.call_later(_CONGESTED_RETRY_MS, self._send_slice)
             return
         try:
@@ -192,4 +184,4 @@ class ExportSender:
         self._set_paused_slot(-1)
         if self._snapshot is not None:
             self._snapshot.close()
-        self._close()
+        self._queue.close()

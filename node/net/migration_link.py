@@ -338,7 +338,7 @@ class _ExportLink(asyncio.Protocol):
             self._close()
             return
         self._migrations.on_export_connected(
-            self._job, self._transport.write, self._transport.get_write_buffer_size, self._close, self._target
+            self._job, self._write, self._transport.get_write_buffer_size, self._close, self._target
         )
         if auth := self._links.build_auth_request():
             self._step(migration.StageReached(Stage.SENDING_AUTH))
@@ -346,6 +346,11 @@ class _ExportLink(asyncio.Protocol):
             self._step(migration.StageReached(Stage.READING_AUTH))
         else:
             self._query_features()
+
+    def _write(self, data: bytes) -> None:
+        """Send `data`, unless the connection has been lost while it was queued."""
+        if not self._transport.is_closing():
+            self._transport.write(data)
 
     def _query_features(self) -> None:
         """Offer RESTORE-CHUNK, and ask whether the target has idempotent producers. ESTABLISH follows that answer."""

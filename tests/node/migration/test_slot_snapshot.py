@@ -14,7 +14,9 @@ from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.memory.accounts import MemoryAccount
 from hashslot.node.migration import sender, value_chunks
+from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.persistence import snapshot_cursors
@@ -98,7 +100,8 @@ def test_sent_commands_recreate_the_same_keys(plain: bool, monkeypatch: pytest.M
         features = TargetFeatures(accepts_chunks=rng.random() < 0.5)
         monkeypatch.setattr(sizes, "LARGE_ELEMENTS", rng.choice((1, 3, 1024)))
         target.client.mark_as_primary()
-        one = ExportSender(*parts, cast(ExportJob, job), sent.extend, lambda: 0, lambda: None, features)
+        queue = SendQueue(node.io, MemoryAccount(node.node.memory.transfers), sent.extend, lambda: 0, lambda: None)
+        one = ExportSender(*parts, cast(ExportJob, job), queue, features)
         migrations._senders[cast(ExportJob, job)] = one
         migrations._update_slow_path_slots(())
         one.start_snapshot()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import socket
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from random import Random
 
 import hiredis
@@ -11,6 +13,7 @@ import pytest
 
 from hashslot import Cluster, Server
 from tests.support.eviction_run import Connection
+from tests.support.polling import until
 from tests.support.servers import start
 
 pytestmark = pytest.mark.real
@@ -139,3 +142,30 @@ def test_buffers_of_a_transfer_evict_nothing(server, client, command):
             client.run_all(("SET", n, value) for n in range(first, first + 10))
             check_writable(client)
     server.until(lambda: check_writable(client) or client.info("mem_not_counted_for_evict") == 0, "rid of the buffers")
+
+
+@contextmanager
+def suspended(pid):
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def test_writes_that_wait_for_a_stalled_migration_target_evict_nothing():
+    """The target's replica is paused first, so that the migration cannot end."""
+    with Cluster(nodes=4, replicas=1) as cluster, closing(Connection(cluster.node("b").port)) as source:
+        target, (replica,) = cluster.node("a"), cluster.replicas_of("a")
+        source.run("CONFIG", "SET", "repl-backlog-size", "16kb")
+        source.run_all(("SET", f"{{b}}{n}", "v" * 10_000) for n in range(100))
+        with suspended(replica.pid):
+            assert source.run("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", target.id) == b"OK"
+            until(lambda: b"replicating" in source.run("CLUSTER", "GETSLOTMIGRATIONS")[0], "the snapshot is sent")
+            with suspended(target.pid):
+                leave_little_room(source)
+                for n in range(1200):
+                    assert source.run("SET", f"{{b}}{n % 100}", "w" * 10_000) == b"OK"
+                check_writable(source)
+                assert source.run("CLUSTER", "CANCELSLOTMIGRATIONS") == b"OK"
+                until(lambda: check_writable(source) or source.info("mem_not_counted_for_evict") < MIB, "rid of the buffer")

@@ -1,0 +1,72 @@
+"""Queue a migration's output outside `maxmemory`, so that a slow target does not make its source evict keys. No I/O.
+
+The connection gets one piece at a time, because its own buffer cannot be measured: it has an overhead for each write.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.memory.accounts import MemoryAccount
+
+_PIECE_BYTES = 128 * 1024
+_RETRY_MS = 1
+
+
+class SendQueue:
+    """Wraps a connection's `write`, `count_unsent` and `close`. The queued bytes are on `account`."""
+
+    def __init__(
+        self,
+        io: NodeIO,
+        account: MemoryAccount,
+        write: Callable[[bytes], None],
+        count_unsent: Callable[[], int],
+        close: Callable[[], None],
+    ) -> None:
+        """Start with an empty queue."""
+        self._io, self._account = io, account
+        self._write, self._count_unsent, self._close = write, count_unsent, close
+        self._pieces: deque[bytearray] = deque()
+        self._size = 0
+        self._is_scheduled = False
+
+    def count_unsent(self) -> int:
+        """Return the bytes in the queue and in the connection."""
+        return self._size + self._count_unsent()
+
+    def write(self, data: bytes) -> None:
+        """Send `data` now or later."""
+        pieces = self._pieces
+        with self._account:
+            for start in range(0, len(data), _PIECE_BYTES):
+                if not pieces or len(pieces[-1]) + len(data) - start > _PIECE_BYTES:
+                    pieces.append(bytearray())
+                pieces[-1] += memoryview(data)[start : start + _PIECE_BYTES]
+        self._size += len(data)
+        self._send_pieces()
+
+    def _send_pieces(self) -> None:
+        """Pass pieces to the connection while its buffer is empty, and try again soon if any are left."""
+        while self._pieces and not self._count_unsent():
+            piece = bytes(self._pieces[0])
+            with self._account:
+                self._pieces.popleft()
+            self._size -= len(piece)
+            self._write(piece)
+        if self._pieces and not self._is_scheduled:
+            self._is_scheduled = True
+            self._io.call_later(_RETRY_MS, self._on_timer)
+
+    def _on_timer(self) -> None:
+        """Continue sending."""
+        self._is_scheduled = False
+        self._send_pieces()
+
+    def close(self) -> None:
+        """Drop what has not been sent, and close the connection."""
+        self._pieces.clear()
+        self._account.close()
+        self._close()
