@@ -69,6 +69,10 @@ class AccountGroup:
         self.held_bytes = self._allocated = 0
         self.active: MemoryAccount | None = None
 
+    def open_account(self) -> MemoryAccount:
+        """Return a new, empty account."""
+        return MemoryAccount(self)
+
     def activate(self, account: MemoryAccount | None) -> MemoryAccount | None:
         """Bring the active account up to date and return it. Charge `account` from now on."""
         previous, allocated = self.active, count_allocated()

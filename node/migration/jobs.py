@@ -481,7 +481,7 @@ class SlotMigrations:
         handshake fills in `target` before the snapshot starts.
         """
         node = self._node
-        queue = SendQueue(node.io, MemoryAccount(node.memory.transfers), write, unsent, close)
+        queue = SendQueue(node.io, node.memory.transfers.open_account(), write, unsent, close)
         self._senders[job] = ExportSender(node.config, node.commands, node.databases[0], node.io, self, job, queue, target)
 
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:

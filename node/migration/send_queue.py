@@ -7,9 +7,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.memory.accounts import MemoryAccount
+
+if TYPE_CHECKING:
+    from hashslot.node.memory.accounts import MemoryAccount
 
 _PIECE_BYTES = 128 * 1024
 _RETRY_MS = 1
