@@ -162,3 +162,15 @@ def test_value_that_fits_once_evicts_nothing_on_the_target(tmp_path: Path) -> No
         migrate_slot(source, target, SLOT)
         assert target.client.dbsize() == 2 and not target.info("stats")["evicted_keys"]
         assert target.info("memory")["mem_not_counted_for_evict"] < 1_000_000
+
+
+def test_full_target_evicts_its_own_keys_and_never_part_of_a_value_that_is_arriving(tmp_path: Path) -> None:
+    with start_cluster(tmp_path, ["hashslot"] * 2, {"maxmemory-policy": "allkeys-random"}) as cluster:
+        source, target = cluster.servers
+        for number in range(8):
+            source.client.rpush(f"{{b}}{number}", *[b"x" * 1000] * 500)
+            target.client.set(f"{{a}}{number}", b"y" * 1_000_000)
+        target.client.config_set("maxmemory", target.info("memory")["used_memory"])
+        migrate_slot(source, target, SLOT)
+        assert target.info("stats")["evicted_keys"]
+        assert {target.client.llen(f"{{b}}{number}") for number in range(8)} - {0} == {500}
