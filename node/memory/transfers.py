@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.memory.accounts import IS_ESTIMATED, AccountGroup, MemoryAccount, count_allocated
+from hashslot.node.engine.memory_accounts import IS_ESTIMATED, AccountGroup, MemoryAccount, count_allocated
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 
 

@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.engine.memory_accounts import IS_ESTIMATED, AccountGroup, MemoryAccount
 from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.memory.accounts import IS_ESTIMATED, AccountGroup, MemoryAccount
 from hashslot.node.settings.config import Config
 
 SMALL_QUERY_BYTES = 256 << 10

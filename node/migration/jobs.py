@@ -31,6 +31,7 @@ from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
@@ -110,6 +111,7 @@ class SlotMigrations:
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = SlotCleaner(node)
         self.partial_values = PartialValues(lambda dropped: node.io.free_later(dropped), self._exempt_payload_bytes)
+        self._payload_account: MemoryAccount | None = None
         self.tasks = ImportTasks(node.config, node.cluster, node.random, self)
         self.network: MigrationNetwork | None = None
         self.clock_ms: Callable[[], int] = lambda: node.now_ms
@@ -128,7 +130,8 @@ class SlotMigrations:
     def _exempt_payload_bytes(self, change: int) -> None:
         """Exempt `change` more bytes of partly received payloads from `maxmemory`, or fewer if it is negative."""
         transfers = self._node.memory.transfers
-        transfers.release_later(-change)
+        account = self._payload_account = self._payload_account or MemoryAccount(transfers)
+        account.resize(account.size + change)
         transfers.on_change()
 
     # Queries ----------------------------------------------------------------------------------------------------------
@@ -481,7 +484,7 @@ class SlotMigrations:
         handshake fills in `target` before the snapshot starts.
         """
         node = self._node
-        queue = SendQueue(node.io, node.memory.transfers.open_account(), write, unsent, close)
+        queue = SendQueue(node.io, MemoryAccount(node.memory.transfers), write, unsent, close)
         self._senders[job] = ExportSender(node.config, node.commands, node.databases[0], node.io, self, job, queue, target)
 
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:

@@ -7,12 +7,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.node_io import NodeIO
-
-if TYPE_CHECKING:
-    from hashslot.node.memory.accounts import MemoryAccount
 
 _PIECE_BYTES = 128 * 1024
 _RETRY_MS = 1

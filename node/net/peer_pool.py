@@ -16,9 +16,9 @@ import hiredis
 
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.node_io import PeerFailure, PeerReply
 from hashslot.node.engine.resp import encode_request
-from hashslot.node.memory.accounts import MemoryAccount
 from hashslot.node.net.sockets import enable_keepalive
 from hashslot.node.net.transports import TransportFactory, get_replication_port
 

@@ -7,8 +7,8 @@ import logging
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.resp import Reply
-from hashslot.node.memory.accounts import MemoryAccount
 from hashslot.node.memory.working import SMALL_QUERY_BYTES, WorkingMemory
 from hashslot.node.queries.tasks import Steps
 

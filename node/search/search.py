@@ -11,9 +11,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.reachable import RowHolder
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import EncodedReply, FlatMap, Reply, encode2, encode3
-from hashslot.node.memory.reachable import RowHolder
 from hashslot.node.queries.tasks import KeyScope, Steps
 from hashslot.node.search import late_loading, syntax
 from hashslot.node.search.index import SearchIndex

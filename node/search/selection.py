@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.memory.reachable import RowHolder
+from hashslot.node.engine.reachable import RowHolder
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.tasks import KeyScope, ShardTask, Steps, T
 from hashslot.node.search import plan, scoring, syntax

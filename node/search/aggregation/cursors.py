@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.lazy_free import LazyFreeQueue
-from hashslot.node.memory.accounts import MemoryAccount
+from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.memory.working import WorkingMemory
 
 if TYPE_CHECKING:

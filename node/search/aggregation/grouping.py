@@ -12,7 +12,7 @@ from itertools import product
 from typing import Any
 
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.memory.reachable import RowHolder
+from hashslot.node.engine.reachable import RowHolder
 from hashslot.node.queries.tasks import Steps
 from hashslot.node.search.aggregation.ordering import Sorter, check_row_count, make_sort_columns, split_batches
 from hashslot.node.search.aggregation.plan import Group

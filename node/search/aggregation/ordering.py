@@ -13,7 +13,7 @@ from operator import neg
 from typing import Any
 
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.memory.reachable import RowHolder
+from hashslot.node.engine.reachable import RowHolder
 from hashslot.node.queries.tasks import Steps
 from hashslot.node.search.aggregation.plan import ROWS_MAX
 from hashslot.node.search.values import Value

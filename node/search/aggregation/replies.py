@@ -7,9 +7,9 @@ from contextlib import nullcontext
 from typing import Any
 
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.memory_accounts import MemoryAccount
+from hashslot.node.engine.reachable import RowHolder
 from hashslot.node.engine.resp import EncodedReply, Reply, encode2, encode3
-from hashslot.node.memory.accounts import MemoryAccount
-from hashslot.node.memory.reachable import RowHolder
 from hashslot.node.queries.tasks import Steps
 from hashslot.node.search.aggregation.ordering import drain
 from hashslot.node.search.aggregation.pipeline import Batch

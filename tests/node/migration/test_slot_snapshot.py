@@ -14,7 +14,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.lazy_free import LazyFreeQueue
-from hashslot.node.memory.accounts import MemoryAccount
+from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.migration import sender, value_chunks
 from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.sender import ExportSender

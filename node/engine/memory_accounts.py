@@ -11,7 +11,7 @@ from contextlib import closing
 from typing import TypeVar, cast
 
 from hashslot.node.engine.choice import prefer_native
-from hashslot.node.memory.reachable import estimate_reachable_bytes
+from hashslot.node.engine.reachable import estimate_reachable_bytes
 
 Yielded = TypeVar("Yielded")
 Result = TypeVar("Result")
@@ -68,10 +68,6 @@ class AccountGroup:
         self.on_change = on_change
         self.held_bytes = self._allocated = 0
         self.active: MemoryAccount | None = None
-
-    def open_account(self) -> MemoryAccount:
-        """Return a new, empty account."""
-        return MemoryAccount(self)
 
     def activate(self, account: MemoryAccount | None) -> MemoryAccount | None:
         """Bring the active account up to date and return it. Charge `account` from now on."""
