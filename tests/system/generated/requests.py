@@ -189,7 +189,7 @@ def build_inspection(key: bytes) -> Unit:
 
 
 _UNORDERED = {b"SMEMBERS", b"SINTER", b"SUNION", b"SDIFF", b"SPOP", b"HKEYS", b"HVALS"}
-_LOCAL_STREAM_FIELDS = {
+LOCAL_STREAM_FIELDS = {
     b"radix-tree-keys", b"radix-tree-nodes", b"seen-time", b"active-time", b"idle", b"inactive", b"iids-duplicates",
 }  # fmt: skip
 """What each node keeps for itself, as in Redis."""
@@ -204,12 +204,12 @@ def _normalize(name: bytes, reply: Any) -> Any:
 
 
 def _drop_local_fields(reply: Any) -> Any:
-    """Return a reply of XINFO without the values of `_LOCAL_STREAM_FIELDS`, and with maps as flat lists."""
+    """Return a reply of XINFO without the values of `LOCAL_STREAM_FIELDS`, and with maps as flat lists."""
     if isinstance(reply, dict):
         reply = [part for pair in reply.items() for part in pair]
     if not isinstance(reply, list):
         return reply
     return [
-        None if isinstance(before, bytes) and before in _LOCAL_STREAM_FIELDS else _drop_local_fields(item)
+        None if isinstance(before, bytes) and before in LOCAL_STREAM_FIELDS else _drop_local_fields(item)
         for before, item in zip([None, *reply], reply, strict=False)
     ]

@@ -6,6 +6,7 @@ from random import Random
 
 from hashslot.node.migration.jobs import SlotMigrations
 from tests.system.generated.patching import replace_everywhere
+from tests.system.generated.requests import LOCAL_STREAM_FIELDS
 
 _COUNTS, _BYTES = (1, 2, 5), (512, 4096)
 _SMALL_VALUES = {
@@ -43,3 +44,4 @@ def shrink_thresholds(random: Random) -> None:
 def migrate_as_commands() -> None:
     """Make the target of each atomic migration decline RDB chunks, as earlier versions do."""
     SlotMigrations.accepts_chunks = lambda migrations: False
+    LOCAL_STREAM_FIELDS.add(b"iids-added")  # No command sets this statistic.
