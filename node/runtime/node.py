@@ -166,7 +166,7 @@ class Node:
         self.blocking = BlockedClients(cluster, context, databases, self.executor, io, observers, pubsub)
         self.tracking = ClientTracking(config, context, databases, io, observers, pubsub, self.clients)
         self.notifications = KeyspaceNotifier(config, context, observers, pubsub)
-        self.search = SearchState(context, databases[0], observers, io)
+        self.search = SearchState(context, databases[0], observers, io, self.loading)
         self.catalog_loader = CatalogLoader(self.search)
 
         self.key_access, self.memory = self._create_memory_managers()

@@ -14,6 +14,7 @@ from hashslot.node.engine.observers import KeyspaceObservers
 from hashslot.node.runtime.logs import NOTICE
 
 if TYPE_CHECKING:
+    from hashslot.node.persistence.load_state import LoadState
     from hashslot.node.search.indexer import Indexer
 
 log = logging.getLogger("hashslot")
@@ -22,9 +23,12 @@ log = logging.getLogger("hashslot")
 class SearchState:
     """Holds the catalog, and keeps the indexes in line with it. `indexer` is None until the first index is created."""
 
-    def __init__(self, context: Context, database: Database, observers: KeyspaceObservers, io: NodeIO) -> None:
+    def __init__(
+        self, context: Context, database: Database, observers: KeyspaceObservers, io: NodeIO, loading: LoadState
+    ) -> None:
         """Start without any index for `database`."""
         self._context, self._database, self._observers, self._io = context, database, observers, io
+        self._loading = loading
         self.catalog = Catalog()
         self.indexer: Indexer | None = None
         self._on_installed: Callable[[], None] | None = None
@@ -44,8 +48,9 @@ class SearchState:
 
             definitions = decode_definitions(catalog.data)
             self.indexer = self.indexer or Indexer(self._context, self._database, self._io)
-            for command in describe_dropped_indexes(self.indexer.definitions, definitions):
-                log.log(NOTICE, "Dropping a search index, which this command would create again: %s", command)
+            if self._loading.progress is None:  # The drops in an AOF were logged when they happened.
+                for command in describe_dropped_indexes(self.indexer.definitions, definitions):
+                    log.log(NOTICE, "Dropping a search index, which this command would create again: %s", command)
             self.indexer.define(definitions, skips_scan)
         self.catalog = catalog
         self._observe()

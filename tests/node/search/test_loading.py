@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from base64 import b64decode
 
 import pytest
@@ -191,3 +192,15 @@ def test_reset_restores_the_contents_of_an_index():
         redis.query(*request.split())
         redis.run("REHEARSE", "RESET")
         assert redis.query("FT.SEARCH", "i", "@n:[1 1]", "NOCONTENT") == [1, b"k"]
+
+
+def test_drops_in_the_aof_are_not_logged_again_at_startup(tmp_path, caplog):
+    caplog.set_level(logging.INFO, "hashslot")
+    for drops in (1, 2):
+        server = aof_nodes.start(tmp_path)
+        server.run("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+        server.run("FT.DROPINDEX", "i")
+        server.node.aof.flush_on_shutdown()
+        aof_nodes.close_all_nodes()
+        assert server.node.search.catalog.version == 2 * drops
+        assert caplog.text.count("Dropping a search index") == drops
