@@ -11,7 +11,7 @@ Versions order only the changes of one cluster. Two rules keep any other catalog
 
 - A node adopts a catalog only from a voter that every other voter regards as one (`CatalogRound`). A primary that has been
   replaced may hold changes, such as a FLUSHALL, that are lost with its last writes.
-- A data file may come from another server or cluster, so nodes.conf records the newest catalog that the node has had in
+- A data file may come from another server or cluster, so nodes.conf records the last catalog that the node has stored in
   this one. Any newer catalog in a data file gets version 0 (`admit_loaded_catalog`), as does that of a node without a
   cluster. Such definitions last only if the cluster has committed none.
 """

@@ -557,7 +557,7 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def record_catalog(self, stamp: Stamp, now_ms: int) -> list[Effect]:
-        """Save `stamp` as that of the newest catalog that this node has had in this cluster."""
+        """Save `stamp` as that of the last catalog that this node has stored in this cluster."""
         self._core.catalog_stamp = stamp
         return self.save_config(now_ms)
 

@@ -82,6 +82,6 @@ class SavedState(Struct, frozen=True):
     storage: str = ""
     """Where the node's data is stored, if a restart must know that (`SyncState.storage`)."""
     catalog_stamp: Stamp | None = None
-    """The stamp of the newest catalog of search indexes that the node has had in this cluster, if any."""
+    """The stamp of the last catalog of search indexes that the node has stored in this cluster, if any."""
     mirrored_imports: tuple[SlotGrant, ...] = ()
     """Unfinished imports whose keys this node has received as a replica."""

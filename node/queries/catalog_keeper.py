@@ -94,16 +94,17 @@ class CatalogKeeper:
                 log.warning("The loaded search indexes are not from this cluster. Its own definitions will replace them.")
             search.install(self.loaded)
             self._record(cluster.catalog_stamp or Catalog().stamp)
-        search.watch_catalog(lambda: self._node.io.call_later(0, self._record_if_newer))
-        self._record_if_newer()
+        search.watch_catalog(lambda: self._node.io.call_later(0, self._record_installed))
+        if cluster.catalog_stamp is None:
+            self._record_installed()
         self._holders = []
         self.on_slots_changed()
 
-    def _record_if_newer(self) -> None:
-        """Record the catalog in nodes.conf, unless the node has had a newer one."""
+    def _record_installed(self) -> None:
+        """Record the catalog in nodes.conf, even if its version has fallen, as after the cluster has lost its data."""
         catalog, cluster = self._node.search.catalog, self._node.cluster
         assert cluster is not None
-        if catalog.version and catalog.stamp > (cluster.catalog_stamp or Catalog().stamp):
+        if catalog.version and catalog.stamp != cluster.catalog_stamp:
             self._record(catalog.stamp)
 
     def _record(self, stamp: Stamp) -> None:

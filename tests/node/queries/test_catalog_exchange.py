@@ -206,6 +206,16 @@ def test_data_file_of_another_server_does_not_replace_the_definitions(cluster):
     assert_all_have_only_the_first_index(cluster)
 
 
+def test_versions_that_the_whole_cluster_has_lost_do_not_admit_a_foreign_data_file():
+    cluster = LinkedNodes()
+    cluster.nodes[B].node.cluster.catalog_stamp = (99, 0)
+    load_catalog(cluster.nodes[B], Catalog())
+    cluster.query(B, *build_creation("first"))
+    cluster.run_for(20)
+    load_catalog(cluster.nodes[B], build_foreign_catalog())
+    assert_all_have_only_the_first_index(cluster)
+
+
 @pytest.mark.parametrize("recorded", [None, (0, 0)])
 def test_restored_definitions_last_in_a_cluster_that_has_none(recorded):
     cluster = LinkedNodes()
