@@ -86,9 +86,7 @@ class CatalogKeeper:
         self.loaded = search.catalog
         if cluster is None:
             return
-        self.loaded = admit_loaded_catalog(
-            self.loaded, cluster.catalog_stamp, cluster.shard_primary(cluster.myself).is_voter
-        )
+        self.loaded = self._admit_catalog()
         if self.loaded != search.catalog:
             if self.loaded.data:
                 log.warning("The loaded search indexes are not from this cluster. Its own definitions will replace them.")
@@ -106,6 +104,12 @@ class CatalogKeeper:
         assert cluster is not None
         if catalog.version and catalog.stamp != cluster.catalog_stamp:
             self._record(catalog.stamp)
+
+    def _admit_catalog(self) -> Catalog:
+        """Return the catalog that has been loaded so far, without its version unless this cluster has committed it."""
+        catalog, cluster = self._node.search.catalog, self._node.cluster
+        assert cluster is not None
+        return admit_loaded_catalog(catalog, cluster.catalog_stamp, cluster.shard_primary(cluster.myself).is_voter)
 
     def _record(self, stamp: Stamp) -> None:
         """Save in nodes.conf that a catalog with a higher stamp than `stamp` in a data file is not this cluster's."""
@@ -177,8 +181,8 @@ class CatalogKeeper:
         if not node.search.catalog.data:
             return
         empty = node.search.catalog.build_next(b"")
-        if cluster is None:
-            node.search.install(empty)  # The replicas and the AOF get the flush itself.
+        if cluster is None or (node.flags.mask & SlowPathFlags.LOADING and self._admit_catalog().is_provisional):
+            node.search.install(empty)  # A standalone server's replicas and AOF have only the flush itself.
         elif cluster.slot_owner(0) is cluster.myself and not node.context.client.is_primary:
             self.store(empty)
             self.announce(cluster.slotmap.owners())
