@@ -127,6 +127,22 @@ static int recover_memory(size_t size) {
     return 1;
 }
 
+enum { OWN_MAPPING_MIN = 1 << 20 };
+
+/* Reallocate a block of the original allocator. One that grows gradually past OWN_MAPPING_MIN gets a mapping of its own.
+ *
+ * glibc resizes a mapping without copying it, but may keep a block below HUGE_MIN in its heap, where each growth can copy
+ * it and pause the node. A huge allocation gets a mapping, and keeps it when it shrinks. */
+static void *resize_block(PyMemAllocatorEx *origin, void *block, size_t old_size, size_t size) {
+    bool is_passing = pinned_limit && old_size < OWN_MAPPING_MIN && size >= OWN_MAPPING_MIN && size < 2 * old_size;
+    void *huge = is_passing ? origin->malloc(origin->ctx, 2 * HUGE_MIN) : NULL;
+    if (!huge) return origin->realloc(origin->ctx, block, size);
+    void *shrunk = origin->realloc(origin->ctx, huge, size);
+    void *moved = memcpy(shrunk ? shrunk : huge, block, old_size);
+    origin->free(origin->ctx, block);
+    return moved;
+}
+
 /* The allocator's functions. Their context is the original allocator ---------------------------------------------------- */
 
 /* Allocate and count a block of the original allocator. Return NULL if out of memory. */
@@ -185,7 +201,7 @@ static void *counting_realloc(void *context, void *block, size_t size) {
     old_size = remove_record(block);
     void *moved;
     prepare_allocation(size);
-    do moved = origin->realloc(origin->ctx, block, size);
+    do moved = resize_block(origin, block, old_size, size);
     while (!moved && recover_memory(size));
     if (moved && (old_size || !pause_depth)) add_record(moved, size);
     else if (old_size) add_record(block, old_size);
