@@ -32,9 +32,10 @@ READY = "Ctrl-C ends all nodes."
 
 
 def is_alive(pid: int) -> bool:
-    """Return whether the process exists and is not a zombie."""
+    """Return whether the process has a thread left. A zombie's other threads may still hold its sockets."""
     try:
-        return bool(psutil.Process(pid).status() != psutil.STATUS_ZOMBIE)
+        process = psutil.Process(pid)
+        return bool(process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1)
     except psutil.NoSuchProcess:
         return False
 
