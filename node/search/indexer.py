@@ -68,7 +68,7 @@ class Indexer:
         self._on_dropped: Callable[[bytes], None] = lambda name: None
 
     def watch_drops(self, on_dropped: Callable[[bytes], None]) -> None:
-        """Call `on_dropped` with the name of each index that is dropped, or whose database is flushed or replaced."""
+        """Call `on_dropped` with the name of each index that is dropped."""
         self._on_dropped = on_dropped
 
     # Definitions ------------------------------------------------------------------------------------------------------
@@ -163,8 +163,6 @@ class Indexer:
     def on_database_replaced(self, database: Database, by: Database | None) -> None:
         """Start again with empty indexes. They are filled later, when the database has its new keys."""
         if database is self.database:
-            for name in self.indexes:
-                self._on_dropped(name)
             self.rebuild()
 
     def relieve_backlog(self) -> None:

@@ -72,12 +72,12 @@ def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: 
 def _create_cursor(node: Node, index: SearchIndex, rows: ResultRows, count: int, idle_ms: int) -> Cursor:
     """Return a cursor for `rows`, which takes over the memory of the running query.
 
-    Raises: CommandError if a limit is reached, or `index` has been dropped or flushed since the query began.
+    Raises: CommandError if a limit is reached, or `index` has been dropped since the query began.
     """
     from hashslot.node.search.selection import REDEFINED
 
     indexer = node.search.indexer
-    if indexer is None or indexer.find(index.name) is not index:
+    if indexer is None or not index.definition.is_continued_by(indexer.definitions.indexes.get(index.name)):
         raise CommandError(REDEFINED)
     indexer.watch_drops(node.cursors.delete_all)
     account = rows.account = node.memory.working.split_active()

@@ -66,6 +66,7 @@ def flushall(ctx: Context, args: Args) -> Reply:
     _check_flush_options(args)
     removed = ctx.node.flush_databases(ctx.node.databases)
     ctx.node.catalog_keeper.on_flush()
+    ctx.node.cursors.delete_all()
     is_saved = ctx.node.rdb_saver.on_flushall()
     return _finish_flush(ctx, args, 0 if is_saved else removed)
 
@@ -95,6 +96,7 @@ def flushdb(ctx: Context, args: Args) -> Reply:
     removed = ctx.node.flush_databases([ctx.database])
     if ctx.database.index == 0:
         ctx.node.catalog_keeper.on_flush()
+        ctx.node.cursors.delete_all()
     return _finish_flush(ctx, args, removed)
 
 

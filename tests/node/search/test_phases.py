@@ -128,3 +128,12 @@ def test_cursors_end_with_their_index_on_every_node(cluster, ending):
     for node_id, cursor in cursors.items():
         with pytest.raises(CommandError, match="Cursor not found"):
             cluster.query(node_id, "FT.CURSOR", "READ", "i", cursor)
+
+
+def test_cursor_survives_a_full_sync_of_its_node_but_not_a_flush(cluster):
+    node, cursor = cluster.nodes[B].node, cluster.query(B, "FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 1)[1]
+    node.observers.notify_replaced(node.databases[0], None)
+    assert cluster.query(B, "FT.CURSOR", "READ", "i", cursor)[1] == cursor
+    cluster.query(B, "FLUSHDB")
+    with pytest.raises(CommandError, match="Cursor not found"):
+        cluster.query(B, "FT.CURSOR", "READ", "i", cursor)
