@@ -89,6 +89,8 @@ class _Searcher:
         actual, is_repeated = self.send(request)
         (expected,) = self._client.oracle.call_many([request])
         self._world.counts["changes of indexes" if is_change else "queries of all shards"] += 1
+        if request[0] == "FT.SEARCH" and "RETURN" not in request:
+            actual, expected = _disregard_field_order(actual), _disregard_field_order(expected)
         if _normalize(actual) != _normalize(expected) and not (is_change and is_repeated):
             raise Finding("different result", f"{request}\n{self._router.last_host.name}: {actual}\noracle: {expected}")
         return expected
@@ -108,6 +110,13 @@ class _Searcher:
                 oracle.call("FT.CURSOR", "DEL", "index", expected[1])
                 return
             expected = oracle.call("FT.CURSOR", "READ", "index", expected[1])
+
+
+def _disregard_field_order(reply: Any) -> Any:
+    """Return a RESP2 reply to FT.SEARCH with each document's fields sorted. Their order depends on the hash's encoding."""
+    if not isinstance(reply, list):
+        return reply
+    return [sorted(map(list, zip(each[::2], each[1::2], strict=True))) if isinstance(each, list) else each for each in reply]
 
 
 def _normalize(reply: Any) -> Any:

@@ -135,6 +135,7 @@ def test_stream_is_saved_as_it_was_while_native_handlers_change_it() -> None:
     stream = engines.keyspace.by_slot[0][b"k"]
     expected = payload.dump(stream)
     chunks = streams.save_chunked(stream, SaveOptions())
+    chunks.detach()  # As a snapshot does before any write.
     changes = "XADD k * f v|XDEL k 500|XTRIM k MINID 250|XACK k g 7 1700|XCLAIM k g d 0 600|XREADGROUP GROUP g c STREAMS k >"
     for request in changes.split("|"):
         engines.serve_natively(request)
