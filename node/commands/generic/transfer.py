@@ -24,6 +24,7 @@ from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.payload import downgrade_payload
 from hashslot.node.persistence.payload import dump as dump_value
 from hashslot.node.persistence.payload import restore as restore_value
+from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.types import copy_value, get_encoding
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.string import STRING_TYPES, get_length, to_buffer
@@ -277,6 +278,7 @@ def restore_asking(ctx: Context, args: Args) -> Reply:
     arity=-4,
     flags=Flag.WRITE | Flag.DENYOOM | Flag.ADMIN | Flag.NOSCRIPT,
     since="0.2.0",
+    redis_since=NOT_IN_REDIS,
     is_always_accepted=True,
     summary="Internal: receives part of the DUMP payload of a key whose slot is being imported.",
     complexity="O(N) for N bytes of data.",
