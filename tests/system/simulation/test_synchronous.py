@@ -181,6 +181,19 @@ def test_deposed_primary_wins_no_slot_back(shard: Shard) -> None:
     assert serves(shard.replica) and shard.replica.role_changes == role_changes
 
 
+def test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set(shard: Shard) -> None:
+    shard.isolate(shard.primary)
+    shard.world.run_until(lambda: shard.write(shard.replica), 2 * TIMEOUT_MS)
+    successor = shard.primary.cluster.members[shard.replica.id]
+    successor.sync = replace(successor.sync, held=0)  # The partition began just after it was named as a member.
+    myself = shard.primary.cluster.myself
+    config_epoch = myself.config_epoch
+    shard.world.network.heal()
+    shard.world.network.partition([shard.primary.name], [shard.replica.name])  # Only an UPDATE can bring the news.
+    shard.world.run(2 * TIMEOUT_MS)
+    assert myself.is_replica and myself.config_epoch == config_epoch
+
+
 def test_restarted_primary_neither_imports_slots_nor_is_copied_before_it_passes_the_fence(shard: Shard) -> None:
     shard.replica.pause()
     shard.primary.kill()
