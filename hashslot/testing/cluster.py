@@ -274,9 +274,10 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
         With `announces`, it marks them as failed at once. Otherwise it is left to notice that by itself.
         """
-        self._execute(self._reachable_nodes, self._build_cut_request("BUS"))
+        # These come first. Primaries that could still reach each other would remove their replicas from the in-sync sets.
         for node, ids in lost.items():
             self._execute([node], ["REHEARSE", "CUT", "CLIENTS", *ids])
+        self._execute(self._reachable_nodes, self._build_cut_request("BUS"))
         for node, ids in lost.items() if announces else ():
             self._execute([node], ["REHEARSE", "FAILED", *ids])
 

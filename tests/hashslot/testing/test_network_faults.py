@@ -154,7 +154,10 @@ def test_lag_and_latency_apply_again_to_nodes_that_a_reset_did_not_restart(clust
 
 def test_heal_keeps_the_writes_of_replicas_that_replaced_a_synchronous_majority():
     with Cluster(sync=True) as cluster:
+        replaced = [cluster.node(key) for key in "abc"]
+        epochs = [cluster._fetch_info(node, "replication")["sync_epoch"] for node in replaced]
         cluster.partition("a", "b", "c")
+        assert [cluster._fetch_info(node, "replication")["sync_epoch"] for node in replaced] == epochs
         promoted = cluster.node("a")
         assert ask(promoted, "INCR", "a") == 1
         cluster.heal()
