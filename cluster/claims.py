@@ -87,7 +87,7 @@ def on_update(core: ClusterCore, update: Update) -> None:
         return
     if member.in_handshake:
         return
-    roles.infer_promotion(core, member)
+    roles.set_primary_role(core, member)
     member.config_epoch = update.config_epoch
     core.outbox.mark_changed()
     apply_claim(core, member, update.config_epoch, int.from_bytes(update.slots, "little"))

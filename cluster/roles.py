@@ -89,7 +89,7 @@ def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, he
             if header.config_epoch > primary.config_epoch:
                 moved |= core.slotmap.bits(primary.id)  # What it owned before is outdated too.
             core.slotmap.unclaimed |= moved  # Until it claims them itself: it may have taken fewer, or lost some since.
-            infer_promotion(core, primary)
+            set_primary_role(core, primary)
             primary.config_epoch = max(primary.config_epoch, header.config_epoch)
             core.outbox.log(
                 Level.NOTICE,
@@ -105,13 +105,6 @@ def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, he
         core.assign_slots(core.slotmap.bits(sender.id), None)
     sender.flags = sender.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
     core.outbox.mark_changed()
-
-
-def infer_promotion(core: ClusterCore, member: Member) -> None:
-    """Mark `member` as a primary because of another node's message, and forget the sync status that it sent as a replica."""
-    if member.is_replica:
-        member.sync = None  # It could make a rightful successor look deposed.
-    set_primary_role(core, member)
 
 
 def set_primary_role(core: ClusterCore, member: Member) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.sync_state import is_synchronous_epoch, was_taken_by
+from hashslot.cluster.sync_state import Membership, is_synchronous_epoch, was_taken_by
 from hashslot.gossip.members import Member
 
 
@@ -46,7 +46,15 @@ def is_in_sync(core: ClusterCore, member: Member) -> bool:
 def is_deposed(core: ClusterCore, member: Member) -> bool:
     """Return whether the primary `member` is outside its shard's in-sync set, so that its claims to slots do not count."""
     required, status = get_required_epoch(core, member), member.sync
-    return status is not None and not status.is_forced and status.held < required and not was_taken_by(required, member.id)
+    if status is None or status.is_forced or _was_named_in(core, member, required):
+        return False
+    return status.held < required and not was_taken_by(required, member.id)
+
+
+def _was_named_in(core: ClusterCore, member: Member, epoch: int) -> bool:
+    """Return whether this primary has `member` in its set of the sync `epoch`. The member's last status may be older."""
+    replica = core.sync.counted.get(member.id)
+    return replica is not None and replica.membership is not Membership.JOINING and core.sync.confirmed == epoch
 
 
 def list_foreign_voters(core: ClusterCore) -> list[Member]:

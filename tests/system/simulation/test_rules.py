@@ -18,7 +18,6 @@ from hashslot.cluster import (
     migration,
     operations,
     restarts,
-    roles,
     sync_epochs,
     sync_queries,
     voting,
@@ -135,9 +134,7 @@ DISABLED = {
         without(in_sync_set, "on_primary_status", "(core.myself.id, sync.link) in status.members", "status.members")
     ],
     "test_reads_wait_while_a_migrating_slot_changes_hands": [returning(in_sync_set, "must_hold_reads", False)],
-    "test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set": [
-        without(roles, "infer_promotion", "member.sync = None", "pass")
-    ],
+    "test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set": [returning(sync_queries, "_was_named_in", False)],
     "test_promise_binds_the_voter": [returning(sync_epochs, "_may_confirm", True)],
     "test_promises_survive_a_restart": [
         without(sync_epochs, "_raise_record", "core.outbox.mark_changed(update_state=False)", "pass")
