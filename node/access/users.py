@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from hashslot.node.access import permissions
 from hashslot.node.access.catalog import CommandCatalog
@@ -14,16 +13,15 @@ from hashslot.node.access.permissions import DatabaseScope, Denial, DenialReason
 from hashslot.node.access.selectors import AclRuleError, has_spaces
 from hashslot.node.access.user import DEFAULT_USER, User, merge_selector_args
 from hashslot.node.clients.disconnect import disconnect_client
+from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.engine import errors
 from hashslot.node.engine.client import NATIVE_SAFE_FLAGS, Client, SlowPathFlags, SubscriptionKind
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, Command, CommandTable
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.setting_types import to_bytes, to_text
 from hashslot.node.text.numbers import parse_int
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 _UNAUTHENTICATED, _RESTRICTED = int(SlowPathFlags.UNAUTHENTICATED), int(SlowPathFlags.RESTRICTED)
 _OBJECT_NAMES = {DenialReason.KEY: "key", DenialReason.CHANNEL: "channel", DenialReason.DATABASE: "database"}
@@ -82,19 +80,19 @@ def _list_unrestricted(users: Mapping[str, User]) -> set[str]:
 class Users:
     """The node's ACL users. Clients refer to their user by name."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, core: NodeCore, pubsub: PubSub, describe_client: Callable[[Client], str]) -> None:
         """Create the ACL users of `node` from `requirepass` and the `user` directives of its configuration.
 
         Later changes of `requirepass` update the `default` user. The ACL file is read separately, by `load`.
         """
-        self._node = node
-        self._config = node.config
-        self.catalog = CommandCatalog(node.commands)
+        self._core, self._pubsub, self._describe_client = core, pubsub, describe_client
+        self._config = core.config
+        self.catalog = CommandCatalog(core.commands)
         self.log = AclLog()
         self.by_name: Mapping[str, User] = {
-            DEFAULT_USER: create_default_user(self.catalog, node.config.requirepass),
+            DEFAULT_USER: create_default_user(self.catalog, core.config.requirepass),
             **{
-                name: parse_user_directive(name, rules, node.config, self.catalog) for name, *rules in node.config.user_lines
+                name: parse_user_directive(name, rules, core.config, self.catalog) for name, *rules in core.config.user_lines
             },
         }
         """Copy-on-write: a change replaces the dict and the affected `User` objects."""
@@ -104,7 +102,7 @@ class Users:
         self._grants: dict[str, object] = {}
         """The same cache in the native engine's form."""
         self._create_grant: Callable[..., object] | None = None
-        node.config.on_change("requirepass", self.set_password)
+        core.config.on_change("requirepass", self.set_password)
 
     # Users --------------------------------------------------------------------------------------------------------
 
@@ -204,16 +202,16 @@ class Users:
         for name in changed:
             self._permissions.pop(name, None)
             self._grants.pop(name, None)
-        for client in list(self._node.clients.values()):
+        for client in list(self._core.clients.values()):
             if client.user not in changed or client.is_internal:
                 continue
             user = users.get(client.user)
             if user is None:
                 client.user = DEFAULT_USER
                 client.authenticated = False
-                disconnect_client(self._node, client)
+                disconnect_client(self._core, self._pubsub, client)
             elif _has_forbidden_subscription(client, before[client.user], user):
-                disconnect_client(self._node, client)
+                disconnect_client(self._core, self._pubsub, client)
             elif client.user == DEFAULT_USER and user.is_open:
                 client.authenticated = True  # The default user needs no password, so AUTH is not required.
             self._refresh_client_flags(client)
@@ -321,7 +319,7 @@ class Users:
         """
         transaction = client.transaction
         selected = None if transaction is None else transaction.selected
-        return DatabaseScope(client.database.index if selected is None else selected, len(self._node.databases))
+        return DatabaseScope(client.database.index if selected is None else selected, len(self._core.databases))
 
     def check_permissions(self, client: Client, command: Command, args: Args) -> None:
         """Raise CommandError (NOPERM) if the ACL user of `client` may not run the request `args`, and add that to ACL LOG.
@@ -346,7 +344,7 @@ class Users:
 
         SORT needs this for BY and GET, whose keys are not known in advance.
         """
-        command, scope = self._node.commands.resolve(args), self._get_database_scope(client)
+        command, scope = self._core.commands.resolve(args), self._get_database_scope(client)
         selectors = self.get_permissions(self.by_name[client.user])
         return any(
             selector.can_read_all_keys and selector.find_denial(command, args, scope) is None for selector in selectors
@@ -361,7 +359,7 @@ class Users:
 
     def find_selectors(self, client: Client, args: Args) -> list[SelectorPermissions]:
         """Return the ACL selectors of the client's user that allow the request `args`, to check keys that it finds later."""
-        command, scope = self._node.commands.resolve(args), self._get_database_scope(client)
+        command, scope = self._core.commands.resolve(args), self._get_database_scope(client)
         selectors = self.get_permissions(self.by_name[client.user])
         return [selector for selector in selectors if selector.find_denial(command, args, scope) is None]
 
@@ -376,7 +374,7 @@ class Users:
         message = self._record_denial(client, command, args, request_denial, "multi", [b"exec"])
         reason = _CHANGED_RULE_REASONS.get(request_denial.reason, message)
         error = CommandError(f"NOPERM {_RULES_CHANGED}{reason}")
-        self._node.stats.record_error(error.code)
+        self._core.stats.record_error(error.code)
         return error
 
     def _record_denial(
@@ -406,18 +404,18 @@ class Users:
         `args` is the request, and `object_name` the command, key, channel or database that was denied. `context`
         overrides the entry's context field, which is otherwise "toplevel" or "multi".
         """
-        node = self._node
+        core = self._core
         client.last_request = args[:2]
         reason_name = reason.name.lower().replace("_", "-")
-        node.stats.denied[reason_name] = node.stats.denied.get(reason_name, 0) + 1
+        core.stats.denied[reason_name] = core.stats.denied.get(reason_name, 0) + 1
         queueing = client.transaction is not None and client.transaction.queued is not None
         entry = AclLogEntry(
             reason_name,
             context or ("multi" if queueing else "toplevel"),
             object_name,
             user,
-            node.describe_client(client),
-            node.now_ms,
+            self._describe_client(client),
+            core.now_ms,
         )
         self.log.add(entry, self._config.acllog_max_len)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
@@ -23,7 +24,6 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import STILL_BLOCKED, Context
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError, make_refusal
-from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.observers import KeyspaceObservers
@@ -34,6 +34,9 @@ from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.list import List
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.zset import ZSet
+
+if TYPE_CHECKING:
+    from hashslot.node.engine.executor import Executor
 
 UNBLOCKED_BY_DELETED_STREAM = "UNBLOCKED the stream key no longer exists"
 """Redis 7.0's error for a consumer whose stream disappeared because its database was flushed or swapped."""

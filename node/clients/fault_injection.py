@@ -14,10 +14,13 @@ from msgspec import Struct
 
 from hashslot.cluster.slots import key_slot
 from hashslot.cluster.views import ClusterView, client_endpoint, client_port
+from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine.adjustable_clock import AdjustableClock, ClockState
 from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.errors import CommandError, InjectedError
-from hashslot.node.engine.executor import Postponed
+from hashslot.node.engine.executor import Executor, Postponed
+from hashslot.node.engine.expiry import ActiveExpiry
 from hashslot.node.engine.redirection import get_viewer
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.rehearse_dir import RehearseDirectory
@@ -25,7 +28,6 @@ from hashslot.node.text import glob
 
 if TYPE_CHECKING:
     from hashslot.gossip.ids import NodeId
-    from hashslot.node.runtime.node import Node
 
 _TIMEOUT_TICK_MS = 10
 _KEYSPACE_COMMANDS = frozenset(("dbsize", "keys", "scan", "randomkey"))
@@ -113,13 +115,19 @@ class MonitoredService(Struct, frozen=True):
 class FaultInjector:
     """The state of REHEARSE: pending faults, the simulated partition and the clock."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(
+        self,
+        core: NodeCore,
+        directory: RehearseDirectory | None,
+        clock: AdjustableClock,
+        executor: Executor,
+        blocking: BlockedClients,
+        expiry: ActiveExpiry,
+    ) -> None:
         """Create the state of the REHEARSE test command for `node`: no faults and no partition."""
-        self._node = node
-        config = node.config
-        is_controlled = config.enable_rehearse_command and config.rehearse_dir
-        self.directory = RehearseDirectory(config.rehearse_dir) if is_controlled else None
-        self.clock = AdjustableClock(ClockState() if self.directory is None else self.directory.read_clock())
+        self._core, self.directory, self.clock, self._executor = core, directory, clock, executor
+        self._blocking, self._expiry = blocking, expiry
+        config = core.config
         self._port = config.port or config.tls_port
         self._is_used: bool | None = None
         """What `set_used` has last recorded. An earlier process may have left either value."""
@@ -161,36 +169,36 @@ class FaultInjector:
 
     def _follow_mocked_time(self, client: Client, command: Command, args: Args) -> None:
         """Let a followed clock take effect on the request `args`: start it if it waits, and expire what is touched."""
-        node, state = self._node, self.clock.state
+        core, state = self._core, self.clock.state
         if state.start_id and self.directory is not None:
-            self.set_clock_state(self.directory.start_clock(state, node.io.system_us() // 1000))
-            node.io.clock_ms()
+            self.set_clock_state(self.directory.start_clock(state, core.io.system_us() // 1000))
+            core.io.clock_ms()
         queued = client.transaction.queued if command.name == "exec" and client.transaction is not None else None
         for touching, its_args in queued or [(command, args)]:
             if touching.name in _KEYSPACE_COMMANDS:
-                node.expiry.expire_all_keys(client.database, node.context.expired_until_ms)
+                self._expiry.expire_all_keys(client.database, core.context.expired_until_ms)
             else:
-                node.expiry.expire_hashes(client.database, _get_keys(touching, its_args))
+                self._expiry.expire_hashes(client.database, _get_keys(touching, its_args))
 
     def shift_timeouts(self, delta_ms: int) -> None:
         """Add `delta_ms` to the deadlines of blocked requests and of CLIENT PAUSE."""
-        self._node.blocking.shift_timeouts(delta_ms)
-        self._node.pause.shift_timeout(delta_ms)
+        self._blocking.shift_timeouts(delta_ms)
+        self._core.pause.shift_timeout(delta_ms)
 
     def count_down_timeouts(self) -> None:
         """Let timeouts pass in real time for as long as the clock is frozen with `ClockState.real_timeouts`."""
         if not self._is_counting_down:
-            self._count_down(self._node.io.monotonic_ms())
+            self._count_down(self._core.io.monotonic_ms())
 
     def _count_down(self, since_ms: int) -> None:
         """Bring timeouts forward by the real time since `since_ms`, and schedule the next step."""
-        now_ms = self._node.io.monotonic_ms()
+        now_ms = self._core.io.monotonic_ms()
         self._is_counting_down = self.clock.state.real_timeouts
         if self._is_counting_down:
             if now_ms > since_ms:
                 self.shift_timeouts(since_ms - now_ms)
-                self._node.blocking.check_timeouts()
-            self._node.io.call_later(_TIMEOUT_TICK_MS, lambda: self._count_down(now_ms))
+                self._blocking.check_timeouts()
+            self._core.io.call_later(_TIMEOUT_TICK_MS, lambda: self._count_down(now_ms))
 
     def add_fault(self, fault: InjectedFault) -> None:
         """Queue `fault` after the faults that are already queued. It replaces one of the same name."""
@@ -207,7 +215,7 @@ class FaultInjector:
             self.set_latency(0, delays_clients=False)
         self._faults.clear()
         self.named_faults.clear()
-        self._delayed = {number: over for number, over in self._delayed.items() if number in self._node.clients}
+        self._delayed = {number: over for number, over in self._delayed.items() if number in self._core.clients}
         self._update_slow_path_flag()
 
     def _update_slow_path_flag(self) -> None:
@@ -216,7 +224,7 @@ class FaultInjector:
         The native engine's handlers do not know either that this node is a Sentinel endpoint.
         """
         is_needed = self._faults or self._delayed or self.latency_ms or self.clock.state.is_followed or self.monitored
-        self._node.flags.set(SlowPathFlags.FAULT_INJECTION, bool(is_needed))
+        self._core.flags.set(SlowPathFlags.FAULT_INJECTION, bool(is_needed))
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
         """Apply the first queued fault that matches the request `args`: an error, a delay or a disconnect.
@@ -241,7 +249,7 @@ class FaultInjector:
             if key is None:
                 continue
             # A request that is redirected anyway must meet the fault on the node that serves it.
-            self._node.executor.bind_context(client, command, args, client.slow_path_flags)
+            self._executor.bind_context(client, command, args, client.slow_path_flags)
             if self._consume_fault(fault):
                 self._apply_fault(fault, client, command, args, key)
                 return
@@ -272,26 +280,26 @@ class FaultInjector:
         if fault.delay_ms:
             self._delayed[client.id] = False
             self._update_slow_path_flag()
-            self._node.io.call_later(fault.delay_ms, lambda: self._on_delay_elapsed(client))
+            self._core.io.call_later(fault.delay_ms, lambda: self._on_delay_elapsed(client))
             raise Postponed(args)
 
     def _locate(self, client: Client) -> str:
         """Return this node's `host:port` as a redirect would give it to `client`."""
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         if cluster is None:
             return client.local_address
-        view, viewer = cluster.node_view(cluster.myself), get_viewer(self._node, client)
+        view, viewer = cluster.node_view(cluster.myself), get_viewer(self._core, client)
         port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), view, viewer)
         return f"{(client_endpoint(view, viewer) or b'').decode()}:{port}"
 
     def _on_delay_elapsed(self, client: Client) -> None:
         """Let the client's delayed request run, or discard the delay if the client has disconnected."""
-        if client.id in self._node.clients:
+        if client.id in self._core.clients:
             self._delayed[client.id] = True
         else:
             self._delayed.pop(client.id, None)
             self._update_slow_path_flag()
-        self._node.io.resume_clients()
+        self._core.io.resume_clients()
 
     # The network ------------------------------------------------------------------------------------------------------
 
@@ -299,12 +307,12 @@ class FaultInjector:
         """Delay all input from other nodes, and from clients if `delays_clients`, by `latency_ms`. 0 ends the delay."""
         self.latency_ms, self._delays_clients = latency_ms, delays_clients
         self._update_slow_path_flag()
-        self._node.io.apply_network_faults()
+        self._core.io.apply_network_faults()
 
     def set_lagging(self, is_lagging: bool) -> None:
         """Hold back everything that this node's primary sends, or deliver it."""
         self.is_lagging = is_lagging
-        self._node.io.apply_network_faults()
+        self._core.io.apply_network_faults()
 
     def get_input_delay_ms(self, client: Client) -> int:
         """Return how long the input of `client` is delayed."""
@@ -322,12 +330,12 @@ class FaultInjector:
         If `admitted` is given, the commands of all other clients are paused; with None, all clients are served.
         """
         self.unreachable = members
-        self._node.pause.pause_all_except(admitted)
-        self._node.io.apply_network_faults()
+        self._core.pause.pause_all_except(admitted)
+        self._core.io.apply_network_faults()
 
     def is_partitioned_from(self, ip: str, port: int) -> bool:
         """Return whether the member at this client or bus address is on the other side of the simulated partition."""
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         if cluster is None or not self.unreachable:
             return False
         addresses = [cluster.members[item].address for item in self.unreachable if item in cluster.members]

@@ -18,7 +18,7 @@ else is a string. `seq` increases, and distinguishes messages even across nodes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -26,13 +26,14 @@ from hashslot.cluster.slots import bits_to_ranges
 from hashslot.cluster.views import ClientProfile, ClusterView, client_endpoint, client_port
 from hashslot.gossip.ids import NodeId
 from hashslot.node.clients.moving_slots import SlotMoveTracker, SlotNotification, SlotsMigrating
+from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.redirection import get_viewer
 from hashslot.node.engine.resp import Push, Reply
 
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine
-    from hashslot.node.runtime.node import Node
 
 NO_ADDRESS: Final = "none"
 ENDPOINT_TYPES: Final = ("internal-ip", "internal-fqdn", "external-ip", "external-fqdn", NO_ADDRESS)
@@ -69,9 +70,11 @@ class MaintenanceState(NamedTuple):
 class MaintenanceNotifier:
     """Sends maintenance notifications to the clients that have enabled them."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(
+        self, core: NodeCore, pubsub: PubSub, get_maintenance: Callable[[], MaintenanceState], get_replid: Callable[[], str]
+    ) -> None:
         """Create the notifier that warns clients of migrations and failovers (CLIENT MAINT_NOTIFICATIONS)."""
-        self._node = node
+        self._core, self._pubsub, self._get_maintenance, self._get_replid = core, pubsub, get_maintenance, get_replid
         self.clients: dict[Client, str] = {}
         """The subscribed clients, each with its requested endpoint type."""
         self._slot_moves = SlotMoveTracker({})
@@ -87,8 +90,8 @@ class MaintenanceNotifier:
         Maintenance that is already in progress is announced after the reply.
         """
         if not self.clients:  # No state was tracked while there were no subscribers.
-            if (cluster := self._node.cluster) is None:
-                maintenance = self._node.planned_maintenance
+            if (cluster := self._core.cluster) is None:
+                maintenance = self._get_maintenance()
                 self._is_failing_over, self._is_loading = maintenance.is_failing_over, maintenance.is_loading
             else:
                 self._slot_moves = SlotMoveTracker(_get_slots_by_owner(cluster))
@@ -96,7 +99,7 @@ class MaintenanceNotifier:
         is_new = client not in self.clients
         self.clients[client] = endpoint_type
         if is_new and (in_progress := self._build_in_progress_message()):
-            self._node.io.call_soon(lambda: self._send([client], in_progress))
+            self._core.io.call_soon(lambda: self._send([client], in_progress))
 
     def disable(self, client: Client) -> None:
         """Stop sending maintenance notifications to `client`, which has turned them off or has disconnected."""
@@ -109,14 +112,14 @@ class MaintenanceNotifier:
         """
         if not self.clients:
             return
-        maintenance, cluster = self._node.planned_maintenance, self._node.cluster
+        maintenance, cluster = self._get_maintenance(), self._core.cluster
         if cluster is not None:
             primary_id = cluster.shard_primary(cluster.myself).id
             failed = [member.id for member in cluster.members.values() if member.is_failed]
             concerned = {*failed, primary_id, self._shard_primary or primary_id}
             self._shard_primary = primary_id
             for notification in self._slot_moves.poll(
-                _get_slots_by_owner(cluster), maintenance.leaving_slots, concerned, self._node.io.monotonic_ms()
+                _get_slots_by_owner(cluster), maintenance.leaving_slots, concerned, self._core.io.monotonic_ms()
             ):
                 self._send_slot_notification(cluster, notification)
             return
@@ -154,7 +157,7 @@ class MaintenanceNotifier:
 
         It is a JSON list that holds the replication ID. Clients only log it.
         """
-        return b'["%b"]' % self._node.replication.id.encode()
+        return b'["%b"]' % self._get_replid().encode()
 
     # Sending ----------------------------------------------------------------------------------------------------------
 
@@ -167,11 +170,11 @@ class MaintenanceNotifier:
 
         Clients that have switched back to RESP2 are skipped, because they could not tell the message from a reply.
         """
-        node, cluster = self._node, self._node.cluster
+        core, cluster = self._core, self._core.cluster
         node_number = 0 if cluster is None else int(cluster.myself.id[:8], 16) % _SEQUENCE_STRIDE
-        self._sequence = max(node.io.monotonic_ms() * _SEQUENCE_STRIDE + node_number, self._sequence + _SEQUENCE_STRIDE)
+        self._sequence = max(core.io.monotonic_ms() * _SEQUENCE_STRIDE + node_number, self._sequence + _SEQUENCE_STRIDE)
         receivers = [client for client in clients if client.protocol == 3 and (cluster is None or _knows_slot_moves(client))]
-        node.pubsub.send(receivers, Push([message[0], self._sequence, *message[1:]]))
+        self._pubsub.send(receivers, Push([message[0], self._sequence, *message[1:]]))
 
     def _send_moving(self, host: str, port: int) -> None:
         """Push MOVING to the subscribed clients, telling them to reconnect to the new primary at `host`:`port`.
@@ -209,7 +212,7 @@ class MaintenanceNotifier:
         The profile says whether it gets IPs or hostnames, and TLS or plain ports. The IP is shown for a node whose
         address is unknown.
         """
-        return get_viewer(self._node, client), client.local_address.rpartition(":")[0]
+        return get_viewer(self._core, client), client.local_address.rpartition(":")[0]
 
 
 def _knows_slot_moves(client: Client) -> bool:

@@ -2,30 +2,26 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.engine.client import Client, SlowPathFlags
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+from hashslot.node.engine.core import NodeCore
 
 _REPLICA = int(SlowPathFlags.REPLICA)
 
 
-def update_redirect_flag(node: Node, client: Client) -> None:
+def update_redirect_flag(core: NodeCore, client: Client) -> None:
     """Set or clear the REDIRECTED flag of `client`, which makes this node redirect its commands to the primary.
 
     The flag is set if the client sent CLIENT CAPA REDIRECT and this node is a replica outside cluster mode.
     """
     client.set_slow_path_flag(
         SlowPathFlags.REDIRECTED,
-        client.supports_redirect and not node.clustered and bool(node.flags.mask & _REPLICA),
+        client.supports_redirect and not core.clustered and bool(core.flags.mask & _REPLICA),
     )
     client.recheck_fast_path()
 
 
-def update_all_redirect_flags(node: Node) -> None:
+def update_all_redirect_flags(core: NodeCore) -> None:
     """Recompute which clients are redirected to the primary (CLIENT CAPA REDIRECT), after this node's role has changed."""
-    for client in list(node.clients.values()):
+    for client in list(core.clients.values()):
         if client.supports_redirect:
-            update_redirect_flag(node, client)
+            update_redirect_flag(core, client)

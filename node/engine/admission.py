@@ -99,179 +99,172 @@ _STALE_IN_SCRIPT = "ERR Can not execute the command on a stale replica"
 _WRITE_IN_READ_ONLY_SCRIPT = "ERR Write commands are not allowed from read-only scripts."
 
 
-# The rules ------------------------------------------------------------------------------------------------------------
+class Admission:
+    """The executor's checks of a command against the state of the node."""
 
+    def __init__(self, node: Node) -> None:
+        """Create the checks for `node`."""
+        self._node = node
 
-def _find_forbidding_states(node: Node, command: Command | None, flags: int, states: int) -> int:
-    """Return those of the `states`, a mask of `SlowPathFlags`, that forbid a command with these `flags`."""
-    forbidding = 0
-    if flags & _WRITE:
-        forbidding = _UNWRITABLE | _REDIRECTED
-    elif flags & _READS and not states & _READONLY:
-        forbidding = _REDIRECTED
-    if flags & _DENYOOM:
-        forbidding |= _OUT_OF_MEMORY
-    if not flags & _ALLOWS_STALE:
-        forbidding |= _STALE
-    if not flags & _ALLOWS_LOADING:
-        forbidding |= _LOADING
-    if not flags & _ALLOWS_BUSY:
-        forbidding |= _BUSY
-    if command is not None and command.name == "ping":
-        forbidding |= _DISK_FAILED  # So that health checks notice.
-    if command is not None and command.name not in _ALLOWED_WHILE_SUBSCRIBED:
-        forbidding |= _SUBSCRIBED
-    if command is not None and command.reveals is not Reveals.NOTHING:
-        forbidding |= _MAY_LACK_DATA
-    if not node.config.replica_read_only:
-        forbidding &= ~_REPLICA
-    return forbidding & states
+    def _find_forbidding_states(self, command: Command | None, flags: int, states: int) -> int:
+        """Return those of the `states`, a mask of `SlowPathFlags`, that forbid a command with these `flags`."""
+        forbidding = 0
+        if flags & _WRITE:
+            forbidding = _UNWRITABLE | _REDIRECTED
+        elif flags & _READS and not states & _READONLY:
+            forbidding = _REDIRECTED
+        if flags & _DENYOOM:
+            forbidding |= _OUT_OF_MEMORY
+        if not flags & _ALLOWS_STALE:
+            forbidding |= _STALE
+        if not flags & _ALLOWS_LOADING:
+            forbidding |= _LOADING
+        if not flags & _ALLOWS_BUSY:
+            forbidding |= _BUSY
+        if command is not None and command.name == "ping":
+            forbidding |= _DISK_FAILED  # So that health checks notice.
+        if command is not None and command.name not in _ALLOWED_WHILE_SUBSCRIBED:
+            forbidding |= _SUBSCRIBED
+        if command is not None and command.reveals is not Reveals.NOTHING:
+            forbidding |= _MAY_LACK_DATA
+        if not self._node.config.replica_read_only:
+            forbidding &= ~_REPLICA
+        return forbidding & states
+
+    def _get_error(self, state: int) -> str:
+        """Return the error text for a command that the node's `state` forbids."""
+        if state == _AOF_FAILED:
+            return self._node.aof.write_error
+        if state == _BUSY:
+            return self._node.script_runner.busy_error
+        if state == _REDIRECTED:
+            primary = self._node.replication.replica_side
+            return errors.READ_ONLY if primary is None else f"REDIRECT {primary.host}:{primary.port}"
+        return _ERRORS[state]
+
+    # Requests ---------------------------------------------------------------------------------------------------------
+
+    def get_request_flags(self, client: Client, command: Command, args: Args) -> int:
+        """Return the command flags by which a request is admitted, paused and routed.
+
+        A script that declares flags has those. EXEC writes if any queued command does, and may run on a stale or loading
+        node only if all of them may.
+        """
+        if command.name in SCRIPT_COMMANDS:
+            return self._node.scripts.get_request_flags(command, args)
+        if command.name != "exec" or client.transaction is None or client.transaction.queued is None:
+            return int(command.flags)
+        some, every = 0, _ALLOWS_STALE | _ALLOWS_LOADING
+        for queued in client.transaction.queued:
+            flags = self.get_request_flags(client, *queued)
+            some, every = some | flags, every & flags
+        return some & (_REPLICATES | _DENYOOM | _READS) | every
+
+    def check_writable(self) -> None:
+        """Check a deletion that the node makes on a client's behalf. Raises: CommandError if it would refuse DEL."""
+        if forbidding := self._find_forbidding_states(None, _WRITE, self._node.flags.mask & _UNWRITABLE):
+            raise CommandError(self._get_error(_get_first_state(forbidding, _REQUEST_ORDER)))
+
+    def check_client(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
+        """Check what does not depend on the node's state. `slow_path_flags` combines the client's and the node's.
+
+        Raises: CommandError if the client is unauthenticated, the command is forbidden in MULTI, or the ACL denies it.
+        """
+        if slow_path_flags & _UNAUTHENTICATED and not command.flags & Flag.NO_AUTH:
+            raise CommandError(errors.NO_AUTH)
+        if slow_path_flags & _QUEUEING and command.flags & Flag.NO_MULTI and not client.is_primary:
+            raise CommandError("ERR Command not allowed inside a transaction")
+        if slow_path_flags & _RESTRICTED and not client.is_primary:
+            self._node.users.check_permissions(client, command, args)
+
+    def find_rejection(self, client: Client, command: Command, flags: int, slow_path_flags: int) -> str:
+        """Return the error text (OOM, LOADING, READONLY ...) if the node's or client's state forbids a request, else "".
+
+        `flags` come from `get_request_flags`. May evict keys to free memory.
+        """
+        if not slow_path_flags & _RESTRICTING or client.is_primary:
+            return ""
+        if slow_path_flags & _OUT_OF_MEMORY and self._node.memory.evict_if_needed():
+            slow_path_flags &= ~_OUT_OF_MEMORY
+        if client.resp != 2:
+            slow_path_flags &= ~_SUBSCRIBED
+        states = self._find_forbidding_states(command, flags, slow_path_flags)
+        if not states:
+            return ""
+        state = _get_first_state(states, _REQUEST_ORDER)
+        return errors.ONLY_SUBSCRIBING.format(command.name) if state == _SUBSCRIBED else self._get_error(state)
+
+    def check_retry(self, client: Client, command: Command, args: Args) -> None:
+        """Check that a blocked request may run again. It only moves or removes data, so it needs no free memory.
+
+        Raises: CommandError if the ACL or the node's state now forbids it.
+        """
+        if client.slow_path_flags & _RESTRICTED:
+            self._node.users.check_permissions(client, command, args)
+        if rejection := self.find_rejection(client, command, command.flags, self._node.flags.mask & (_UNWRITABLE | _STALE)):
+            raise CommandError(rejection)
+
+    # Scripts ----------------------------------------------------------------------------------------------------------
+
+    def _get_script_states(self, client: Client) -> int:
+        """Return the states that can forbid a script of `client`, or a command in it. Nothing is evicted in a script."""
+        if client.is_primary:
+            return 0
+        return self._node.flags.mask & (_UNWRITABLE | _STALE) | (_OUT_OF_MEMORY if self._node.memory.is_full else 0)
+
+    def check_script_start(self, client: Client, flags: int | None, *, read_only: bool) -> None:
+        """Check that a script may start. Its request has been admitted, but a transaction may have changed the state since.
+
+        Args:
+            flags: The command flags that the script's own flags imply, or None if it declares none.
+            read_only: It was sent with EVAL_RO, EVALSHA_RO or FCALL_RO.
+
+        Raises: CommandError if it may not start.
+        """
+        states = self._get_script_states(client)
+        if flags is None:
+            if states & _STALE:
+                raise CommandError(errors.MASTER_DOWN)
+            return
+        states = self._find_forbidding_states(None, flags, states)
+        if read_only and flags & _WRITE and not states & (_STALE | _REPLICA | _DISK_FAILED):
+            raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
+        if states:
+            state = _get_first_state(states, _SCRIPT_ORDER)
+            raise CommandError(_SCRIPT_START_ERRORS.get(state) or self._get_error(state))
+
+    def check_script_call(
+        self, client: Client, command: Command, args: Args, *, read_only: bool, allow_oom: bool, has_written: bool
+    ) -> None:
+        """Check that the running script of `client` may call `command`.
+
+        Args:
+            read_only: The script declares `no-writes`, or was sent with EVAL_RO, EVALSHA_RO or FCALL_RO.
+            allow_oom: The script declares flags, so that memory was checked when it started, or need not be.
+            has_written: The script has written. No state may refuse its other writes then, which would leave it half done.
+
+        Raises: CommandError if it may not.
+        """
+        flags = int(command.flags)
+        if flags & _NOSCRIPT and not (self._node.debug.disable_deny_scripts and _is_report(command, args)):
+            raise CommandError(_NOT_ALLOWED_IN_SCRIPT)
+        states = self._get_script_states(client)
+        if states:
+            waived = _UNWRITABLE | _OUT_OF_MEMORY if has_written else _OUT_OF_MEMORY if allow_oom else 0
+            states = self._find_forbidding_states(None, flags, states) & ~waived
+        if states & _STALE:
+            raise CommandError(_STALE_IN_SCRIPT)
+        if client.slow_path_flags & _RESTRICTED:
+            self._node.users.check_script_permissions(client, command, args, self._node.script_runner.command_name)
+        if read_only and flags & _REPLICATES:
+            raise CommandError(_WRITE_IN_READ_ONLY_SCRIPT)
+        if states:
+            raise CommandError(self._get_error(_get_first_state(states, _SCRIPT_ORDER)))
 
 
 def _get_first_state(states: int, order: Sequence[int]) -> int:
     """Return the first state in `order` that is among `states`."""
     return next(state for state in order if state & states)
-
-
-def _get_error(node: Node, state: int) -> str:
-    """Return the error text for a command that the node's `state` forbids."""
-    if state == _AOF_FAILED:
-        return node.aof.write_error
-    if state == _BUSY:
-        return node.script_runner.busy_error
-    if state == _REDIRECTED:
-        primary = node.replication.replica_side
-        return errors.READ_ONLY if primary is None else f"REDIRECT {primary.host}:{primary.port}"
-    return _ERRORS[state]
-
-
-# Requests -------------------------------------------------------------------------------------------------------------
-
-
-def get_request_flags(node: Node, client: Client, command: Command, args: Args) -> int:
-    """Return the command flags by which a request is admitted, paused and routed.
-
-    A script that declares flags has those. EXEC writes if any queued command does, and may run on a stale or loading
-    node only if all of them may.
-    """
-    if command.name in SCRIPT_COMMANDS:
-        return node.script_runner.get_request_flags(command, args)
-    if command.name != "exec" or client.transaction is None or client.transaction.queued is None:
-        return int(command.flags)
-    some, every = 0, _ALLOWS_STALE | _ALLOWS_LOADING
-    for queued in client.transaction.queued:
-        flags = get_request_flags(node, client, *queued)
-        some, every = some | flags, every & flags
-    return some & (_REPLICATES | _DENYOOM | _READS) | every
-
-
-def check_writable(node: Node) -> None:
-    """Check a deletion that the node makes on a client's behalf. Raises: CommandError if it would refuse DEL."""
-    if forbidding := _find_forbidding_states(node, None, _WRITE, node.flags.mask & _UNWRITABLE):
-        raise CommandError(_get_error(node, _get_first_state(forbidding, _REQUEST_ORDER)))
-
-
-def check_client(node: Node, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
-    """Check what does not depend on the node's state. `slow_path_flags` combines the client's and the node's.
-
-    Raises: CommandError if the client is unauthenticated, the command is forbidden in MULTI, or the ACL denies it.
-    """
-    if slow_path_flags & _UNAUTHENTICATED and not command.flags & Flag.NO_AUTH:
-        raise CommandError(errors.NO_AUTH)
-    if slow_path_flags & _QUEUEING and command.flags & Flag.NO_MULTI and not client.is_primary:
-        raise CommandError("ERR Command not allowed inside a transaction")
-    if slow_path_flags & _RESTRICTED and not client.is_primary:
-        node.users.check_permissions(client, command, args)
-
-
-def find_rejection(node: Node, client: Client, command: Command, flags: int, slow_path_flags: int) -> str:
-    """Return the error text (OOM, LOADING, READONLY ...) if the node's or client's state forbids a request, else "".
-
-    `flags` come from `get_request_flags`. May evict keys to free memory.
-    """
-    if not slow_path_flags & _RESTRICTING or client.is_primary:
-        return ""
-    if slow_path_flags & _OUT_OF_MEMORY and node.memory.evict_if_needed():
-        slow_path_flags &= ~_OUT_OF_MEMORY
-    if client.resp != 2:
-        slow_path_flags &= ~_SUBSCRIBED
-    states = _find_forbidding_states(node, command, flags, slow_path_flags)
-    if not states:
-        return ""
-    state = _get_first_state(states, _REQUEST_ORDER)
-    return errors.ONLY_SUBSCRIBING.format(command.name) if state == _SUBSCRIBED else _get_error(node, state)
-
-
-def check_retry(node: Node, client: Client, command: Command, args: Args) -> None:
-    """Check that a blocked request may run again. It only moves or removes data, so it needs no free memory.
-
-    Raises: CommandError if the ACL or the node's state now forbids it.
-    """
-    if client.slow_path_flags & _RESTRICTED:
-        node.users.check_permissions(client, command, args)
-    if rejection := find_rejection(node, client, command, command.flags, node.flags.mask & (_UNWRITABLE | _STALE)):
-        raise CommandError(rejection)
-
-
-# Scripts --------------------------------------------------------------------------------------------------------------
-
-
-def _get_script_states(node: Node, client: Client) -> int:
-    """Return the states that can forbid a script of `client`, or a command in it. Nothing is evicted in a script."""
-    if client.is_primary:
-        return 0
-    return node.flags.mask & (_UNWRITABLE | _STALE) | (_OUT_OF_MEMORY if node.memory.is_full else 0)
-
-
-def check_script_start(node: Node, client: Client, flags: int | None, *, read_only: bool) -> None:
-    """Check that a script may start. Its request has been admitted, but a transaction may have changed the state since.
-
-    Args:
-        flags: The command flags that the script's own flags imply, or None if it declares none.
-        read_only: It was sent with EVAL_RO, EVALSHA_RO or FCALL_RO.
-
-    Raises: CommandError if it may not start.
-    """
-    states = _get_script_states(node, client)
-    if flags is None:
-        if states & _STALE:
-            raise CommandError(errors.MASTER_DOWN)
-        return
-    states = _find_forbidding_states(node, None, flags, states)
-    if read_only and flags & _WRITE and not states & (_STALE | _REPLICA | _DISK_FAILED):
-        raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
-    if states:
-        state = _get_first_state(states, _SCRIPT_ORDER)
-        raise CommandError(_SCRIPT_START_ERRORS.get(state) or _get_error(node, state))
-
-
-def check_script_call(
-    node: Node, client: Client, command: Command, args: Args, *, read_only: bool, allow_oom: bool, has_written: bool
-) -> None:
-    """Check that the running script of `client` may call `command`.
-
-    Args:
-        read_only: The script declares `no-writes`, or was sent with EVAL_RO, EVALSHA_RO or FCALL_RO.
-        allow_oom: The script declares flags, so that memory was checked when it started, or need not be.
-        has_written: The script has written. No state may refuse its other writes then, which would leave it half done.
-
-    Raises: CommandError if it may not.
-    """
-    flags = int(command.flags)
-    if flags & _NOSCRIPT and not (node.debug.disable_deny_scripts and _is_report(command, args)):
-        raise CommandError(_NOT_ALLOWED_IN_SCRIPT)
-    states = _get_script_states(node, client)
-    if states:
-        waived = _UNWRITABLE | _OUT_OF_MEMORY if has_written else _OUT_OF_MEMORY if allow_oom else 0
-        states = _find_forbidding_states(node, None, flags, states) & ~waived
-    if states & _STALE:
-        raise CommandError(_STALE_IN_SCRIPT)
-    if client.slow_path_flags & _RESTRICTED:
-        node.users.check_script_permissions(client, command, args, node.script_runner.command_name)
-    if read_only and flags & _REPLICATES:
-        raise CommandError(_WRITE_IN_READ_ONLY_SCRIPT)
-    if states:
-        raise CommandError(_get_error(node, _get_first_state(states, _SCRIPT_ORDER)))
 
 
 def _is_report(command: Command, args: Args) -> bool:

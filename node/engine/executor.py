@@ -16,7 +16,10 @@ from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine import errors
-from hashslot.node.engine.admission import SCRIPT_COMMANDS, check_client, check_retry, find_rejection, get_request_flags
+from hashslot.node.engine.admission import (
+    SCRIPT_COMMANDS,
+    Admission,
+)
 from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags, Transaction
 from hashslot.node.engine.context import STILL_BLOCKED
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS, CrossProtocolGuard
@@ -97,7 +100,16 @@ class Executor:
         self._command_log = node.command_log
         self._ticks_ns = node.io.ticks_ns
         self._time_valid_until_ns = 0
-        self._metering = RequestMetering(node, self.call)
+        self.admission = Admission(node)
+        self._metering = RequestMetering(
+            node.core,
+            self.call,
+            node.meters,
+            node.slot_stats,
+            node.replication,
+            lambda client: node.blocking.is_blocked(client),
+            lambda: node.script_runner.take_cross_slot_mark(),
+        )
         self._cross_protocol = CrossProtocolGuard()
 
     def run(self, client: Client, requests: Iterator[Args], out: list[bytes]) -> Deferred | None:
@@ -352,6 +364,16 @@ class Executor:
             context.slot = 0
             context.keys = database.slots[0]
 
+    def awaits_migration(self, client: Client, command: Command, args: Args) -> bool:
+        """Return whether a request must wait, because its keys or their slot are being handed to another node."""
+        if self._flags.mask & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
+            return True
+        return bool(self._flags.mask & _EXPORTING) and self._node.migrations.must_postpone(client, command, args)
+
+    def create_reply_budget(self, client: Client, spent_bytes: int = 0) -> ReplyBudget:
+        """Return the limit for one transaction of `client`, whose replies so far have `spent_bytes`."""
+        return ReplyBudget(self._node.memory, self._node.stats, client, spent_bytes)
+
     def serves_slot(self, slot: int) -> bool:
         """Return whether requests for `slot` can run here without checking for MOVED, ASK or CLUSTERDOWN."""
         return bool(self._served[slot])
@@ -365,7 +387,7 @@ class Executor:
         node = self._node
         slow_path_flags = client.slow_path_flags | node.flags.mask
         replies: list[Reply] = []
-        budget, call = ReplyBudget(node, client), self._call_returning_error
+        budget, call = self.create_reply_budget(client), self._call_returning_error
         context = self._context
         context.may_block, context.atomic_time_us = False, 0
         start_offset = self._replication.offset
@@ -483,12 +505,10 @@ class Executor:
     def retry_blocked(self, client: Client, command: Command, args: Args) -> Reply:
         """Run a blocked client's request again. Return its reply, or `STILL_BLOCKED` if it must keep waiting."""
         context = self._context
-        if self._flags.mask & _MIGRATING_KEYS and self._node.key_transit.must_postpone(client, command, args):
-            return STILL_BLOCKED
-        if self._flags.mask & _EXPORTING and self._node.migrations.must_postpone(client, command, args):
+        if self.awaits_migration(client, command, args):
             return STILL_BLOCKED
         try:
-            check_retry(self._node, client, command, args)
+            self.admission.check_retry(client, command, args)
             # A client blocked on an importing slot was admitted with ASKING.
             self.bind_context(client, command, args, client.slow_path_flags | self._flags.mask | _ASKING)
         except CommandError as error:
@@ -530,9 +550,9 @@ class Executor:
             raise CommandError(errors.CROSS_SLOT)
         if not self._served[slot]:
             node = self._node
-            writes = any(get_request_flags(node, client, command, args) & Flag.WRITE for command, args in queued)
+            writes = any(self.admission.get_request_flags(client, command, args) & Flag.WRITE for command, args in queued)
             asking = bool(client.slow_path_flags & _ASKING)
-            if redirect := find_redirect(node, client, keyed[0][0], keys, slot, writes=writes, asking=asking):
+            if redirect := find_redirect(node.core, client, keyed[0][0], keys, slot, writes=writes, asking=asking):
                 raise CommandError(redirect)
 
     def _should_suppress_reply(self, client: Client, command: Command) -> bool:
@@ -606,14 +626,12 @@ class Executor:
         Raises: CommandError if the request is rejected, or Postponed if it has to wait.
         """
         node = self._node
-        check_client(node, client, command, args, slow_path_flags)
-        flags = get_request_flags(node, client, command, args)
-        if rejection := find_rejection(node, client, command, flags, slow_path_flags):
+        self.admission.check_client(client, command, args, slow_path_flags)
+        flags = self.admission.get_request_flags(client, command, args)
+        if rejection := self.admission.find_rejection(client, command, flags, slow_path_flags):
             self._redirect_early(client, command, args, slow_path_flags)  # This node may just have been replaced.
             raise CommandError(rejection)
-        if slow_path_flags & _MIGRATING_KEYS and node.key_transit.must_postpone(client, command, args):
-            raise Postponed(args)
-        if slow_path_flags & _EXPORTING and node.migrations.must_postpone(client, command, args):
+        if slow_path_flags & (_MIGRATING_KEYS | _EXPORTING) and self.awaits_migration(client, command, args):
             raise Postponed(args)
         if slow_path_flags & _PAUSED and node.pause.should_postpone(client, command, flags):
             if node.pause.allows_redirects:
@@ -673,8 +691,8 @@ class Executor:
         if client.is_primary:
             return ""
         asking = bool(slow_path_flags & _ASKING or int(command.flags) & _IMPLIES_ASKING)
-        writes = bool(get_request_flags(self._node, client, command, args) & _WRITE)
-        return find_redirect(self._node, client, command, command.get_keys(args), slot, writes=writes, asking=asking)
+        writes = bool(self.admission.get_request_flags(client, command, args) & _WRITE)
+        return find_redirect(self._node.core, client, command, command.get_keys(args), slot, writes=writes, asking=asking)
 
 
 def get_transaction_label(queued: Sequence[tuple[Command, Args]]) -> Reveals:

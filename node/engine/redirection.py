@@ -10,23 +10,23 @@ from hashslot.cluster.networks import parse_networks
 from hashslot.cluster.routing import KeyPresence, route
 from hashslot.cluster.views import ClientProfile, EndpointType
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.registry import Flag
 
 if TYPE_CHECKING:
     from hashslot.node.engine.registry import Command
-    from hashslot.node.runtime.node import Node
 
 _READONLY = int(SlowPathFlags.READONLY)
 _PUBSUB = int(Flag.PUBSUB)
 _parse_networks_cached = lru_cache(maxsize=8)(parse_networks)
 
 
-def get_viewer(node: Node, client: Client) -> ClientProfile:
+def get_viewer(core: NodeCore, client: Client) -> ClientProfile:
     """Return the facts about `client` that decide which node addresses and ports it is given, as in MOVED replies.
 
     They are its use of TLS and IPv6, whether it is on an internal network, and the preferred endpoint type.
     """
-    config = node.config
+    config = core.config
     return _build_viewer(config.cluster_preferred_endpoint_type, config.cluster_internal_networks, client.tls, client.ip)
 
 
@@ -45,9 +45,9 @@ def _build_viewer(endpoint: str, internal_networks: str, tls: bool, ip: str) -> 
     )
 
 
-def count_present_keys(node: Node, slot: int, keys: Sequence[bytes]) -> KeyPresence:
+def count_present_keys(core: NodeCore, slot: int, keys: Sequence[bytes]) -> KeyPresence:
     """Count how many of `keys` exist in `slot` and how many are missing. Expired keys count as missing."""
-    database, until_ms, existing = node.databases[0], node.context.expired_until_ms, 0
+    database, until_ms, existing = core.databases[0], core.context.expired_until_ms, 0
     mapping = database.slots[slot]
     for key in keys:
         existing += key in mapping and not database.is_expired(key, until_ms)
@@ -55,18 +55,18 @@ def count_present_keys(node: Node, slot: int, keys: Sequence[bytes]) -> KeyPrese
 
 
 def find_redirect(
-    node: Node, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, writes: bool, asking: bool
+    core: NodeCore, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, writes: bool, asking: bool
 ) -> str:
     """Return the error text (MOVED, ASK, TRYAGAIN or CLUSTERDOWN), or "" if this node may serve `keys` in `slot`.
 
     `writes` is true if the request may write. `asking` is true if the client sent ASKING first, or the command implies it.
     """
-    assert node.cluster is not None
+    assert core.cluster is not None
     redirect = route(
-        node.cluster,
+        core.cluster,
         slot,
-        lambda: count_present_keys(node, slot, keys),
-        get_viewer(node, client),
+        lambda: count_present_keys(core, slot, keys),
+        get_viewer(core, client),
         writes=writes,
         readonly=bool(client.slow_path_flags & _READONLY),
         asking=asking,

@@ -8,16 +8,15 @@ reads do not run.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Command, Flag
 from hashslot.node.engine.resp import Reply
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+from hashslot.node.engine.stats import Stats
+from hashslot.node.memory.limit import MemoryLimiter
 
 FREE_REPLY_BYTES = 256 << 20
 """The replies may take this much plus twice `used_memory`. `net/transactions.c` has the same number."""
@@ -30,17 +29,17 @@ _DROPPED = _TOO_LARGE.format("the reply of this command was dropped after it ran
 class ReplyBudget:
     """Enforces the limit for one transaction of `client`, whose replies so far have `spent_bytes`."""
 
-    __slots__ = ("_client", "_is_exhausted", "_node", "_spent_bytes")
+    __slots__ = ("_client", "_is_exhausted", "_memory", "_spent_bytes", "_stats")
 
-    def __init__(self, node: Node, client: Client, spent_bytes: int = 0) -> None:
+    def __init__(self, memory: MemoryLimiter, stats: Stats, client: Client, spent_bytes: int) -> None:
         """Start counting at `spent_bytes`."""
-        self._node, self._client, self._spent_bytes = node, client, spent_bytes
+        self._memory, self._stats, self._client, self._spent_bytes = memory, stats, client, spent_bytes
         self._is_exhausted = False
 
     def run(self, command: Command, call: Callable[..., Reply], *arguments: Any) -> Reply:
         """Run the next `command` by `call(*arguments)`. Return its reply, or an encoded error in its place."""
         if self._spent_bytes > FREE_REPLY_BYTES and not self._is_exhausted:
-            self._is_exhausted = self._spent_bytes > FREE_REPLY_BYTES + 2 * self._node.memory.used
+            self._is_exhausted = self._spent_bytes > FREE_REPLY_BYTES + 2 * self._memory.used
         if self._is_exhausted and command.flags & Flag.READONLY:
             return self._encode_error(_NOT_RUN)
         reply = call(*arguments)
@@ -54,5 +53,5 @@ class ReplyBudget:
 
     def _encode_error(self, text: str) -> bytes:
         """Count the error `text` for INFO, and return it encoded."""
-        self._node.stats.record_error("ERR")
+        self._stats.record_error("ERR")
         return self._client.encode_reply(CommandError(text))

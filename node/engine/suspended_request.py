@@ -5,23 +5,28 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
 
+from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.context import Context
 from hashslot.node.engine.deferred import Deferred
+from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.registry import Args, Command
-from hashslot.node.engine.reply_budget import ReplyBudget
 from hashslot.node.engine.resp import EncodedReply
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 
 class SuspendedRequest:
     """A script, or an EXEC with a script, that waits for that script to end. `reply` is the reply to the whole request."""
 
     def __init__(
-        self, node: Node, client: Client, atomic: ExitStack, reply_so_far: bytes, rest: Iterable[tuple[Command, Args]]
+        self,
+        context: Context,
+        executor: Executor,
+        blocking: BlockedClients,
+        client: Client,
+        atomic: ExitStack,
+        reply_so_far: bytes,
+        rest: Iterable[tuple[Command, Args]],
     ) -> None:
         """Take over a request of `client`.
 
@@ -30,7 +35,8 @@ class SuspendedRequest:
             reply_so_far: For EXEC, the encoded reply up to that of the script.
             rest: For EXEC, the commands after the script.
         """
-        self._node, self._client, self._atomic = node, client, atomic
+        self._context, self._executor, self._blocking = context, executor, blocking
+        self._client, self._atomic = client, atomic
         self._parts = [reply_so_far]
         self._rest = deque(rest)
         self.reply = Deferred(blocks_client=True)
@@ -41,18 +47,18 @@ class SuspendedRequest:
 
     def _continue(self, script_reply: bytes) -> None:
         """Run the remaining commands, up to the next script that is suspended. After the last one, end the request."""
-        node, client = self._node, self._client
+        client = self._client
         self._parts.append(script_reply)
-        node.context.client, node.context.may_block = client, False
-        budget = ReplyBudget(node, client, sum(map(len, self._parts)))
+        self._context.client, self._context.may_block = client, False
+        budget = self._executor.create_reply_budget(client, sum(map(len, self._parts)))
         while self._rest:
             command, args = self._rest.popleft()
-            reply = budget.run(command, node.executor.run_for_native_exec, client, command, args)
+            reply = budget.run(command, self._executor.run_for_native_exec, client, command, args)
             if isinstance(reply, Deferred):
                 self.wait_for(reply)
                 return
             self._parts.append(reply)
-        node.context.may_block = True
+        self._context.may_block = True
         self._atomic.close()
-        node.blocking.serve_ready_keys()
+        self._blocking.serve_ready_keys()
         self.reply.resolve(EncodedReply(b"".join(self._parts)))

@@ -7,13 +7,10 @@ and clients that set CLIENT NO-EVICT are never evicted.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
 
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.runtime.logs import NOTICE
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -41,25 +38,25 @@ def get_queued_bytes(client: Client) -> int:
     return 0 if client.transaction is None else client.transaction.queued_bytes
 
 
-def get_client_memory_limit(node: Node) -> int:
+def get_client_memory_limit(core: NodeCore) -> int:
     """Return `maxmemory-clients` in bytes, or 0 for no limit. A percentage applies only while `maxmemory` is set."""
-    config = node.config
+    config = core.config
     setting = config.maxmemory_clients
     limit = config.maxmemory * -setting // 100 if setting < 0 else setting
     return max(limit, CLIENT_LIMIT_MIN) if limit else 0
 
 
-def evict_clients(node: Node) -> None:
+def evict_clients(core: NodeCore) -> None:
     """Close the clients that use the most memory until the total of all clients is below `maxmemory-clients`.
 
     Replicas, the primary and clients with CLIENT NO-EVICT are never closed.
     """
-    limit = get_client_memory_limit(node)
+    limit = get_client_memory_limit(core)
     if not limit:
         return
     sizes = {
         client: estimate_client_memory(client)
-        for client in node.clients.values()
+        for client in core.clients.values()
         if not (client.is_replica or client.is_primary)
     }
     total = sum(sizes.values())
@@ -68,29 +65,29 @@ def evict_clients(node: Node) -> None:
     for client in sorted(sizes, key=lambda candidate: sizes[candidate].bit_length(), reverse=True):
         if client.no_evict or client.closing:
             continue
-        _evict_client(node, client, sizes[client])
+        _evict_client(core, client, sizes[client])
         total -= sizes[client]
         if total < limit:
             return
     log.warning("Client memory exceeds maxmemory-clients, but none of the remaining clients can be evicted")
 
 
-def evict_if_request_too_large(node: Node, client: Client, request_bytes: int) -> bool:
+def evict_if_request_too_large(core: NodeCore, client: Client, request_bytes: int) -> bool:
     """Close `client` if one of its requests alone exceeds `maxmemory-clients`, and return whether it was closed.
 
     The periodic check would miss a request that arrives and runs between two of its rounds.
     """
     is_exempt = client.no_evict or client.is_replica or client.is_primary
-    if is_exempt or not 0 < get_client_memory_limit(node) < request_bytes:
+    if is_exempt or not 0 < get_client_memory_limit(core) < request_bytes:
         return False
     if not client.closing:
-        _evict_client(node, client, request_bytes)
+        _evict_client(core, client, request_bytes)
     return True
 
 
-def _evict_client(node: Node, client: Client, size: int) -> None:
+def _evict_client(core: NodeCore, client: Client, size: int) -> None:
     """Close `client`, which uses `size` bytes, and count it as evicted."""
     log.log(NOTICE, "Evicting client %d (%s) for maxmemory-clients: %d bytes", client.id, client.address, size)
-    node.stats.evicted_clients += 1
+    core.stats.evicted_clients += 1
     client.closing = True
     client.close()

@@ -264,7 +264,7 @@ class MemoryLimiter:
         Also passes the current limit to the native engine.
         """
         self._sync_native_limit()
-        client_limit, limited = get_client_memory_limit(self._node), self.limit != NO_LIMIT
+        client_limit, limited = get_client_memory_limit(self._node.core), self.limit != NO_LIMIT
         self.next_check_at_bytes = (
             self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or client_limit else NO_LIMIT
         )
@@ -279,7 +279,7 @@ class MemoryLimiter:
 
         Called between the periodic checks, after a large amount of client traffic.
         """
-        if get_client_memory_limit(self._node):
+        if get_client_memory_limit(self._node.core):
             self._node.io.enforce_client_limits()
         self.measure()
         self.schedule_next_check()

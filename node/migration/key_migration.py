@@ -13,12 +13,13 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Database
@@ -28,11 +29,11 @@ from hashslot.node.persistence.encodings import min_rdb_version
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
 from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump_chunks, fallback_rdb_version
+from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.replication.propagator import Propagator
+from hashslot.node.replication.state import Replication
 from hashslot.node.types import VALUE_TYPES
 from hashslot.node.types.hash import Hash
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 NOT_A_PRIMARY = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 
@@ -176,10 +177,10 @@ class MigrateBatch:
         For a retry, `refusal` is the error with which the target rejected the value in another RDB version. The whole
         payload is collected first, because its length precedes it; only one payload is held at a time.
         """
-        node = self._migrator.node
+        core = self._migrator.core
         keys = self.database.slots[self.slot]
         expire_at_ms = self.database.expires.get(key)
-        if key not in keys or self.database.is_expired(key, node.context.expired_until_ms):
+        if key not in keys or self.database.is_expired(key, core.context.expired_until_ms):
             return
         value = keys[key]
         payload: list[bytes] = []
@@ -191,8 +192,8 @@ class MigrateBatch:
                 yield b""
             if chunk:
                 payload.append(chunk)
-        ttl_ms = 0 if expire_at_ms is None else max(1, expire_at_ms - node.now_ms)
-        name = b"RESTORE-ASKING" if node.clustered else b"RESTORE"
+        ttl_ms = 0 if expire_at_ms is None else max(1, expire_at_ms - core.now_ms)
+        name = b"RESTORE-ASKING" if core.clustered else b"RESTORE"
         size = sum(map(len, payload))
         head = b"*%d\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (4 + self.request.replace, len(name), name, len(key), key)
         ttl = b"%d" % ttl_ms
@@ -289,9 +290,12 @@ def _command_may_modify(command: Command, args: Args, is_migrating: Callable[[by
 class KeyMigrator:
     """All MIGRATE commands in progress on a node."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(
+        self, core: NodeCore, propagator: Propagator, replication: Replication, rdb_saver: RdbSaver, blocking: BlockedClients
+    ) -> None:
         """Create the tracker of the MIGRATE commands in progress on `node`, and of the keys that they are sending."""
-        self.node = node
+        self._propagator, self._replication, self._rdb_saver, self._blocking = propagator, replication, rdb_saver, blocking
+        self.core = core
         self.cached_sockets = 0
         """Idle connections kept for the next MIGRATE to the same server (INFO migrate_cached_sockets)."""
         self._keys_in_transit: Counter[bytes] = Counter()
@@ -308,8 +312,8 @@ class KeyMigrator:
         batch = MigrateBatch(self, request, client, slot, keys)
         self._batch_count += 1
         self._keys_in_transit.update(set(keys))
-        self.node.flags.set(SlowPathFlags.MIGRATING_KEYS, True)
-        self.node.io.send_migrate_batch(batch)
+        self.core.flags.set(SlowPathFlags.MIGRATING_KEYS, True)
+        self.core.io.send_migrate_batch(batch)
         return batch.deferred
 
     def is_in_transit(self, key: bytes) -> bool:
@@ -333,8 +337,8 @@ class KeyMigrator:
         Deletes the keys that the target has confirmed, unless COPY was given, and resumes the clients that were waiting
         to write to the batch's keys.
         """
-        node = self.node
-        if node.flags.mask & SlowPathFlags.REPLICA:
+        core = self.core
+        if core.flags.mask & SlowPathFlags.REPLICA:
             reply = CommandError(NOT_A_PRIMARY)  # Only its primary may change a replica's data.
         elif not batch.request.copy:
             self._delete_migrated_keys(batch)
@@ -344,30 +348,30 @@ class KeyMigrator:
             if self._keys_in_transit[key] <= 0:
                 del self._keys_in_transit[key]
         if not self._batch_count:
-            node.flags.set(SlowPathFlags.MIGRATING_KEYS, False)
+            core.flags.set(SlowPathFlags.MIGRATING_KEYS, False)
         if isinstance(reply, CommandError):
-            node.stats.record_error(reply.code)
-        if batch.client.id in node.clients:
+            core.stats.record_error(reply.code)
+        if batch.client.id in core.clients:
             batch.deferred.resolve(reply)
         if self._has_postponed_clients:
             self._has_postponed_clients = False
-            node.io.resume_clients()
-            node.blocking.retry_all()
-        node.replication.flush()
+            core.io.resume_clients()
+            self._blocking.retry_all()
+        self._replication.flush()
 
     def _delete_migrated_keys(self, batch: MigrateBatch) -> None:
         """Delete the keys of `batch` that the MIGRATE target has restored, and propagate a DEL to the
         replicas and the AOF.
         """
-        node, context = self.node, self.node.context
+        core, context = self.core, self.core.context
         context.client = batch.client
         context.select_slot(batch.database, batch.slot)
         deleted = [key for key in batch.confirmed_keys if context.delete(key)]
         if not deleted:
             return
         for key in deleted:
-            node.observers.notify(batch.database, "del", key)
-        node.rdb_saver.count_changes(len(deleted))
-        node.propagator.propagate(batch.database, [b"DEL", *deleted])
-        if node.blocking.ready_keys:
-            node.blocking.serve_ready_keys()
+            core.observers.notify(batch.database, "del", key)
+        self._rdb_saver.count_changes(len(deleted))
+        self._propagator.propagate(batch.database, [b"DEL", *deleted])
+        if self._blocking.ready_keys:
+            self._blocking.serve_ready_keys()

@@ -208,7 +208,7 @@ class Connection(asyncio.Protocol):
         requests = parser.feed(data)
         if size > CLIENT_LIMIT_MIN and node.config.maxmemory_clients:
             largest = max([parser.pending_bytes, *(sum(map(len, request)) for request in requests)])
-            if evict_if_request_too_large(node, self.client, largest):
+            if evict_if_request_too_large(node.core, self.client, largest):
                 return
         if size >= node.command_log.request_bytes:
             node.command_log.record_large_requests(self.client, requests)

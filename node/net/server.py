@@ -351,7 +351,7 @@ class NodeServer:
         """Update all clients' buffer sizes, and close the clients that exceed a limit."""
         for connection in list(self.connections.values()):
             connection.tick(self.node.now_ms)
-        evict_clients(self.node)
+        evict_clients(self.node.core)
 
     def _free_next_slice(self) -> None:
         """Free a bounded part of the values passed to `free_later`, and schedule another call if more is left."""
@@ -548,7 +548,7 @@ class NodeServer:
                 self._run_expire_cycle()
             node.key_access.tick()
             node.memory.tick()
-            evict_clients(node)
+            evict_clients(node.core)
             node.blocking.tick(now_ms)
             node.migrations.tick()
             node.rdb_saver.tick(now_ms)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Generic
+from typing import Any, Generic
 
 from msgspec import Raw, Struct, msgpack
 
@@ -16,12 +16,11 @@ from hashslot.cluster.slots import bits_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.catalog_exchange import fetch_newest_catalog
+from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import decode_request
-from hashslot.node.queries.tasks import ALL_KEYS, TASK_MODULES, KeyScope, ShardTask, Steps, T
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+from hashslot.node.queries.tasks import ALL_KEYS, KeyScope, ShardTask, T
 
 
 class GatherRequest(Struct, frozen=True, omit_defaults=True):
@@ -65,23 +64,23 @@ def unpack_slots(packed: bytes) -> int:
     return int.from_bytes(packed, "little") & ALL_SLOTS
 
 
-def serve_request(node: Node, message: GatherRequest) -> Steps[bytes]:
+def serve_request(shard: LocalShard, message: GatherRequest, task_modules: Mapping[str, str]) -> Steps[bytes]:
     """Return the encoded `GatherReply` to the `message` of another node.
 
     Raises: CommandError if the request is malformed.
     """
-    if message.task_name not in TASK_MODULES or (message.role is Role.OWNER) != (message.peer is None):
+    if message.task_name not in task_modules or (message.role is Role.OWNER) != (message.peer is None):
         raise CommandError("ERR Invalid internal request: unknown task. Do all nodes run the same version?")
-    task = decode_request(bytes(message.task), getattr(import_module(TASK_MODULES[message.task_name]), message.task_name))
-    if message.stamp > node.search.catalog.stamp:
-        yield from fetch_newest_catalog(node, skips_foreign=True)
+    task = decode_request(bytes(message.task), getattr(import_module(task_modules[message.task_name]), message.task_name))
+    if message.stamp > shard.search.catalog.stamp:
+        yield from fetch_newest_catalog(shard, skips_foreign=True)
     request = ShardRequest(message.node, unpack_slots(message.slots), message.role, message.peer, message.keys)
     error, answer = b"", ShardAnswer[Any]()
     try:
-        answer = yield from answer_request(node, request, task)
+        answer = yield from answer_request(shard, request, task)
     except CommandError as failure:
         error = failure.text.encode("utf-8", "surrogateescape")
-    catalog = node.search.catalog
+    catalog = shard.search.catalog
     reply = GatherReply(
         pack_slots(answer.served),
         answer.result,
@@ -95,48 +94,48 @@ def serve_request(node: Node, message: GatherRequest) -> Steps[bytes]:
     return msgpack.encode(reply)
 
 
-def answer_request(node: Node, request: ShardRequest, task: ShardTask[T]) -> Steps[ShardAnswer[T]]:
+def answer_request(shard: LocalShard, request: ShardRequest, task: ShardTask[T]) -> Steps[ShardAnswer[T]]:
     """Run `task` on the slots of `request` that this node serves, and name the nodes to ask for the others.
 
     Raises: CommandError from the task.
     """
-    assert node.cluster is not None
+    assert shard.core.cluster is not None
     answer: ShardAnswer[T] = ShardAnswer()
-    if request.node != node.cluster.myself.id:  # Another node has had this address.
+    if request.node != shard.core.cluster.myself.id:  # Another node has had this address.
         return answer
-    if slots := _select_served_slots(node, request):
+    if slots := _select_served_slots(shard, request):
         if request.role is not Role.CONFIRM:
-            answer = yield from _run_task(node, request, slots, task)
-        elif request.keys.issuperset(_iterate_live_keys(node, slots)):
+            answer = yield from _run_task(shard, request, slots, task)
+        elif request.keys.issuperset(_iterate_live_keys(shard, slots)):
             answer = ShardAnswer(slots)
-    return add_redirects(node.cluster.slotmap, request, answer)
+    return add_redirects(shard.core.cluster.slotmap, request, answer)
 
 
-def _select_served_slots(node: Node, request: ShardRequest) -> int:
+def _select_served_slots(shard: LocalShard, request: ShardRequest) -> int:
     """Return the slots of `request` for which this node can answer now.
 
     During the handover of a slot or a planned failover, its successor may already have accepted writes.
     """
-    cluster = node.cluster
+    cluster = shard.core.cluster
     assert cluster is not None
     is_up = cluster.ok or cluster.settings.allow_reads_when_down
-    if not (is_up and cluster.myself.is_primary) or node.pause.failover_until_ms > 0:
+    if not (is_up and cluster.myself.is_primary) or shard.core.pause.failover_until_ms > 0:
         return 0
     slots = select_slots(cluster.slotmap, request)
-    unavailable = slots & slots_to_bits((*node.migrations.paused_slots, *node.databases[0].hidden))
+    unavailable = slots & slots_to_bits((*shard.paused_slots, *shard.core.databases[0].hidden))
     return 0 if unavailable and request.role is Role.TARGET else slots ^ unavailable
 
 
-def _run_task(node: Node, request: ShardRequest, slots: int, task: ShardTask[T]) -> Steps[ShardAnswer[T]]:
+def _run_task(shard: LocalShard, request: ShardRequest, slots: int, task: ShardTask[T]) -> Steps[ShardAnswer[T]]:
     """Run `task` on `slots`. Give up if one of them stops being served, or keys leave one that is migrating."""
-    assert node.cluster is not None
-    slotmap, database = node.cluster.slotmap, node.databases[0]
+    assert shard.core.cluster is not None
+    slotmap, database = shard.core.cluster.slotmap, shard.core.databases[0]
     is_open = request.role is not Role.OWNER
-    keys = frozenset(_iterate_live_keys(node, slots)) if is_open else frozenset()
-    is_whole = not is_open and node.shard.holds_only(slots)
+    keys = frozenset(_iterate_live_keys(shard, slots)) if is_open else frozenset()
+    is_whole = not is_open and shard.holds_only(slots)
     scope = ALL_KEYS if is_whole else KeyScope(_build_slot_table(slots), request.keys)
     version, data, has_paused = slotmap.version, database.data, False
-    with closing(task.run(node, scope)) as steps:
+    with closing(task.run(shard, scope)) as steps:
         while True:
             try:
                 awaited = next(steps)
@@ -145,20 +144,20 @@ def _run_task(node: Node, request: ShardRequest, slots: int, task: ShardTask[T])
                 break
             yield awaited
             has_paused = True
-            is_disturbed = slotmap.version != version or node.migrations.paused_slots or node.pause.failover_until_ms
-            if is_disturbed and slots & ~_select_served_slots(node, request):
+            is_disturbed = slotmap.version != version or shard.paused_slots or shard.core.pause.failover_until_ms
+            if is_disturbed and slots & ~_select_served_slots(shard, request):
                 return ShardAnswer(interrupted=slots)
-            if database.data is not data or (is_whole and node.shard.is_receiving_keys):
+            if database.data is not data or (is_whole and shard.is_receiving_keys):
                 return ShardAnswer(interrupted=slots)
             version = slotmap.version
-    if is_open and has_paused and not keys.issubset(_iterate_live_keys(node, slots)):
+    if is_open and has_paused and not keys.issubset(_iterate_live_keys(shard, slots)):
         return ShardAnswer(interrupted=slots)
     return ShardAnswer(slots, result, keys if request.role is Role.SOURCE else frozenset())
 
 
-def _iterate_live_keys(node: Node, slots: int) -> Iterator[bytes]:
+def _iterate_live_keys(shard: LocalShard, slots: int) -> Iterator[bytes]:
     """Yield this node's keys in `slots`. An expired key is left out, because a client may create it again on the target."""
-    database, until_ms = node.databases[0], node.context.expired_until_ms
+    database, until_ms = shard.core.databases[0], shard.core.context.expired_until_ms
     for slot in bits_to_slots(slots):
         keys = database.get_visible_keys(slot)
         yield from (key for key in keys if not database.is_expired(key, until_ms)) if database.expires else keys

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from msgspec import Struct, msgpack
 
@@ -13,12 +12,10 @@ from hashslot.cluster.sync_queries import is_foreign
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.node_io import PeerFailure
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.catalog_keeper import CatalogRequest
+from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, pause, wait_until_revealable
-from hashslot.node.queries.tasks import Steps
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 Editor = Callable[[bytes, list[bytes]], tuple[bytes, bool]]
 """Returns a catalog's data after a command such as FT.CREATE, and whether that skips the existing keys."""
@@ -35,90 +32,94 @@ class CatalogReply(Struct, frozen=True, omit_defaults=True):
     voters: list[NodeId] = []
 
 
-def serve_request(node: Node, request: CatalogRequest, edit: Editor) -> Steps[bytes]:
+def serve_request(shard: LocalShard, request: CatalogRequest, edit: Editor) -> Steps[bytes]:
     """Return the encoded `CatalogReply` to another node's `request`.
 
     Raises: CommandError (TRYAGAIN) if the sender should repeat it, perhaps to another node. Nothing has changed then.
     """
-    assert node.cluster is not None
-    error, keeper = "", node.catalog_keeper
-    if not node.cluster.myself.is_primary or (request.catalog is not None and not keeper.can_write):
+    assert shard.core.cluster is not None
+    error, keeper = "", shard.catalog_keeper
+    if not shard.core.cluster.myself.is_primary or (request.catalog is not None and not keeper.can_write):
         raise CommandError(_NOT_NOW)
     if request.change:
         try:
-            has_run = yield from _make_change(node, request.change, edit)
+            has_run = yield from _make_change(shard, request.change, edit)
         except CommandError as failure:
             has_run, error = True, failure.text
         if not has_run:
             raise CommandError(_NOT_NOW)
     elif request.catalog is not None and not request.is_offer:
-        yield from _follow_announcement(node, request.catalog, request.is_committed)
-    elif request.catalog is not None and not node.search.catalog.accepts_offer(request.catalog):
+        yield from _follow_announcement(shard, request.catalog, request.is_committed)
+    elif request.catalog is not None and not shard.search.catalog.accepts_offer(request.catalog):
         error = "another node has changed the indexes at the same time"
     elif request.catalog is not None:
         keeper.adopt(request.catalog, skips_scan=request.skips_scan)
-    newer = node.search.catalog if node.search.catalog.stamp > request.stamp else None
-    return msgpack.encode(CatalogReply(newer, error.encode("utf-8", "surrogateescape"), [*node.cluster.slotmap.owners()]))
+    newer = shard.search.catalog if shard.search.catalog.stamp > request.stamp else None
+    return msgpack.encode(
+        CatalogReply(newer, error.encode("utf-8", "surrogateescape"), [*shard.core.cluster.slotmap.owners()])
+    )
 
 
-def _follow_announcement(node: Node, announced: Catalog, is_committed: bool) -> Steps[None]:
+def _follow_announcement(shard: LocalShard, announced: Catalog, is_committed: bool) -> Steps[None]:
     """Fetch the voters' catalog if another node has `announced` a different one.
 
     Raises: CommandError if a shard is unavailable.
     """
-    keeper, generation = node.catalog_keeper, node.catalog_keeper.generation
+    keeper, generation = shard.catalog_keeper, shard.catalog_keeper.generation
     if is_committed:
         keeper.adopt(announced)
-    if announced != node.search.catalog:
+    if announced != shard.search.catalog:
         keeper.on_stamp_seen(announced.stamp)
-        yield from fetch_newest_catalog(node, skips_foreign=True)
-    if node.search.catalog == Catalog() and keeper.generation == generation:
+        yield from fetch_newest_catalog(shard, skips_foreign=True)
+    if shard.search.catalog == Catalog() and keeper.generation == generation:
         keeper.adopt(announced)  # No voter has one, as when the only voter has just given away all its slots.
 
 
-def fetch_newest_catalog(node: Node, *, skips_foreign: bool = False) -> Steps[None]:
+def fetch_newest_catalog(shard: LocalShard, *, skips_foreign: bool = False) -> Steps[None]:
     """Wait until this cluster node's catalog is as new as that of every primary with slots.
 
     Raises: CommandError if a shard is unavailable, or runs another server and `skips_foreign` is false.
     """
-    cluster, keeper = node.cluster, node.catalog_keeper
+    cluster, keeper = shard.core.cluster, shard.catalog_keeper
     assert cluster is not None
-    own, is_spare = node.search.catalog, cluster.myself.is_primary and not cluster.myself.is_voter
-    newest, _ = yield from _compare_catalogs(node, Catalog() if is_spare else own, skips_foreign=skips_foreign)
-    if is_spare and node.search.catalog is own and 0 < newest.version <= own.version and newest != own and keeper.can_write:
+    own, is_spare = shard.search.catalog, cluster.myself.is_primary and not cluster.myself.is_voter
+    newest, _ = yield from _compare_catalogs(shard, Catalog() if is_spare else own, skips_foreign=skips_foreign)
+    if is_spare and shard.search.catalog is own and 0 < newest.version <= own.version and newest != own and keeper.can_write:
         keeper.store(newest)  # All voters have lost the versions that this node has seen, and have made others.
-    began_ms, generation = node.io.monotonic_ms(), keeper.generation
+    began_ms, generation = shard.core.io.monotonic_ms(), keeper.generation
     while keeper.generation == generation and not keeper.adopt(newest):
-        check_patience(cluster, node.io.monotonic_ms() - began_ms)
+        check_patience(cluster, shard.core.io.monotonic_ms() - began_ms)
         if cluster.myself.primary is not None:  # A replica takes the catalog only from its primary's stream.
             keeper.announce([cluster.myself.primary.id], newest)
-        yield from pause(node.io, 5)
+        yield from pause(shard.core.io, 5)
     if not skips_foreign:
         keeper.on_compared()
 
 
-def submit_change(node: Node, args: list[bytes], edit: Editor) -> Steps[None]:
+def submit_change(shard: LocalShard, args: list[bytes], edit: Editor) -> Steps[None]:
     """Have the owner of slot 0 apply the command `args` to the catalog of the whole cluster.
 
     Raises: CommandError if the command is invalid, a shard is unavailable, or the outcome is unknown.
     """
-    cluster, began_ms = node.cluster, node.io.monotonic_ms()
+    cluster, began_ms = shard.core.cluster, shard.core.io.monotonic_ms()
     assert cluster is not None
     while True:
-        check_patience(cluster, node.io.monotonic_ms() - began_ms, writes=True)
+        check_patience(cluster, shard.core.io.monotonic_ms() - began_ms, writes=True)
         if (owner := cluster.slot_owner(0)) is None:
             raise CommandError(UNBOUND.text)
-        if (yield from _make_change(node, args, edit) if owner is cluster.myself else _forward_change(node, owner.id, args)):
+        if (
+            yield from _make_change(shard, args, edit) if owner is cluster.myself else _forward_change(shard, owner.id, args)
+        ):
             return
-        yield from pause(node.io)
+        yield from pause(shard.core.io)
 
 
-def _forward_change(node: Node, owner: NodeId, args: list[bytes]) -> Steps[bool]:
+def _forward_change(shard: LocalShard, owner: NodeId, args: list[bytes]) -> Steps[bool]:
     """Send the command `args` to `owner`. Return False if it has certainly not run, and may be repeated."""
-    assert node.cluster is not None
-    yield from pause(node.io, 0)  # In a transaction, this fails before anything is sent.
-    request = CatalogRequest(node.search.catalog.stamp, change=args)
-    with PeerCalls[None](node.io, node.cluster) as calls:
+    assert shard.core.cluster is not None
+    yield from pause(shard.core.io, 0)  # In a transaction, this fails before anything is sent.
+    request = CatalogRequest(shard.search.catalog.stamp, change=args)
+    with PeerCalls[None](shard.core.io, shard.core.cluster) as calls:
         reply = yield from calls.call(None, owner, [b"FT._CATALOG", msgpack.encode(request)])
     if reply is PeerFailure.NO_REPLY or (isinstance(reply, CommandError) and reply.code in ("UNCOMMITTED", "UNBLOCKED")):
         raise CommandError(UNKNOWN_OUTCOME)
@@ -128,68 +129,70 @@ def _forward_change(node: Node, owner: NodeId, args: list[bytes]) -> Steps[bool]
     return answer is not None
 
 
-def _make_change(node: Node, args: list[bytes], edit: Editor) -> Steps[bool]:
+def _make_change(shard: LocalShard, args: list[bytes], edit: Editor) -> Steps[bool]:
     """Apply the command `args` as the owner of slot 0. Return False, without any change, if this node cannot do so now."""
-    cluster, keeper = node.cluster, node.catalog_keeper
+    cluster, keeper = shard.core.cluster, shard.catalog_keeper
     assert cluster is not None
     while keeper.is_changing:
-        yield from pause(node.io, 5)
+        yield from pause(shard.core.io, 5)
     keeper.set_changing(True)
     try:
-        own = node.search.catalog  # It may come from a flush that this shard can still lose.
-        if cluster.slotmap.owner_count > 1 and not (yield from wait_until_revealable(node)):
+        own = shard.search.catalog  # It may come from a flush that this shard can still lose.
+        if cluster.slotmap.owner_count > 1 and not (yield from wait_until_revealable(shard)):
             return False
-        newest, answers = yield from _compare_catalogs(node, own)
+        newest, answers = yield from _compare_catalogs(shard, own)
         is_owner = cluster.ok and cluster.slot_owner(0) is cluster.myself and not answers.is_disputed(cluster.myself.id)
-        if not (is_owner and keeper.can_write and node.search.catalog is own):
+        if not (is_owner and keeper.can_write and shard.search.catalog is own):
             return False
         keeper.adopt(newest)
         keeper.on_compared()
-        data, skips_scan = edit(node.search.catalog.data, args)
-        yield from _offer(node, node.search.catalog.build_next(data), skips_scan)
+        data, skips_scan = edit(shard.search.catalog.data, args)
+        yield from _offer(shard, shard.search.catalog.build_next(data), skips_scan)
         return True
     finally:
         keeper.set_changing(False)
 
 
-def _offer(node: Node, catalog: Catalog, skips_scan: bool) -> Steps[None]:
+def _offer(shard: LocalShard, catalog: Catalog, skips_scan: bool) -> Steps[None]:
     """Store `catalog` here and on all other voters. The connection holds the reply until this shard has confirmed it."""
-    assert node.cluster is not None
-    node.catalog_keeper.store(catalog, skips_scan=skips_scan)
+    assert shard.core.cluster is not None
+    shard.catalog_keeper.store(catalog, skips_scan=skips_scan)
     is_complete = False
     try:
-        yield from _ask_voters(node, CatalogRequest(catalog.stamp, catalog, is_offer=True, skips_scan=skips_scan))
+        yield from _ask_voters(shard, CatalogRequest(catalog.stamp, catalog, is_offer=True, skips_scan=skips_scan))
         is_complete = True
     except CommandError as error:
         raise CommandError(f"{UNKNOWN_OUTCOME}: {error.text}") from None
     finally:
         if not is_complete:  # Also if the client has gone.
-            node.catalog_keeper.announce(node.cluster.slotmap.owners())
+            shard.catalog_keeper.announce(shard.core.cluster.slotmap.owners())
 
 
-def _compare_catalogs(node: Node, known: Catalog, *, skips_foreign: bool = False) -> Steps[tuple[Catalog, CatalogRound]]:
+def _compare_catalogs(
+    shard: LocalShard, known: Catalog, *, skips_foreign: bool = False
+) -> Steps[tuple[Catalog, CatalogRound]]:
     """Return the other voters' newest catalog, or an empty one if none is newer than `known`, and their answers.
 
     Raises: CommandError if a shard is unavailable.
     """
-    cluster, began_ms = node.cluster, node.io.monotonic_ms()
+    cluster, began_ms = shard.core.cluster, shard.core.io.monotonic_ms()
     assert cluster is not None
     while True:
-        generation = node.catalog_keeper.generation
-        answers = yield from _ask_voters(node, CatalogRequest(known.stamp), skips_foreign=skips_foreign)
+        generation = shard.catalog_keeper.generation
+        answers = yield from _ask_voters(shard, CatalogRequest(known.stamp), skips_foreign=skips_foreign)
         newest = answers.choose_newest(cluster.slotmap.owners())
-        if newest is not None and generation == node.catalog_keeper.generation:
+        if newest is not None and generation == shard.catalog_keeper.generation:
             return newest, answers
-        check_patience(cluster, node.io.monotonic_ms() - began_ms)
-        yield from pause(node.io, RETRY_DELAY_MS)
+        check_patience(cluster, shard.core.io.monotonic_ms() - began_ms)
+        yield from pause(shard.core.io, RETRY_DELAY_MS)
 
 
-def _ask_voters(node: Node, request: CatalogRequest, *, skips_foreign: bool = False) -> Steps[CatalogRound]:
+def _ask_voters(shard: LocalShard, request: CatalogRequest, *, skips_foreign: bool = False) -> Steps[CatalogRound]:
     """Send `request` to all other primaries with slots, and return their answers.
 
     Raises: CommandError if one of them refuses, or does not answer in time.
     """
-    cluster, read_clock_ms = node.cluster, node.io.monotonic_ms
+    cluster, read_clock_ms = shard.core.cluster, shard.core.io.monotonic_ms
     assert cluster is not None
     current_round, began_ms = CatalogRound(), read_clock_ms()
     args = [b"FT._CATALOG", msgpack.encode(request)]
@@ -198,7 +201,7 @@ def _ask_voters(node: Node, request: CatalogRequest, *, skips_foreign: bool = Fa
         """Return whether the round needs the answer of `voter`."""
         return voter != cluster.myself.id and not (skips_foreign and is_foreign(cluster.members[voter]))
 
-    with PeerCalls[NodeId](node.io, cluster) as calls:
+    with PeerCalls[NodeId](shard.core.io, cluster) as calls:
         while current_round.list_missing(voters := list(filter(is_asked, cluster.slotmap.owners()))):
             check_patience(cluster, read_clock_ms() - began_ms, writes=request.is_offer)
             for node_id in current_round.choose_receivers(voters, read_clock_ms()):

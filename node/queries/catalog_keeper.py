@@ -17,11 +17,15 @@ from msgspec import Struct, msgpack
 from hashslot.cluster.catalog import Catalog, Stamp, admit_loaded_catalog, choose_catalog_without_slots
 from hashslot.cluster.sync_queries import is_foreign
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.core import NodeCore
+from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.replication.propagator import Propagator
+from hashslot.node.replication.state import Replication
+from hashslot.node.search.state import SearchState
 
 if TYPE_CHECKING:
     from hashslot.gossip.ids import NodeId
     from hashslot.node.engine.node_io import PeerReply
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -60,9 +64,12 @@ class CatalogKeeper:
         loaded: The catalog with which the node has started.
     """
 
-    def __init__(self, node: Node) -> None:
+    def __init__(
+        self, core: NodeCore, search: SearchState, propagator: Propagator, replication: Replication, rdb_saver: RdbSaver
+    ) -> None:
         """Start with a catalog that may be outdated."""
-        self._node = node
+        self._core, self._search, self._propagator, self._replication = core, search, propagator, replication
+        self._rdb_saver = rdb_saver
         self.is_current = self.is_changing = False
         self.generation = 0
         self.loaded = Catalog()
@@ -74,7 +81,7 @@ class CatalogKeeper:
     @property
     def can_write(self) -> bool:
         """Whether this node may add to its replication stream now."""
-        return not self._node.flags.mask & _UNWRITABLE and not self._node.pause.is_active
+        return not self._core.flags.mask & _UNWRITABLE and not self._core.pause.is_active
 
     def set_changing(self, is_changing: bool) -> None:
         """Record that a change begins or has ended."""
@@ -82,7 +89,7 @@ class CatalogKeeper:
 
     def on_data_loaded(self) -> None:
         """Keep the version of the loaded catalog only if this cluster has committed it, and record all later ones."""
-        search, cluster = self._node.search, self._node.cluster
+        search, cluster = self._search, self._core.cluster
         self.loaded = search.catalog
         if cluster is None:
             return
@@ -92,7 +99,7 @@ class CatalogKeeper:
                 log.warning("The loaded search indexes are not from this cluster. Its own definitions will replace them.")
             search.install(self.loaded)
             self._record(cluster.catalog_stamp or Catalog().stamp)
-        search.watch_catalog(lambda: self._node.io.call_later(0, self._record_installed))
+        search.watch_catalog(lambda: self._core.io.call_later(0, self._record_installed))
         if cluster.catalog_stamp is None:
             self._record_installed()
         self._holders = []
@@ -100,27 +107,27 @@ class CatalogKeeper:
 
     def _record_installed(self) -> None:
         """Record the catalog in nodes.conf, even if its version has fallen, as after the cluster has lost its data."""
-        catalog, cluster = self._node.search.catalog, self._node.cluster
+        catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
         if catalog.version and catalog.stamp != cluster.catalog_stamp:
             self._record(catalog.stamp)
 
     def _admit_catalog(self) -> Catalog:
         """Return the catalog that has been loaded so far, without its version unless this cluster has committed it."""
-        catalog, cluster = self._node.search.catalog, self._node.cluster
+        catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
         return admit_loaded_catalog(catalog, cluster.catalog_stamp, cluster.shard_primary(cluster.myself).is_voter)
 
     def _record(self, stamp: Stamp) -> None:
         """Save in nodes.conf that a catalog with a higher stamp than `stamp` in a data file is not this cluster's."""
-        io, cluster = self._node.io, self._node.cluster
+        io, cluster = self._core.io, self._core.cluster
         assert cluster is not None
         with suppress(OSError):  # The node has logged it, and is shutting down.
             io.apply_effects(cluster.operations.record_catalog(stamp, io.monotonic_ms()))
 
     def on_compared(self) -> None:
         """Record that this node has a catalog as new as that of every voter. If that is provisional, a voter commits it."""
-        catalog, cluster = self._node.search.catalog, self._node.cluster
+        catalog, cluster = self._search.catalog, self._core.cluster
         assert cluster is not None
         self.is_current = cluster.myself.is_voter
         if self.is_current and catalog.is_provisional and self.can_write:
@@ -128,31 +135,31 @@ class CatalogKeeper:
 
     def on_stamp_seen(self, stamp: Stamp) -> None:
         """Compare catalogs before the next query if another node's `stamp` is newer."""
-        self.is_current &= stamp <= self._node.search.catalog.stamp
+        self.is_current &= stamp <= self._search.catalog.stamp
 
     def store(self, catalog: Catalog, *, skips_scan: bool = False) -> None:
         """Install `catalog` on this primary, and send it to the replicas and the AOF."""
-        node = self._node
-        node.search.install(catalog, skips_scan=skips_scan)
-        node.rdb_saver.count_changes(1)
+        core = self._core
+        self._search.install(catalog, skips_scan=skips_scan)
+        self._rdb_saver.count_changes(1)
         command = [b"FT._SETCATALOG", b"%d" % catalog.version, catalog.data, *[b"SKIPINITIALSCAN"] * skips_scan]
-        node.propagator.propagate_within_shard(node.databases[0], command)
-        node.io.call_later(0, node.replication.flush)
+        self._propagator.propagate_within_shard(core.databases[0], command)
+        core.io.call_later(0, self._replication.flush)
 
     def adopt(self, catalog: Catalog, *, skips_scan: bool = False) -> bool:
         """Store `catalog` if it is newer and this node may write. Return whether its own is now at least as new."""
-        if catalog.is_newer_than(self._node.search.catalog) and self.can_write:
-            self.store(catalog, skips_scan=skips_scan and catalog.version == self._node.search.catalog.version + 1)
-        return not catalog.is_newer_than(self._node.search.catalog)
+        if catalog.is_newer_than(self._search.catalog) and self.can_write:
+            self.store(catalog, skips_scan=skips_scan and catalog.version == self._search.catalog.version + 1)
+        return not catalog.is_newer_than(self._search.catalog)
 
     def on_slots_changed(self) -> None:
         """Announce the catalog to the nodes that have become voters or are about to, if this node is or just was a voter.
 
         A new voter announces it to all, in case its predecessor has failed before it could.
         """
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         assert cluster is not None
-        if self._node.flags.mask & SlowPathFlags.LOADING:
+        if self._core.flags.mask & SlowPathFlags.LOADING:
             return
         myself = cluster.myself
         self.is_current &= myself.is_voter
@@ -166,10 +173,10 @@ class CatalogKeeper:
 
     def _give_up_foreign_catalog(self) -> None:
         """On a primary without slots, make sure that its catalog cannot replace that of a cluster that it joins."""
-        node, cluster = self._node, self._node.cluster
+        core, cluster = self._core, self._core.cluster
         assert cluster is not None
-        is_joining_empty = bool(self._holders) and not len(node.databases[0])
-        own = node.search.catalog
+        is_joining_empty = bool(self._holders) and not len(core.databases[0])
+        own = self._search.catalog
         kept = choose_catalog_without_slots(own, is_alone=len(cluster.members) == 1, is_joining_empty=is_joining_empty)
         if kept != own:
             self.store(kept)
@@ -177,13 +184,13 @@ class CatalogKeeper:
 
     def on_flush(self) -> None:
         """Drop all definitions after FLUSHALL or FLUSHDB, unless that is another node's task."""
-        node, cluster = self._node, self._node.cluster
-        if not node.search.catalog.data:
+        core, cluster = self._core, self._core.cluster
+        if not self._search.catalog.data:
             return
-        empty = node.search.catalog.build_next(b"")
-        if cluster is None or (node.flags.mask & SlowPathFlags.LOADING and self._admit_catalog().is_provisional):
-            node.search.install(empty)  # A standalone server's replicas and AOF have only the flush itself.
-        elif cluster.slot_owner(0) is cluster.myself and not node.context.client.is_primary:
+        empty = self._search.catalog.build_next(b"")
+        if cluster is None or (core.flags.mask & SlowPathFlags.LOADING and self._admit_catalog().is_provisional):
+            self._search.install(empty)  # A standalone server's replicas and AOF have only the flush itself.
+        elif cluster.slot_owner(0) is cluster.myself and not core.context.client.is_primary:
             self.store(empty)
             self.announce(cluster.slotmap.owners())
         else:
@@ -192,7 +199,7 @@ class CatalogKeeper:
     def on_cluster_reset(self) -> None:
         """Forget the catalog of the cluster that this node has left."""
         self.cancel_exchanges()
-        if self._node.search.catalog != Catalog():
+        if self._search.catalog != Catalog():
             self.store(Catalog())
             self._record(Catalog().stamp)
 
@@ -203,7 +210,7 @@ class CatalogKeeper:
 
     def announce(self, node_ids: Iterable[NodeId], catalog: Catalog | None = None) -> None:
         """Announce `catalog`, by default this node's, to the other hashslot nodes among `node_ids`, in the background."""
-        catalog, cluster = catalog or self._node.search.catalog, self._node.cluster
+        catalog, cluster = catalog or self._search.catalog, self._core.cluster
         assert cluster is not None
         if catalog == Catalog():
             return
@@ -216,7 +223,7 @@ class CatalogKeeper:
 
     def _send_announcement(self, node_id: NodeId, request: CatalogRequest, attempt: int) -> None:
         """Send `request` to `node_id`, unless another has superseded it or there is no point in trying."""
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         assert cluster is not None
         if self._announcements.get(node_id) is not request:
             return
@@ -225,12 +232,12 @@ class CatalogKeeper:
             del self._announcements[node_id]
             return
         args = [b"FT._CATALOG", msgpack.encode(request)]
-        self._node.io.send_to_peer(node_id, args, partial(self._on_announced, node_id, request, attempt))
+        self._core.io.send_to_peer(node_id, args, partial(self._on_announced, node_id, request, attempt))
 
     def _on_announced(self, node_id: NodeId, request: CatalogRequest, attempt: int, reply: PeerReply) -> None:
         """End an announcement that has succeeded, or repeat it after a growing delay."""
         if not isinstance(reply, bytes):
             retry = partial(self._send_announcement, node_id, request, attempt + 1)
-            self._node.io.call_later(_FIRST_RETRY_DELAY_MS << attempt, retry)
+            self._core.io.call_later(_FIRST_RETRY_DELAY_MS << attempt, retry)
         elif self._announcements.get(node_id) is request:
             del self._announcements[node_id]

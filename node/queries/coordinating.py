@@ -10,26 +10,27 @@ from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.scatter_gather import Gathering, ShardAnswer, ShardRequest
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.answering import GatherReply, GatherRequest, answer_request, pack_slots, unpack_slots
+from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, is_reachable, pause, wait_until_revealable
-from hashslot.node.queries.tasks import TASK_MODULES, ShardTask, Steps, T
+from hashslot.node.queries.tasks import ShardTask, T
 
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine
     from hashslot.gossip.ids import NodeId
     from hashslot.node.engine.node_io import PeerReply
-    from hashslot.node.runtime.node import Node
 
 
-def gather_from_shards(node: Node, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:
+def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:
     """Implement `gather` on a cluster node of any role."""
-    cluster, read_clock_ms = node.cluster, node.io.monotonic_ms
-    assert cluster is not None and type(task).__name__ in TASK_MODULES, "list the task's class in TASK_MODULES"
+    cluster, read_clock_ms = shard.core.cluster, shard.core.io.monotonic_ms
+    assert cluster is not None
     slots = ALL_SLOTS if only_slot is None else 1 << only_slot
     gathering: Gathering[T] = Gathering(slots, read_clock_ms())
     requests: list[ShardRequest] = []
     outdated: set[NodeId] = set()
-    with PeerCalls[ShardRequest](node.io, cluster) as calls:
+    with PeerCalls[ShardRequest](shard.core.io, cluster) as calls:
         while gathering.missing:
             check_patience(cluster, read_clock_ms() - gathering.progress_ms if gathering.is_retrying else 0)
             if gathering.is_retrying:
@@ -37,20 +38,20 @@ def gather_from_shards(node: Node, task: ShardTask[T], only_slot: int | None) ->
             own = [request for request in requests if request.node == cluster.myself.id]
             for request in requests:
                 if request not in own:
-                    calls.send(request, request.node, _encode_request(node, request, task, request.node in outdated))
+                    calls.send(request, request.node, _encode_request(shard, request, task, request.node in outdated))
             if own and len(own) < len(requests):
-                yield from pause(node.io, 0)  # The requests leave first, so that the shards work in parallel.
+                yield from pause(shard.core.io, 0)  # The requests leave first, so that the shards work in parallel.
             requests = []
             for request in own:
-                answer = yield from answer_request(node, request, task)
+                answer = yield from answer_request(shard, request, task)
                 # A result that covers everything goes straight into the reply, which the client's connection holds.
-                if answer.served not in (0, slots) and not (yield from wait_until_revealable(node)):
+                if answer.served not in (0, slots) and not (yield from wait_until_revealable(shard)):
                     answer = ShardAnswer()
                 requests += gathering.on_answer(request, answer, read_clock_ms())
             if gathering.missing and not requests:
                 yield from calls.wait()
             for request, _, reply in calls.take_replies():
-                answer = _read_reply(node, request, task, reply, outdated)
+                answer = _read_reply(shard, request, task, reply, outdated)
                 requests += gathering.on_answer(request, answer, read_clock_ms())
     return gathering.results
 
@@ -66,9 +67,9 @@ def _find_owners(cluster: ClusterMachine, slots: int) -> dict[NodeId, int]:
     return {node_id: bits for node_id, bits in owners.items() if is_reachable(cluster, node_id)}
 
 
-def _encode_request(node: Node, request: ShardRequest, task: ShardTask[Any], includes_catalog: bool) -> list[bytes]:
+def _encode_request(shard: LocalShard, request: ShardRequest, task: ShardTask[Any], includes_catalog: bool) -> list[bytes]:
     """Return the command that has another node run `task`."""
-    catalog = node.search.catalog
+    catalog = shard.search.catalog
     message = GatherRequest(
         request.node,
         pack_slots(request.slots),
@@ -84,7 +85,7 @@ def _encode_request(node: Node, request: ShardRequest, task: ShardTask[Any], inc
 
 
 def _read_reply(
-    node: Node, request: ShardRequest, task: ShardTask[T], reply: PeerReply, outdated: set[NodeId]
+    shard: LocalShard, request: ShardRequest, task: ShardTask[T], reply: PeerReply, outdated: set[NodeId]
 ) -> ShardAnswer[T]:
     """Return the answer in another node's `reply`. Add that node to `outdated` if it needs this node's catalog.
 
@@ -96,7 +97,7 @@ def _read_reply(
     if message.needs_catalog:
         outdated.add(request.node)
     if message.catalog is not None:
-        node.catalog_keeper.on_stamp_seen(message.catalog.stamp)
+        shard.catalog_keeper.on_stamp_seen(message.catalog.stamp)
     if message.error:
         raise CommandError(message.error.decode("utf-8", "surrogateescape"))
     return ShardAnswer(

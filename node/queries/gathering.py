@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, Steps, T
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+from hashslot.node.engine.steps import Steps
+from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, T
 
 
-def gather(node: Node, task: ShardTask[T], only_slot: int | None = None) -> Steps[list[T]]:
+def gather(shard: LocalShard, task: ShardTask[T], only_slot: int | None = None) -> Steps[list[T]]:
     """Return results of `task` that together cover each key once. With `only_slot`, other slots' keys may be left out.
 
     A shard may contribute several results, in any order. Nothing is awaited if this node serves all the slots.
 
     Raises: CommandError if the task fails, or some keys cannot be reached.
     """
-    if node.cluster is None:
-        return [(yield from task.run(node, ALL_KEYS))]
+    if shard.core.cluster is None:
+        return [(yield from task.run(shard, ALL_KEYS))]
     from hashslot.node.queries.coordinating import gather_from_shards
 
-    return (yield from gather_from_shards(node, task, only_slot))
+    return (yield from gather_from_shards(shard, task, only_slot))

@@ -1,40 +1,58 @@
-"""Knows whether this node holds keys outside its own slots, which a query must leave out. No I/O."""
+"""This node as the shard of a query: the subsystems that a query uses, and the keys that it must leave out. No I/O."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Collection
+
+from msgspec import Struct
 
 from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.node.engine.core import NodeCore
+from hashslot.node.memory.working import WorkingMemory
+from hashslot.node.migration.key_migration import KeyMigrator
+from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.queries.catalog_keeper import CatalogKeeper
+from hashslot.node.replication.propagator import Propagator
+from hashslot.node.replication.state import Replication
+from hashslot.node.search.state import SearchState
 
-if TYPE_CHECKING:
-    from hashslot.cluster.machine import ClusterMachine
-    from hashslot.node.engine.keyspace import Database
 
+class LocalShard(Struct, eq=False):
+    """The parts of a node on which queries run.
 
-class LocalShard:
-    """Spares most queries the check of each key's slot."""
+    Attributes:
+        paused_slots: The slots that an atomic migration is handing over.
+        check_writable: Raises CommandError if the node would refuse DEL.
+    """
 
-    def __init__(self, cluster: ClusterMachine | None, database: Database) -> None:
-        """Watch `database`, the only one of a cluster node."""
-        self._cluster, self._database = cluster, database
-        self._checked_version = -1
-        self._has_stray_keys = False
+    core: NodeCore
+    search: SearchState
+    catalog_keeper: CatalogKeeper
+    memory: WorkingMemory
+    propagator: Propagator
+    replication: Replication
+    rdb_saver: RdbSaver
+    key_transit: KeyMigrator
+    paused_slots: Collection[int]
+    check_writable: Callable[[], None]
+    _checked_version: int = -1
+    _has_stray_keys: bool = False
 
     @property
     def is_receiving_keys(self) -> bool:
         """Whether the node holds, or may at any time get, keys of a migration."""
-        return bool(self._database.hidden or (self._cluster is not None and self._cluster.slotmap.importing))
+        return bool(self.core.databases[0].hidden or (self.core.cluster is not None and self.core.cluster.slotmap.importing))
 
     def holds_only(self, slots: int) -> bool:
         """Return whether all of this primary's keys are in `slots`, a bitmask of slots that it owns."""
-        assert self._cluster is not None
-        slotmap, myself = self._cluster.slotmap, self._cluster.myself.id
+        assert self.core.cluster is not None
+        slotmap, myself = self.core.cluster.slotmap, self.core.cluster.myself.id
         if slots == ALL_SLOTS:
             return True
         if slots != slotmap.bits(myself) or self.is_receiving_keys:
             return False
         if self._checked_version != slotmap.version:  # Only an aborted migration or a lost slot leaves keys behind.
-            get_keys = self._database.slots.__getitem__
+            get_keys = self.core.databases[0].slots.__getitem__
             count = sum(sum(map(len, map(get_keys, range(first, last + 1)))) for first, last in slotmap.ranges_of(myself))
-            self._checked_version, self._has_stray_keys = slotmap.version, count != len(self._database.data)
+            self._checked_version, self._has_stray_keys = slotmap.version, count != len(self.core.databases[0].data)
         return not self._has_stray_keys

@@ -13,14 +13,14 @@ from hashslot.cluster.sync_queries import is_foreign
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.node_io import NodeIO, PeerFailure, PeerReply
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
+from hashslot.node.queries.local_shard import LocalShard
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from hashslot.cluster.machine import ClusterMachine
     from hashslot.gossip.ids import NodeId
-    from hashslot.node.runtime.node import Node
 
 Tag = TypeVar("Tag")
 
@@ -155,15 +155,15 @@ def pause(io: NodeIO, delay_ms: int = POLL_INTERVAL_MS) -> Steps[None]:
     yield wakeup
 
 
-def wait_until_revealable(node: Node) -> Steps[bool]:
+def wait_until_revealable(shard: LocalShard) -> Steps[bool]:
     """Wait until this node's data could be sent to a client. Return False if it may be lost instead.
 
     The replies of other nodes wait for their lease and their in-sync set. This does the same for the coordinator's part.
     """
-    held, verdict = node.replication.held_replies, Deferred()
+    held, verdict = shard.replication.held_replies, Deferred()
     if held.is_synchronous:
-        node.io.call_later(0, node.replication.flush)
-    held.call_when_released(node.replication.offset if held.is_synchronous else 0, lambda kept: verdict.resolve(int(kept)))
+        shard.core.io.call_later(0, shard.replication.flush)
+    held.call_when_released(shard.replication.offset if held.is_synchronous else 0, lambda kept: verdict.resolve(int(kept)))
     if not verdict.ready:
         yield verdict
     return bool(verdict.value)

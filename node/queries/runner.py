@@ -9,8 +9,8 @@ from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.resp import Reply
+from hashslot.node.engine.steps import Steps
 from hashslot.node.memory.working import SMALL_QUERY_BYTES, WorkingMemory
-from hashslot.node.queries.tasks import Steps
 
 log = logging.getLogger("hashslot")
 

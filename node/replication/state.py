@@ -454,13 +454,13 @@ class Replication:
         self.is_feeding = False
         self.replica_side = ReplicaSide(node, self, host, port, database)
         node.flags.set(SlowPathFlags.REPLICA, True)
-        update_all_redirect_flags(node)
+        update_all_redirect_flags(node.core)
         self.refresh()
         if not node.clustered:  # A cluster stores this in nodes.conf; it must stay out of the configuration file.
             node.config.load("replicaof", [host, str(port)])
         if not node.flags.mask & SlowPathFlags.LOADING:
             node.io.connect_to_primary(host, port)
-        disconnect_blocked_clients(node)
+        disconnect_blocked_clients(node.core, node.blocking, node.reply_gate)
         log.log(NOTICE, "REPLICAOF %s:%d enabled", host, port)
 
     def stop_following(self) -> None:
@@ -484,7 +484,7 @@ class Replication:
         self.primary_side.disconnect_all()
         self.primary_side.last_seen_ms = node.io.monotonic_ms()
         node.flags.set(SlowPathFlags.REPLICA, False)
-        update_all_redirect_flags(node)
+        update_all_redirect_flags(node.core)
         self.refresh()
         node.config.load("replicaof", ["no", "one"])
         log.log(NOTICE, "MASTER MODE enabled")

@@ -29,23 +29,25 @@ from hashslot.node.commands.redaction import redact_passwords
 from hashslot.node.commands.server.introspection import encode_command_reply
 from hashslot.node.commands.server.sentinel import adapt_to_sentinel
 from hashslot.node.engine import resp
+from hashslot.node.engine.adjustable_clock import AdjustableClock, ClockState
 from hashslot.node.engine.baseline import Baselines
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import Context
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.emulation import EmulatedCommandTable
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.expiry import ActiveExpiry
 from hashslot.node.engine.gate import ReplyGate
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.metering import RequestMeters
 from hashslot.node.engine.node_flags import NodeFlags
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.observers import KeyspaceObservers
 from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.pause import Pauses
 from hashslot.node.engine.registry import Args, CommandTable
+from hashslot.node.engine.rehearse_dir import RehearseDirectory
 from hashslot.node.engine.stats import Stats
 from hashslot.node.memory.accounting import LedgerAccounting
 from hashslot.node.memory.eviction import PoolSampler
@@ -63,6 +65,8 @@ from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.runtime.shutdown import ShutdownController
 from hashslot.node.runtime.version import REDIS_VERSION, parse_version
+from hashslot.node.scripts.busy import BusyScript
+from hashslot.node.scripts.calls import ScriptCalls
 from hashslot.node.scripts.debug_mode import ScriptDebugMode
 from hashslot.node.scripts.libraries import Libraries
 from hashslot.node.scripts.runner import ScriptRunner
@@ -76,6 +80,7 @@ from hashslot.node.settings.unsupported import watch_unsupported_settings
 from hashslot.node.stats.command_log import CommandLog
 from hashslot.node.stats.hotkeys import HotKeys
 from hashslot.node.stats.latency import LatencyMonitor
+from hashslot.node.stats.meters import RequestMeters
 from hashslot.node.stats.slot_stats import SlotStats
 
 _MAY_LACK_DATA = int(SlowPathFlags.MAY_LACK_DATA)
@@ -136,46 +141,69 @@ class Node:
         self.clients: dict[int, Client] = {}
         self._next_client_id = 1
         self._seen_slot_state = (-1, "" if cluster is None else cluster.shard_primary(cluster.myself).id)
-        self.fault_injection = FaultInjector(self)
-        clock = self.fault_injection.clock
+        is_controlled = config.enable_rehearse_command and config.rehearse_dir
+        directory = RehearseDirectory(config.rehearse_dir) if is_controlled else None
+        clock = AdjustableClock(ClockState() if directory is None else directory.read_clock())
         self.started_ms = clock.state.read(now_ms)
         self.context = context = Context(self, databases[0], self.started_ms)
+        self.pause = Pauses(flags, context, lambda: self.maint_notifications.poll(), self._resume_clients)
+        self.core = core = NodeCore(
+            config=config, io=io, random=random, cluster=cluster, clustered=self.clustered, commands=self.commands,
+            databases=databases, observers=observers, clients=self.clients, context=context, flags=flags, pause=self.pause,
+            stats=self.stats,
+        )  # fmt: skip
 
         self.latency, self.hotkeys = LatencyMonitor(config, context), HotKeys(context, self.meters, random)
         self.command_log = CommandLog(config, context, self.commands, self.latency, redact_passwords)
         self.slot_stats = SlotStats(config, databases[0], self.meters)
         self.monitors = Monitors(self.commands, config, context, flags, redact_passwords)
-        self.recent_requests = RecentRequests(self.commands, redact_passwords, self.fault_injection.set_used)
-        self.users = Users(self)
-        self.maint_notifications = MaintenanceNotifier(self)
-        self.pause = Pauses(flags, context, self.maint_notifications.poll, self._resume_clients)
         self.shutdown = ShutdownController(self)
-
-        self.rdb_saver = RdbSaver(self, now_ms)
+        self.rdb_saver = saver = RdbSaver(self, now_ms)
         self.replication = replication = Replication(self)
-        self.propagator, self.broadcaster = Propagator(replication, context), Broadcaster(cluster, io, replication)
+        self.propagator = propagator = Propagator(replication, context)
+        self.broadcaster = Broadcaster(cluster, io, replication)
         self.aof = AppendOnlyFile(self)
-        self.migrations, self.key_transit = SlotMigrations(self), KeyMigrator(self)
-        self.catalog_keeper, self.shard = CatalogKeeper(self), LocalShard(cluster, databases[0])
+        self.migrations = SlotMigrations(self)
         self.setslot_batch = SetslotBatch(cluster, io)
         self.expiry = ActiveExpiry(config, self.debug, flags, context, clock, databases, self.migrations.paused_slots)
 
-        self.executor = Executor(self)
+        self.executor = executor = Executor(self)
         self.pubsub = pubsub = PubSub(self.clustered, flags, replication.held_replies, self.slot_stats.add_traffic)
         self.watches = TransactionManager(context, databases, observers)
-        self.blocking = BlockedClients(cluster, context, databases, self.executor, io, observers, pubsub)
+        self.blocking = blocking = BlockedClients(cluster, context, databases, executor, io, observers, pubsub)
         self.tracking = ClientTracking(config, context, databases, io, observers, pubsub, self.clients)
         self.notifications = KeyspaceNotifier(config, context, observers, pubsub)
+        self.maint_notifications = MaintenanceNotifier(core, pubsub, self._get_planned_maintenance, lambda: replication.id)
+        self.users = Users(core, pubsub, self.describe_client)
+        self.fault_injection = FaultInjector(core, directory, clock, executor, blocking, self.expiry)
+        self.recent_requests = RecentRequests(self.commands, redact_passwords, self.fault_injection.set_used)
         self.search = SearchState(context, databases[0], observers, io, self.loading)
         self.catalog_loader = CatalogLoader(self.search)
-
+        self.key_transit = KeyMigrator(core, propagator, replication, saver, blocking)
         self.key_access, self.memory = self._create_memory_managers()
-        self.cursors = CursorTable(io, self.memory.working)
-        self.script_runner = ScriptRunner(self)
-        self.script_debugging = ScriptDebugMode(self)
-        self.scripts = ScriptCache(self.script_runner, self.stats, self.commands.version)
-        self.libraries = Libraries(self.script_runner)
+        self._create_queries()
+        self._create_scripting()
         watch_unsupported_settings(config)
+
+    def _create_queries(self) -> None:
+        """Create the subsystems that run queries over many keys and shards."""
+        core, propagator, replication, saver = self.core, self.propagator, self.replication, self.rdb_saver
+        self.catalog_keeper = CatalogKeeper(core, self.search, propagator, replication, saver)
+        self.cursors = CursorTable(self.io, self.memory.working)
+        self.shard = LocalShard(
+            core, self.search, self.catalog_keeper, self.memory.working, propagator, replication, saver, self.key_transit,
+            self.migrations.paused_slots, self.executor.admission.check_writable,
+        )  # fmt: skip
+
+    def _create_scripting(self) -> None:
+        """Create the subsystems that store, run and debug Lua scripts."""
+        core, executor, saver = self.core, self.executor, self.rdb_saver
+        busy = BusyScript(core, saver)
+        calls = ScriptCalls(core, busy, executor, self.propagator, self.users)
+        self.script_runner = ScriptRunner(core, busy, calls, executor.admission, self.propagator, self.blocking)
+        self.script_debugging = ScriptDebugMode(core, self.script_runner, executor, self.replication, saver)
+        self.libraries = Libraries(self.script_runner)
+        self.scripts = ScriptCache(self.script_runner, self.libraries, self.stats, self.commands.version)
 
     def _create_memory_managers(self) -> tuple[KeyAccessTracker, MemoryLimiter]:
         """Create the tracker of key accesses and the memory limiter, from the parts that the engine in use provides."""
@@ -268,9 +296,8 @@ class Node:
             self.memory.check_limits()  # `maxmemory` is not enforced during a pause, and must be before the held writes run.
         self.io.resume_clients()
 
-    @property
-    def planned_maintenance(self) -> MaintenanceState:
-        """The current or upcoming disruptions to report to clients that enabled CLIENT MAINT_NOTIFICATIONS.
+    def _get_planned_maintenance(self) -> MaintenanceState:
+        """Return the current or upcoming disruptions to report to clients that enabled CLIENT MAINT_NOTIFICATIONS.
 
         In a cluster, these are the slots that are leaving this node. On a standalone server, they are a failover or
         shutdown, the address of its primary, and a full sync.

@@ -15,15 +15,16 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
+from hashslot.node.persistence.rdb_saver import RdbSaver
 
 if TYPE_CHECKING:
     from greenlet import greenlet
 
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -63,11 +64,11 @@ class NativeScripts(Protocol):
 class BusyScript:
     """Tracks the running time of the current script, suspends it when it is slow, and lets it be killed."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, core: NodeCore, rdb_saver: RdbSaver) -> None:
         """Create the supervisor of `node`'s scripts, which suspends one that exceeds `busy-reply-threshold` and can
         kill it.
         """
-        self._node = node
+        self._core, self._rdb_saver = core, rdb_saver
         self.request: Args = []
         """The EVAL or FCALL request that is running, as the client sent it."""
         self.name = b""
@@ -106,8 +107,8 @@ class BusyScript:
 
     def _start_clock(self, elapsed_ns: int) -> bool:
         """Start timing a script that has already run for `elapsed_ns`. Return whether it may ever be suspended."""
-        threshold_ms = self._node.config.busy_reply_threshold
-        self._started_ns = self._node.io.ticks_ns() - elapsed_ns
+        threshold_ms = self._core.config.busy_reply_threshold
+        self._started_ns = self._core.io.ticks_ns() - elapsed_ns
         self._slice_ends_ns = self._started_ns + threshold_ms * 1_000_000
         self._in_worker = threshold_ms > 0
         return self._in_worker
@@ -129,7 +130,7 @@ class BusyScript:
         """Continue the script that has just been suspended in `worker` on the event loop, and return its reply."""
         log.warning(
             "Slow script detected: still in execution after %d milliseconds. You can try killing the script using the "
-            "%s KILL command.", self._node.config.busy_reply_threshold, self.kind.value
+            "%s KILL command.", self._core.config.busy_reply_threshold, self.kind.value
         )  # fmt: skip
         self._suspended_worker = worker
         self._suspend()
@@ -182,26 +183,26 @@ class BusyScript:
 
         The script's request context is saved for `_resume`.
         """
-        node, context = self._node, self._node.context
+        core, context = self._core, self._core.context
         self._saved_context = [getattr(context, name) for name in _CONTEXT_FIELDS]
         context.discard_effects()
         context.may_block, context.is_retry = True, False
         self.is_suspended = True
-        node.flags.set(SlowPathFlags.BUSY, True)
-        node.io.call_soon(self._resume)
+        core.flags.set(SlowPathFlags.BUSY, True)
+        core.io.call_soon(self._resume)
 
     def _resume(self) -> None:
         """Run the next time slice of the suspended script, and suspend it again unless it ends.
 
         If it ends, deliver its reply to the waiting client, and schedule the callbacks given to `call_after_script`.
         """
-        node, context, worker = self._node, self._node.context, self._suspended_worker
+        core, context, worker = self._core, self._core.context, self._suspended_worker
         assert worker is not None
         now_ms = context.now_ms  # The script keeps seeing the time at which it started.
         for name, value in zip(_CONTEXT_FIELDS, self._saved_context, strict=True):
             setattr(context, name, value)
-        node.flags.set(SlowPathFlags.BUSY, False)
-        self._slice_ends_ns = node.io.ticks_ns() + SLICE_NS
+        core.flags.set(SlowPathFlags.BUSY, False)
+        self._slice_ends_ns = core.io.ticks_ns() + SLICE_NS
         if self.native is not None:
             self.native.begin_slice(context.client)
         result = worker.switch()
@@ -216,18 +217,18 @@ class BusyScript:
         try:
             reply = self._finish(result)
         except CommandError as error:
-            node.stats.record_error(error.code)
+            core.stats.record_error(error.code)
             reply = error
         except Exception:
             log.exception("Internal error in a script")
             reply = CommandError("ERR internal error, see the log of this node")
-        node.rdb_saver.count_changes(context.dirty)
+        self._rdb_saver.count_changes(context.dirty)
         context.discard_effects()
         context.may_block = True
         self._reply.resolve(reply)
         actions, self._deferred_actions = self._deferred_actions, []
         for action in actions:
-            node.io.call_soon(action)
+            core.io.call_soon(action)
 
     def call_after_script(self, action: Callable[[], None]) -> None:
         """Schedule `action` to run on the event loop after the suspended script has ended."""
@@ -240,9 +241,9 @@ class BusyScript:
 
         Returns: None if the script may continue, otherwise the error with which it must end.
         """
-        if self._load_deadline_ns and self._node.io.ticks_ns() >= self._load_deadline_ns:
+        if self._load_deadline_ns and self._core.io.ticks_ns() >= self._load_deadline_ns:
             self._kill_error = b"ERR FUNCTION LOAD timeout"
-        elif self._kill_error is None and self._in_worker and self._node.io.ticks_ns() >= self._slice_ends_ns:
+        elif self._kill_error is None and self._in_worker and self._core.io.ticks_ns() >= self._slice_ends_ns:
             from greenlet import GreenletExit, getcurrent
 
             try:
@@ -254,7 +255,7 @@ class BusyScript:
     @contextmanager
     def limit_load_time(self) -> Iterator[None]:
         """Enforce the FUNCTION LOAD time limit on the Lua code that runs inside the `with` block."""
-        self._load_deadline_ns = self._node.io.ticks_ns() + LOAD_MAX_NS
+        self._load_deadline_ns = self._core.io.ticks_ns() + LOAD_MAX_NS
         try:
             yield
         finally:
@@ -295,7 +296,7 @@ class BusyScript:
         """Return the `running_script` field of FUNCTION STATS, or None if no script is busy."""
         if not self.is_suspended:
             return None
-        elapsed_ms = (self._node.io.ticks_ns() - self._started_ns) // 1_000_000
+        elapsed_ms = (self._core.io.ticks_ns() - self._started_ns) // 1_000_000
         return {b"name": self.name, b"command": self.request, b"duration_ms": elapsed_ms}
 
     @property

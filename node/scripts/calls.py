@@ -17,22 +17,24 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
+from hashslot.node.access.users import Users
 from hashslot.node.engine import errors, resp
-from hashslot.node.engine.admission import check_script_call
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.propagation import REPL_ALL
 from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Reply
+from hashslot.node.replication.propagator import Propagator
 from hashslot.node.runtime.logs import NOTICE
-from hashslot.node.runtime.version import NOT_IN_REDIS, is_later
+from hashslot.node.runtime.version import NOT_IN_REDIS, REDIS_VERSION, is_later
 from hashslot.node.scripts.busy import BusyScript
 from hashslot.node.scripts.source import FLAGS, ScriptFlag
 from hashslot.node.text.numbers import format_double
 
 if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
     from hashslot.node.scripts.debugger import Debugger
 
 log = logging.getLogger("hashslot")
@@ -83,20 +85,19 @@ def _format_number(value: object) -> bytes | None:
 class ScriptCalls:
     """Executes the commands of the running script. Call `begin` before its first command and `end` after its last."""
 
-    def __init__(self, node: Node, busy: BusyScript) -> None:
+    def __init__(self, core: NodeCore, busy: BusyScript, executor: Executor, propagator: Propagator, users: Users) -> None:
         """Create the object that runs the commands of scripts (`redis.call`, `redis.pcall`) on `node`.
 
         It records in `busy` when a script has written, after which the script cannot be killed.
         """
-        self._node = node
+        self._core, self._executor, self._propagator, self._users = core, executor, propagator, users
         self._busy = busy
-        self._context = node.context
-        self._executor = node.executor
-        self.client = node.context.client
+        self._context = core.context
+        self.client = core.context.client
         """The client that the script runs for."""
         self.command_name = b""
         """The command that has started the script, such as EVALSHA."""
-        self._database = node.context.database
+        self._database = core.context.database
         """The client's database. A SELECT in the script lasts only until it ends."""
         self.slot = -1
         """The slot of the script's declared keys, or else of the first key that it has used; -1 if there is none."""
@@ -114,21 +115,22 @@ class ScriptCalls:
 
     def build_host_api(self) -> dict[str, object]:
         """Return the Python functions and constants that `lua/sandbox.lua` builds the Lua API from."""
+        release = self._core.config.redis_version or REDIS_VERSION
         return {
             "call": self._call,
             "call_with_table": self._call_with_table,
             "log": _log,
             "sha1hex": _sha1hex,
-            "set_replication": self._node.propagator.set_targets,
+            "set_replication": self._propagator.set_targets,
             "may_run": self._check_acl,
             "flags": " ".join(FLAGS).encode(),
             "both_bits": operator.and_,
             "either_bits": operator.or_,
             "one_bit": operator.xor,
-            "version": self._node.redis_release.encode(),
-            "version_number": encode_version(self._node.redis_release),
+            "version": release.encode(),
+            "version_number": encode_version(release),
             "missing_names": " ".join(
-                names for since, names in _LATER_API.items() if is_later(since, self._node.commands.version)
+                names for since, names in _LATER_API.items() if is_later(since, self._core.commands.version)
             ).encode(),
         }
 
@@ -144,14 +146,14 @@ class ScriptCalls:
         """
         self.client, self._database, self.slot, self._protocol = client, client.database, slot, 2
         self._read_only = read_only or (flags is not None and ScriptFlag.NO_WRITES in flags)
-        self._single_slot = flags is not None and self._node.clustered and ScriptFlag.ALLOW_CROSS_SLOT_KEYS not in flags
+        self._single_slot = flags is not None and self._core.clustered and ScriptFlag.ALLOW_CROSS_SLOT_KEYS not in flags
         self.command_name, self.is_cross_slot, self._allow_oom = command_name, False, flags is not None
         self._busy.has_written = False
 
     def end(self) -> None:
         """Undo the SELECT and `redis.set_repl` of a script that has ended."""
         self.client.database = self._database
-        self._node.propagator.set_targets(REPL_ALL)
+        self._propagator.set_targets(REPL_ALL)
 
     # redis.call -------------------------------------------------------------------------------------------------------
 
@@ -174,7 +176,7 @@ class ScriptCalls:
         client.resp, context.client = protocol, client
         context.select_slot(client.database, max(self.slot, 0))
         if reply.__class__ is CommandError:
-            self._node.stats.record_error(reply.code)
+            self._core.stats.record_error(reply.code)
         return reply
 
     def _execute_checked(self, args: Args | None) -> Reply:
@@ -238,18 +240,18 @@ class ScriptCalls:
 
         Raises: CommandError if the command is unknown or is not allowed at the moment.
         """
-        node = self._node
+        core = self._core
         try:
-            if node.commands.has_renames:
-                args = node.commands.restore_original_name(args)
-            command = node.commands.resolve_in_version(args)
+            if core.commands.has_renames:
+                args = core.commands.restore_original_name(args)
+            command = core.commands.resolve_in_version(args)
         except CommandError:
             raise self._make_lookup_error(UNKNOWN_COMMAND) from None
         try:
             if not command.min_args <= len(args) <= command.max_args:
                 raise self._make_lookup_error(WRONG_ARITY)
-            check_script_call(
-                node, self.client, command, args,
+            self._executor.admission.check_script_call(
+                self.client, command, args,
                 read_only=self._read_only, allow_oom=self._allow_oom, has_written=self._busy.has_written,
             )  # fmt: skip
             self._route_command(command, args)
@@ -262,7 +264,7 @@ class ScriptCalls:
 
     def _make_lookup_error(self, text: str) -> CommandError:
         """Return the error `text`, `UNKNOWN_COMMAND` or `WRONG_ARITY`, as the emulated version words it."""
-        return CommandError(_ERRORS_OF_6_2[text] if is_later("7.0.0", self._node.commands.version) else text)
+        return CommandError(_ERRORS_OF_6_2[text] if is_later("7.0.0", self._core.commands.version) else text)
 
     def _route_command(self, command: Command, args: Args) -> None:
         """Check that a script may access the keys of `command` on this node, and make their hash slot the current one.
@@ -270,15 +272,15 @@ class ScriptCalls:
         Raises: CommandError if the keys are migrating, are not served by this node, or are in a slot that the script
             may not use.
         """
-        node, client = self._node, self.client
-        if node.flags.mask & _MIGRATING and command.flags & Flag.WRITE:
-            migrating = node.key_transit.must_postpone(client, command, args) or node.migrations.must_postpone(
-                client, command, args
-            )
-            if migrating:
-                raise CommandError(KEY_MIGRATING)
-        keys = command.get_keys(args) if node.clustered and command.key_index else []
-        flags = client.slow_path_flags | node.flags.mask
+        core, client = self._core, self.client
+        if (
+            core.flags.mask & _MIGRATING
+            and command.flags & Flag.WRITE
+            and self._executor.awaits_migration(client, command, args)
+        ):
+            raise CommandError(KEY_MIGRATING)
+        keys = command.get_keys(args) if core.clustered and command.key_index else []
+        flags = client.slow_path_flags | core.flags.mask
         if keys and key_slot(keys[0]) == self.slot:
             flags |= SlowPathFlags.ASKING  # The client passed the ASKING check when EVAL was admitted.
         try:
@@ -310,12 +312,12 @@ class ScriptCalls:
         if not args:
             return (BAD_ARGUMENT_TYPE if args is None else NO_COMMAND).removeprefix("ERR ").encode()
         try:
-            command = self._node.commands.resolve_in_version(args)
+            command = self._core.commands.resolve_in_version(args)
         except CommandError:
             return b"Invalid command passed to redis.acl_check_cmd()"
         return (
             not self.client.slow_path_flags & SlowPathFlags.RESTRICTED
-            or self._node.users.find_denial(self.client, command, args) is None
+            or self._users.find_denial(self.client, command, args) is None
         )
 
 

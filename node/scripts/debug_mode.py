@@ -9,14 +9,18 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Protocol
 
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.executor import Executor
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.resp import Reply
+from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.replication.state import Replication
+from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.scripts.script_cache import NO_SCRIPT
 
 if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
     from hashslot.node.scripts.debugger import DebuggerConnection
 
 log = logging.getLogger("hashslot")
@@ -39,9 +43,12 @@ class DebugSessionHost(Protocol):
 class ScriptDebugMode:
     """Implements SCRIPT DEBUG for a node, and runs the scripts of clients that have enabled it."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(
+        self, core: NodeCore, runner: ScriptRunner, executor: Executor, replication: Replication, rdb_saver: RdbSaver
+    ) -> None:
         """Create `node`'s handler for SCRIPT DEBUG. The server must call `attach_host` before a script can be debugged."""
-        self._node = node
+        self._core, self._runner, self._executor, self._replication = core, runner, executor, replication
+        self._rdb_saver = rdb_saver
         self._sessions: DebugSessionHost
 
     def attach_host(self, sessions: DebugSessionHost) -> None:
@@ -84,21 +91,21 @@ class ScriptDebugMode:
 
         Set `forked` in a child process, so that the script's writes do not reach replicas or the AOF.
         """
-        node = self._node
-        node.io.clock_ms()
+        core = self._core
+        core.io.clock_ms()
         reply: Reply
-        with node.replication.mute() if forked else nullcontext(), node.script_runner.attach_debugger(args[1], connection):
+        with self._replication.mute() if forked else nullcontext(), self._runner.attach_debugger(args[1], connection):
             try:
-                node.executor.bind_context(
+                self._executor.bind_context(
                     client, command, args, int(SlowPathFlags.ASKING)
                 )  # The request has already passed routing.
-                reply = node.executor.call(command, args)
+                reply = self._executor.call(command, args)
             except CommandError as error:
-                node.stats.record_error(error.code)
+                core.stats.record_error(error.code)
                 reply = error
             except Exception:
                 log.exception("Internal error while debugging a script")
                 reply = CommandError("ERR internal error, see the log of this node")
-        node.rdb_saver.count_changes(node.context.dirty)
-        node.context.discard_effects()
+        self._rdb_saver.count_changes(core.context.dirty)
+        core.context.discard_effects()
         return reply

@@ -10,12 +10,15 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Protocol
 
-from hashslot.node.engine.admission import check_script_start
+from hashslot.node.clients.blocking import BlockedClients
+from hashslot.node.engine.admission import Admission
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import EncodedReply, Reply
+from hashslot.node.replication.propagator import Propagator
 from hashslot.node.scripts import limits
 from hashslot.node.scripts.busy import BusyScript, ScriptKind
 from hashslot.node.scripts.calls import ScriptCalls
@@ -24,11 +27,9 @@ from hashslot.node.scripts.source import ScriptFlag, to_command_flags
 if TYPE_CHECKING:
     from greenlet import greenlet
 
-    from hashslot.node.runtime.node import Node
     from hashslot.node.scripts.debugger import DebuggerConnection
     from hashslot.node.scripts.interpreter import Failure, Interpreter, Outcome, RegisteredFunction
 
-_DECLARABLE_FLAGS = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM | Flag.STALE)
 _DEBUG_TIMEOUT_MS = 5000
 _LOAD_GARBAGE_MAX = 256 << 10
 """A library that has allocated more than this is measured after a garbage collection."""
@@ -49,11 +50,18 @@ class Runnable(Protocol):
 class ScriptRunner:
     """Runs scripts, one at a time. Lua is imported and initialized when the first script is compiled."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(
+        self,
+        core: NodeCore,
+        busy: BusyScript,
+        calls: ScriptCalls,
+        admission: Admission,
+        propagator: Propagator,
+        blocking: BlockedClients,
+    ) -> None:
         """Create the object that runs `node`'s Lua scripts and functions. Lua itself is started on first use."""
-        self._node = node
-        self.busy = BusyScript(node)
-        self.calls = ScriptCalls(node, self.busy)
+        self._core, self._admission, self._propagator, self._blocking = core, admission, propagator, blocking
+        self.busy, self.calls = busy, calls
         self._interpreter: Interpreter | None = None
         self._set_native_lua: Callable[[Any], None] = lambda native: None
         self._is_collection_scheduled = False
@@ -162,13 +170,13 @@ class ScriptRunner:
             interpreter.set_garbage_threshold(used + _DELAYED_GARBAGE_MAX)
         if not self._is_collection_scheduled:
             self._is_collection_scheduled = True
-            self._node.io.call_later(_COLLECT_DELAY_MS, self._return_memory)
+            self._core.io.call_later(_COLLECT_DELAY_MS, self._return_memory)
 
     def _return_memory(self) -> None:
         """Collect Lua's garbage and return the free memory to the system."""
         self._is_collection_scheduled = False
         self.collect_garbage()
-        self._node.io.release_unused_memory()
+        self._core.io.release_unused_memory()
 
     # Debugging and killing --------------------------------------------------------------------------------------------
 
@@ -180,8 +188,8 @@ class ScriptRunner:
         """
         from hashslot.node.scripts.debugger import Debugger
 
-        interpreter, calls, io = self.interpreter, self.calls, self._node.io
-        timeout_ns = (self._node.config.busy_reply_threshold or _DEBUG_TIMEOUT_MS) * 1_000_000
+        interpreter, calls, io = self.interpreter, self.calls, self._core.io
+        timeout_ns = (self._core.config.busy_reply_threshold or _DEBUG_TIMEOUT_MS) * 1_000_000
         calls.debugger = debugger = Debugger(text, connection, calls.execute, io.clock_ms, io.ticks_ns, timeout_ns)
         interpreter.set_debugger(
             {
@@ -213,18 +221,6 @@ class ScriptRunner:
 
     # Running ----------------------------------------------------------------------------------------------------------
 
-    def get_request_flags(self, command: Command, args: Args) -> int:
-        """Return the flags of `command`, such as EVAL, adjusted to those that the script in `args` declares."""
-        node = self._node
-        if command.name in ("eval", "eval_ro"):
-            declared = node.scripts.find_flags(args[1])
-        else:
-            known = node.libraries.functions if command.name.startswith("fcall") else node.scripts.by_name
-            script = known.get(args[1].lower())
-            declared = None if script is None else script.flags
-        flags = int(command.flags)
-        return flags if declared is None else flags & ~_DECLARABLE_FLAGS | to_command_flags(declared)
-
     def run(self, client: Client, script: Runnable, count: int, request: Args, *, read_only: bool) -> Reply:
         """Run `script` for `client` and return its reply. With `read_only`, the script may not write.
 
@@ -233,29 +229,29 @@ class ScriptRunner:
         Raises: CommandError if the script is rejected or fails.
         """
         flags = script.flags
-        if flags is not None and self._node.clustered and ScriptFlag.NO_CLUSTER in flags:
+        if flags is not None and self._core.clustered and ScriptFlag.NO_CLUSTER in flags:
             raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
-        check_script_start(self._node, client, None if flags is None else to_command_flags(flags), read_only=read_only)
+        self._admission.check_script_start(client, None if flags is None else to_command_flags(flags), read_only=read_only)
         self.busy.name, self.busy.request = script.name, request
         return self.busy.run(lambda: self._run_admitted(client, script, count, request, read_only))
 
     def _run_admitted(self, client: Client, script: Runnable, count: int, request: Args, read_only: bool) -> Reply:
         """Do the work of `run` after its checks, propagating the script's writes as one transaction."""
-        node, context = self._node, self._node.context
-        slot = -1 if node.clustered and not count else context.slot
+        core, context = self._core, self._core.context
+        slot = -1 if core.clustered and not count else context.slot
         self.calls.begin(client, request[0], slot, script.flags, read_only=read_only)
         may_block, context.may_block = context.may_block, False
         if may_block:
             context.atomic_time_us = 0
         try:
-            with node.propagator.group_writes():
+            with self._propagator.group_writes():
                 outcome = self.interpreter.run(script.index, client.resp, count, request)
         finally:
             context.may_block, self.busy.request = may_block, []
             self.calls.end()
         self._release_garbage()
-        if node.blocking.ready_keys and may_block:
-            node.blocking.serve_ready_keys()
+        if self._blocking.ready_keys and may_block:
+            self._blocking.serve_ready_keys()
         if not isinstance(outcome, bytes):
             raise self._make_error(outcome, script.name)
         return _decode_reply(outcome)
@@ -271,7 +267,7 @@ class ScriptRunner:
             text = text.partition(b"\0")[0] + b" script: %b, on %b:%d." % (name, source, line)
         error = CommandError(text.decode("utf-8", "surrogateescape"))
         if is_counted:
-            self._node.stats.undo_error(error.code)  # Sending it counts it again.
+            self._core.stats.undo_error(error.code)  # Sending it counts it again.
         return error
 
     # For the native engine --------------------------------------------------------------------------------------------
@@ -288,7 +284,7 @@ class ScriptRunner:
         """Take note of a script that a native handler has been running for `elapsed_ns`, before it first calls Python."""
         self.calls.begin(client, command_name, slot, script.flags, read_only=bool(read_only))
         self.busy.begin_native(elapsed_ns)
-        self._node.context.atomic_time_us = 0
+        self._core.context.atomic_time_us = 0
 
     def finish_native(self, script: Runnable, failure: Failure | bool | None) -> bytes | None:
         """Undo `enter_from_native`. Unless `failure` is False, return the text of the script's error, on one line."""

@@ -10,14 +10,16 @@ from typing import Any
 from hashslot.node.engine import errors
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
+from hashslot.node.engine.registry import Args, Command, Flag
 from hashslot.node.engine.resp import Reply
 from hashslot.node.engine.stats import Stats
 from hashslot.node.runtime.version import Version, is_later
+from hashslot.node.scripts.libraries import Libraries
 from hashslot.node.scripts.runner import ScriptRunner
-from hashslot.node.scripts.source import ScriptFlag, parse_shebang
+from hashslot.node.scripts.source import ScriptFlag, parse_shebang, to_command_flags
 from hashslot.node.text.numbers import parse_int
 
+_DECLARABLE_FLAGS = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM | Flag.STALE)
 NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 EVICTABLE_MAX = 500
 """The maximum number of cached scripts that came from EVAL.
@@ -51,11 +53,11 @@ class Script:
 class ScriptCache:
     """The cached scripts of a node (SCRIPT LOAD, EVAL). They are neither replicated nor saved."""
 
-    def __init__(self, runner: ScriptRunner, stats: Stats, version: Version | None) -> None:
+    def __init__(self, runner: ScriptRunner, libraries: Libraries, stats: Stats, version: Version | None) -> None:
         """Create an empty cache of compiled scripts by SHA-1. `runner` compiles and runs them, and `stats` counts
         evictions. `version` is the emulated Redis version, if any.
         """
-        self._runner, self._stats = runner, stats
+        self._runner, self._libraries, self._stats = runner, libraries, stats
         self._has_shebangs = not is_later("7.0.0", version)
         self.by_name: dict[bytes, Script] = {}
         self.by_text: dict[bytes, Script] = {}
@@ -119,6 +121,17 @@ class ScriptCache:
             raise CommandError(NO_SCRIPT)
         script.recently_used = True
         return script
+
+    def get_request_flags(self, command: Command, args: Args) -> int:
+        """Return the flags of `command`, such as EVAL, adjusted to those that the script in `args` declares."""
+        if command.name in ("eval", "eval_ro"):
+            declared = self.find_flags(args[1])
+        else:
+            known = self._libraries.functions if command.name.startswith("fcall") else self.by_name
+            script = known.get(args[1].lower())
+            declared = None if script is None else script.flags
+        flags = int(command.flags)
+        return flags if declared is None else flags & ~_DECLARABLE_FLAGS | to_command_flags(declared)
 
     def find_flags(self, text: bytes) -> ScriptFlag | None:
         """Return the flags that the source `text` declares, or None if it has no valid shebang line. Compiles nothing."""

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
 from hashslot.node.search.kernels import TermTable
 from hashslot.node.search.options import show
 from hashslot.node.search.text import STEM, SYNONYM

@@ -17,8 +17,8 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.runner import SLICE_NS
-from hashslot.node.queries.tasks import Steps
 from hashslot.node.search.definitions import Definitions, IndexDefinition
 from hashslot.node.search.documents import open_document
 from hashslot.node.search.index import SearchIndex

@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import OrderedSet, Reply
-from hashslot.node.queries.tasks import KeyScope, Steps
+from hashslot.node.engine.steps import Steps
+from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.tasks import KeyScope
 from hashslot.node.search.index import IndexingFailures, SearchIndex
 from hashslot.node.search.options import QueryOptions
 from hashslot.node.search.schema import FieldKind, Schema, SchemaField
 from hashslot.node.search.selection import PreparedQuery, Selection, gather_from_index, merge_rows
 from hashslot.node.search.text import DEFAULT_STOP_WORDS
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 _MB = 1 << 20
 _ABSENT_SIZES = ("offset_vectors_sz_mb", "key_table_size_mb", "offsets_per_term_avg", "offset_bits_per_record_avg")
@@ -37,12 +36,12 @@ Failure = tuple[bytes | None, int, bytes, bytes]
 """A field name (None for all fields), the number of failures, and the last reason and key."""
 
 
-def _select_everything(node: Node, name: bytes, fingerprint: bytes, scope: KeyScope) -> Steps[Selection]:
+def _select_everything(shard: LocalShard, name: bytes, fingerprint: bytes, scope: KeyScope) -> Steps[Selection]:
     """Return the selection of all documents of the index `name` that are in `scope`."""
     prepared = PreparedQuery(
         QueryOptions(name, b"*", 2, 0, "DOCSCORE"), needs_scores=False, ties_by_key=False, fingerprint=fingerprint
     )
-    return Selection.start(node, prepared, scope, is_scored=False)
+    return Selection.start(shard, prepared, scope, is_scored=False)
 
 
 class IndexUsage(Struct):
@@ -62,9 +61,9 @@ class UsageTask(Struct):
     index: bytes
     fingerprint: bytes = b""
 
-    def run(self, node: Node, scope: KeyScope) -> Steps[IndexUsage]:
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[IndexUsage]:
         """Return the size of the index, once it has all keys."""
-        selection = yield from _select_everything(node, self.index, self.fingerprint, scope)
+        selection = yield from _select_everything(shard, self.index, self.fingerprint, scope)
         count, index = (yield from selection.collect_statistics()).document_count, selection.index
         inverted = [index.text, *index.tags.values()]
         sizes = {
@@ -83,7 +82,7 @@ class UsageTask(Struct):
             (name, each.count, each.reason.encode("utf-8", "surrogateescape"), each.key)
             for name, each in index.failures.items()
         ]
-        return IndexUsage("" if node.cluster is None else node.cluster.myself.id, count, sizes, failures)
+        return IndexUsage("" if shard.core.cluster is None else shard.core.cluster.myself.id, count, sizes, failures)
 
 
 def _as_status(text: bytes) -> str | bytes:
@@ -138,12 +137,12 @@ def _describe_failures(failures: list[Failure], name: bytes | None) -> dict[str,
     }
 
 
-def report_index(node: Node, index: SearchIndex, resp: int) -> Steps[Reply]:
+def report_index(shard: LocalShard, index: SearchIndex, resp: int) -> Steps[Reply]:
     """Return the reply to FT.INFO. It waits for the initial scan, so `indexing` is always 0."""
-    shards = yield from gather_from_index(node, index, UsageTask(index.name, index.fingerprint))
-    nodes, schema = {shard.node_id: shard for shard in shards}.values(), index.schema
+    shards = yield from gather_from_index(shard, index, UsageTask(index.name, index.fingerprint))
+    nodes, schema = {answer.node_id: answer for answer in shards}.values(), index.schema
     failures = [failure for each in nodes for failure in each.failures]
-    count = sum(shard.documents for shard in shards)
+    count = sum(answer.documents for answer in shards)
     sizes = {name: sum(each.sizes[name] for each in nodes) for name in shards[0].sizes}
     reply: dict[str, Reply] = {
         "index_name": _as_status(index.name),
@@ -183,9 +182,9 @@ class TagsTask(Struct):
     field: bytes
     fingerprint: bytes = b""
 
-    def run(self, node: Node, scope: KeyScope) -> Steps[list[list[bytes]]]:
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[list[list[bytes]]]:
         """Return the tags of the documents in `scope`, as sorted runs."""
-        selection = yield from _select_everything(node, self.index, self.fingerprint, scope)
+        selection = yield from _select_everything(shard, self.index, self.fingerprint, scope)
         if (table := selection.index.tags.get(self.field)) is None:
             raise CommandError("Not a tag field" if self.field in selection.index.schema.fields else "No such field")
         cursor, runs = None, []
@@ -201,8 +200,8 @@ class TagsTask(Struct):
             yield from selection.pause()
 
 
-def list_tags(node: Node, index: SearchIndex, field: bytes) -> Steps[Reply]:
+def list_tags(shard: LocalShard, index: SearchIndex, field: bytes) -> Steps[Reply]:
     """Return the reply to FT.TAGVALS, in order."""
-    shards = yield from gather_from_index(node, index, TagsTask(index.name, field, index.fingerprint))
+    shards = yield from gather_from_index(shard, index, TagsTask(index.name, field, index.fingerprint))
     runs: list[Any] = [run for runs in shards for run in runs]
     return OrderedSet(dict.fromkeys((yield from merge_rows(runs, 1 << 62))))

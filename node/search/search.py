@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import chain
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,7 +14,9 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.reachable import RowHolder
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import EncodedReply, FlatMap, Reply, encode2, encode3
-from hashslot.node.queries.tasks import KeyScope, Steps
+from hashslot.node.engine.steps import Steps
+from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.tasks import KeyScope
 from hashslot.node.search import late_loading, syntax
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.kernels import KERNEL_COST, Matches
@@ -42,9 +44,6 @@ from hashslot.node.search.text import find_words
 from hashslot.node.search.values import format_number
 from hashslot.node.settings.config import Config
 from hashslot.node.text.numbers import format_double_17g
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 RESULTS_MAX, RETURNED_FIELDS_MAX, IN_KEYS_MAX = 1_000_000, 1024, 10_000
 REPLY_BYTES_MAX = 1 << 29
@@ -155,13 +154,13 @@ class SearchTask(Struct):
     request: SearchRequest
     skipped: int = 0
 
-    def run(self, node: Node, scope: KeyScope) -> Steps[ShardHits]:
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[ShardHits]:
         """Return the matches in `scope` that may be in the reply."""
         prepared, request = self.prepared, self.request
-        selection = yield from Selection.start(node, prepared, scope, is_scored=prepared.needs_scores)
+        selection = yield from Selection.start(shard, prepared, scope, is_scored=prepared.needs_scores)
         loader = _HitLoader(selection, request)
         if prepared.nearest_count is not None:
-            return (yield from self._find_nearest(selection, loader, node.clustered))
+            return (yield from self._find_nearest(selection, loader, shard.core.clustered))
         if not request.count:
             return ShardHits((yield from selection.visit(lambda matches: None, 1 << 30)), [])
         if (
@@ -359,23 +358,25 @@ class _HitLoader(RowHolder):
             fields[name] = b"".join([*parts, text[done:]])
 
 
-def run_search(node: Node, index: SearchIndex, options: QueryOptions, request: SearchRequest, resp: int) -> Steps[Reply]:
+def run_search(
+    shard: LocalShard, index: SearchIndex, options: QueryOptions, request: SearchRequest, resp: int
+) -> Steps[Reply]:
     """Return the reply to FT.SEARCH, for the protocol version `resp`."""
     needs_scores = bool(request.count) and (request.with_scores or request.sort_by is None)
-    prepared = yield from prepare_query(node, index, options, needs_scores)
+    prepared = yield from prepare_query(shard, index, options, needs_scores)
     if (
         request.sort_by is not None
         and request.sort_by not in index.schema.fields
         and request.sort_by not in prepared.distance_names
     ):
         raise CommandError(f"Property `{show(request.sort_by)}` not loaded nor in schema")
-    if node.clustered and _loads_late(index, prepared, request):
+    if shard.core.clustered and _loads_late(index, prepared, request):
         ranking = replace(request, has_content=False, with_payloads=False, returned=None, highlighted=None)
         for _ in range(late_loading.ATTEMPTS):
-            total, hits = yield from _find_page(node, index, prepared, ranking)
-            if (yield from _load_page(node, index, prepared, request, hits)):
+            total, hits = yield from _find_page(shard, index, prepared, ranking)
+            if (yield from _load_page(shard, index, prepared, request, hits)):
                 return (yield from _format_reply(total, hits, request, resp))
-    total, hits = yield from _find_page(node, index, prepared, request)
+    total, hits = yield from _find_page(shard, index, prepared, request)
     return (yield from _format_reply(total, hits, request, resp))
 
 
@@ -388,14 +389,14 @@ def _loads_late(index: SearchIndex, prepared: PreparedQuery, request: SearchRequ
 
 
 def _load_page(
-    node: Node, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest, hits: list[SearchHit]
+    shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest, hits: list[SearchHit]
 ) -> Steps[bool]:
     """Give `hits` their fields and payloads. Return False if one no longer matches, or has another sort value."""
     for start in range(0, len(hits), late_loading.KEYS_PER_REQUEST):
         part = hits[start : start + late_loading.KEYS_PER_REQUEST]
         query = late_loading.restrict_to_keys(prepared, [hit.key for hit in part])
-        shards = yield from gather_from_index(node, index, SearchTask(query, replace(request, offset=0, count=len(part))))
-        loaded = {hit.key: hit for shard in shards for hit in shard.hits}
+        shards = yield from gather_from_index(shard, index, SearchTask(query, replace(request, offset=0, count=len(part))))
+        loaded = {hit.key: hit for answer in shards for hit in answer.hits}
         for hit in part:
             current = loaded.get(hit.key)
             if current is None or (current.sort_value, current.nearness) != (hit.sort_value, hit.nearness):
@@ -406,14 +407,14 @@ def _load_page(
 
 
 def _find_page(
-    node: Node, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest
+    shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest
 ) -> Steps[tuple[int, list[SearchHit]]]:
     """Return the number of matches on all shards, and those that LIMIT selects."""
-    skipped = 0 if node.clustered or prepared.nearest_count is not None else request.offset
-    shards = yield from gather_from_index(node, index, SearchTask(prepared, request, skipped))
-    total, hits = sum([shard.total for shard in shards]), shards[0].hits if len(shards) == 1 else []
+    skipped = 0 if shard.core.clustered or prepared.nearest_count is not None else request.offset
+    shards = yield from gather_from_index(shard, index, SearchTask(prepared, request, skipped))
+    total, hits = sum([answer.total for answer in shards]), shards[0].hits if len(shards) == 1 else []
     if len(shards) > 1 or prepared.nearest_count is not None:
-        hits = [hit for shard in shards for hit in shard.hits]
+        hits = [hit for answer in shards for hit in answer.hits]
         if prepared.nearest_count is not None and len(hits) > prepared.nearest_count:
             hits = yield from _sort_hits(hits, prepared.nearest_count, None)
         total = total if prepared.nearest_count is None else len(hits)

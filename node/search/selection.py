@@ -10,14 +10,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from msgspec import Struct
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.reachable import RowHolder
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.gathering import gather
-from hashslot.node.queries.tasks import KeyScope, ShardTask, Steps, T
+from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.tasks import KeyScope, ShardTask, T
 from hashslot.node.search import plan, scoring, syntax
 from hashslot.node.search.documents import Document, load_all_fields, open_document
 from hashslot.node.search.index import SearchIndex
@@ -27,9 +29,6 @@ from hashslot.node.search.planner import QueryPlanner, find_vector_field
 from hashslot.node.search.schema import FieldKind, SchemaField
 from hashslot.node.search.scoring import TermStatistics
 from hashslot.node.search.tables import Domain
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 BATCH_SIZE = 256
 _WINDOW_COST = 100_000
@@ -73,25 +72,25 @@ def check_definition(index: SearchIndex, fingerprint: bytes) -> None:
         raise CommandError(REDEFINED)
 
 
-def gather_from_index(node: Node, index: SearchIndex, task: ShardTask[T]) -> Steps[list[T]]:
+def gather_from_index(shard: LocalShard, index: SearchIndex, task: ShardTask[T]) -> Steps[list[T]]:
     """Return the results of `task` from the shards of `index`.
 
     Raises: CommandError as `gather` does, or if the index has been replaced, which a shard of an older release ignores.
     """
-    results = yield from gather(node, task, index.only_slot)
-    if node.search.indexer is not None and (current := node.search.indexer.find(index.name)) is not None:
+    results = yield from gather(shard, task, index.only_slot)
+    if shard.search.indexer is not None and (current := shard.search.indexer.find(index.name)) is not None:
         check_definition(current, index.fingerprint)
     return results
 
 
-def prepare_query(node: Node, index: SearchIndex, options: QueryOptions, needs_scores: bool) -> Steps[PreparedQuery]:
+def prepare_query(shard: LocalShard, index: SearchIndex, options: QueryOptions, needs_scores: bool) -> Steps[PreparedQuery]:
     """Parse a query and, if it `needs_scores`, collect its statistics from all shards.
 
     Raises: CommandError if it is invalid.
     """
     options.index = index.name
     prepared = PreparedQuery(
-        options, needs_scores, node.clustered or node.config.search_ties_by_key, fingerprint=index.fingerprint
+        options, needs_scores, shard.core.clustered or shard.core.config.search_ties_by_key, fingerprint=index.fingerprint
     )
     tree = prepared.get_tree()
     if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
@@ -103,8 +102,8 @@ def prepare_query(node: Node, index: SearchIndex, options: QueryOptions, needs_s
                 where = "already exists in schema" if name in index.schema.fields else "specified more than once"
                 raise CommandError(f"Property `{show(name)}` {where}")
     index.uses += 1
-    if needs_scores and node.clustered and options.scorer not in ("DISMAX", "DOCSCORE"):
-        prepared.statistics = scoring.add_statistics((yield from gather_from_index(node, index, StatisticsTask(prepared))))
+    if needs_scores and shard.core.clustered and options.scorer not in ("DISMAX", "DOCSCORE"):
+        prepared.statistics = scoring.add_statistics((yield from gather_from_index(shard, index, StatisticsTask(prepared))))
     return prepared
 
 
@@ -115,17 +114,21 @@ class StatisticsTask(Struct):
 
     prepared: PreparedQuery
 
-    def run(self, node: Node, scope: KeyScope) -> Steps[TermStatistics]:
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[TermStatistics]:
         """Return the statistics of the documents in `scope`."""
-        selection = yield from Selection.start(node, self.prepared, scope, is_scored=False)
+        selection = yield from Selection.start(shard, self.prepared, scope, is_scored=False)
         return (yield from selection.collect_statistics())
 
 
 def select_documents(
-    node: Node, prepared: PreparedQuery, scope: KeyScope, consume: Callable[[MatchBatch], None], size: int = BATCH_SIZE
+    shard: LocalShard,
+    prepared: PreparedQuery,
+    scope: KeyScope,
+    consume: Callable[[MatchBatch], None],
+    size: int = BATCH_SIZE,
 ) -> Steps[int]:
     """Pass the documents in `scope` that match a query to `consume`, `size` at a time, and return how many there were."""
-    selection = yield from Selection.start(node, prepared, scope, is_scored=prepared.needs_scores)
+    selection = yield from Selection.start(shard, prepared, scope, is_scored=prepared.needs_scores)
     return (yield from selection.visit_batches(consume, size))
 
 
@@ -168,13 +171,15 @@ class BestRows(RowHolder):
 class Selection:
     """One query on the keys of one shard. `planner` knows its terms."""
 
-    def __init__(self, node: Node, index: SearchIndex, prepared: PreparedQuery, scope: KeyScope, is_scored: bool) -> None:
+    def __init__(
+        self, shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, scope: KeyScope, is_scored: bool
+    ) -> None:
         """Prepare to plan a query. Use `start` instead."""
-        indexer = node.search.indexer
+        indexer = shard.search.indexer
         assert indexer is not None
-        self._indexer, self._context, self._scope, self._is_scored = indexer, node.context, scope, is_scored
-        self.index, self.prepared, self._memory = index, prepared, node.memory.working
-        self.planner = QueryPlanner(index, prepared.options, node.config.search_max_prefix_expansions)
+        self._indexer, self._context, self._scope, self._is_scored = indexer, shard.core.context, scope, is_scored
+        self.index, self.prepared, self._memory = index, prepared, shard.memory
+        self.planner = QueryPlanner(index, prepared.options, shard.core.config.search_max_prefix_expansions)
         self._root: plan.Operator
         self._nearest: syntax.VectorClause | None = None
         self._spread_groups: list[list[bytes]] = []
@@ -183,16 +188,16 @@ class Selection:
         )
 
     @staticmethod
-    def start(node: Node, prepared: PreparedQuery, scope: KeyScope, *, is_scored: bool) -> Steps[Selection]:
+    def start(shard: LocalShard, prepared: PreparedQuery, scope: KeyScope, *, is_scored: bool) -> Steps[Selection]:
         """Wait until the index is current, and plan the query. Raises: CommandError if there is no such index."""
-        indexer, name = node.search.indexer, prepared.options.index
+        indexer, name = shard.search.indexer, prepared.options.index
         index = None if indexer is None else indexer.find(name)
         if indexer is not None and index is not None and not indexer.is_current(index):
-            index = yield from node.memory.working.run_uncharged(indexer.catch_up(name))
+            index = yield from shard.memory.run_uncharged(indexer.catch_up(name))
         if indexer is None or index is None:
             raise CommandError(f"{show(name)}: no such index")
         check_definition(index, prepared.fingerprint)
-        self, tree = Selection(node, index, prepared, scope, is_scored), prepared.get_tree()
+        self, tree = Selection(shard, index, prepared, scope, is_scored), prepared.get_tree()
         if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
             self._nearest = tree if find_vector_field(index, tree) else None
             self.planner.yielded += [tree] * (self._nearest is not None)

@@ -15,8 +15,8 @@ from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.metering import RequestMeters
 from hashslot.node.engine.registry import Args, Command
+from hashslot.node.stats.meters import RequestMeters
 from hashslot.node.stats.slot_stats import compute_request_size
 
 _NS_PER_USEC = 1000

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.metering import RequestMeters
 from hashslot.node.engine.protocol import InlineRequest
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.settings.config import Config
+from hashslot.node.stats.meters import RequestMeters
 
 _NS_PER_USEC = 1000
 

@@ -17,11 +17,11 @@ IMPORT_ORDER = (
     "net",
     "runtime.node runtime.shutdown",  # the node, composed of everything below
     "commands",
+    "stats.info scripts clients.fault_injection",
+    "engine.executor engine.admission engine.metering engine.reply_budget engine.suspended_request",
     "stats",
-    "search",
-    "queries",
+    "search queries",
     "memory",
-    "scripts",
     "migration",
     "aof",
     "replication",
@@ -49,10 +49,10 @@ def rank_of(name: str) -> int | None:
 
 
 def list_node_type_imports(tree: ast.Module) -> list[ast.stmt]:
-    """Return the statements that import `Node` and nothing else, for type checking only."""
+    """Return the statements that import `Node` or `Executor` and nothing else, for type checking only."""
     blocks = [block for block in tree.body if isinstance(block, ast.If) and ast.unparse(block.test) == "TYPE_CHECKING"]
     return [
-        line for block in blocks for line in block.body if ast.unparse(line) == "from hashslot.node.runtime.node import Node"
+        line for block in blocks for line in block.body if ast.unparse(line).endswith(("import Node", "import Executor"))
     ]
 
 
@@ -98,7 +98,7 @@ def test_subpackages_import_only_from_lower_ranks() -> None:
         ("hashslot.node.engine.context", "from hashslot.node.clients import pubsub", ["1: hashslot.node.clients.pubsub"]),
         (
             "hashslot.node.engine.context",
-            "from hashslot.node.engine.executor import Executor\nfrom hashslot.node.types import hash",
+            "from hashslot.node.engine.client import Client\nfrom hashslot.node.types import hash",
             [],
         ),
         ("hashslot.node.net.server", "from hashslot.node.runtime.node import Node", []),

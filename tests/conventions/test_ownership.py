@@ -12,12 +12,9 @@ from tests.support.sources import sources, sources_in, walk
 from tests.support.tools import ROOT
 
 COORDINATORS = {
-    *("Context", "Executor", "RequestMetering", "ReplyBudget", "SuspendedRequest", "Users"),
-    *("FaultInjector", "MaintenanceNotifier", "MemoryLimiter", "ShutdownController"),
+    *("Context", "Executor", "Admission", "MemoryLimiter", "ShutdownController", "SlotMigrations", "SlotCleaner"),
     *("LoadProgressLogger", "RdbLoader", "RdbSaver", "AofLoader", "AofRewrite", "AppendOnlyFile"),
     *("Replication", "PrimarySide", "ReplicaSide", "DiskLoad", "SynchronousReplication"),
-    *("SlotMigrations", "SlotCleaner", "KeyMigrator", "CatalogKeeper"),
-    *("ScriptRunner", "ScriptCalls", "BusyScript", "ScriptDebugMode", "Selection"),
 }
 """The classes below `net/` that get the whole `Node`, because they use many subsystems, or ones created after them."""
 

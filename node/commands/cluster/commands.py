@@ -143,7 +143,7 @@ def info(ctx: Context, args: Args) -> Reply:
 def nodes(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER NODES: reply with one line of text for each node that this node knows."""
     view = require_cluster(ctx).view()
-    return Verbatim(views.format_nodes_reply(view, redirection.get_viewer(ctx.node, ctx.client)))
+    return Verbatim(views.format_nodes_reply(view, redirection.get_viewer(ctx.node.core, ctx.client)))
 
 
 @subcommand(
@@ -161,7 +161,7 @@ def nodes(ctx: Context, args: Args) -> Reply:
 )
 def slots(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SLOTS: reply with each range of slots and the nodes that serve it."""
-    cluster, viewer = require_cluster(ctx), redirection.get_viewer(ctx.node, ctx.client)
+    cluster, viewer = require_cluster(ctx), redirection.get_viewer(ctx.node.core, ctx.client)
     are_empty = [not member.offset for member in cluster.members.values()], not cluster.advertised_offset
     return build_cached(cluster, are_empty, views.build_slots_reply, viewer)
 
@@ -177,7 +177,7 @@ def slots(ctx: Context, args: Args) -> Reply:
 )
 def shards(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SHARDS: reply with the slots and the nodes of each shard."""
-    cluster, viewer = require_cluster(ctx), redirection.get_viewer(ctx.node, ctx.client)
+    cluster, viewer = require_cluster(ctx), redirection.get_viewer(ctx.node.core, ctx.client)
     if cluster.sync.is_in_use:  # The reply then has the in-sync sets.
         return views.build_shards_reply(cluster.view(), viewer)
     offsets = [member.offset for member in cluster.members.values()], cluster.advertised_offset
@@ -240,7 +240,7 @@ def _list_replicas(ctx: Context, args: Args) -> Reply:
         raise CommandError(f"ERR Unknown node {primary_id}")
     if member.is_replica:
         raise CommandError("ERR The specified node is not a master")
-    return views.build_replicas_reply(cluster.view(), redirection.get_viewer(ctx.node, ctx.client), primary_id)
+    return views.build_replicas_reply(cluster.view(), redirection.get_viewer(ctx.node.core, ctx.client), primary_id)
 
 
 @subcommand("CLUSTER MYID", arity=2, flags=STATUS_FLAGS, since="3.0.0", summary="Returns this node's ID.")

@@ -196,7 +196,7 @@ def client_capa(ctx: Context, args: Args) -> Reply:
     """
     if not ctx.client.supports_redirect and b"redirect" in map(bytes.lower, args[2:]):
         ctx.client.supports_redirect = True
-        update_redirect_flag(ctx.node, ctx.client)
+        update_redirect_flag(ctx.node.core, ctx.client)
     return OK
 
 
@@ -379,7 +379,7 @@ def client_kill(ctx: Context, args: Args) -> Reply:
 def _disconnect_clients(ctx: Context, victims: list[Client]) -> None:
     """Close the connections of `victims`. The caller's own connection is closed only after its reply has been sent."""
     for client in victims:
-        disconnect_client(ctx.node, client)
+        disconnect_client(ctx.node.core, ctx.node.pubsub, client)
 
 
 # Pausing and unblocking -----------------------------------------------------------------------------------------------

@@ -10,8 +10,8 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.runner import run_query
-from hashslot.node.queries.tasks import Steps
 from hashslot.node.search.aggregation.cursors import Cursor
 from hashslot.node.text.numbers import parse_int
 
@@ -59,9 +59,9 @@ def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: 
 
     index = yield from find_index(node, request.options.index, f"{show(request.options.index)}: no such index")
     check_index_access(node, client, index)
-    query = yield from prepare_query(node, index, request.options, request.adds_scores)
+    query = yield from prepare_query(node.shard, index, request.options, request.adds_scores)
     plan = yield from build_plan(request, index.schema, query, node.random.randrange(_SERIAL_LIMIT))
-    rows = ResultRows(plan, *(yield from run_plan(node, index, query, plan)))
+    rows = ResultRows(plan, *(yield from run_plan(node.shard, index, query, plan)))
     if request.cursor_count is None or len(rows) <= request.cursor_count:
         reply = yield from rows.take_reply(ROWS_MAX, protocol, encodes)
         return reply if request.cursor_count is None else [reply, 0]
@@ -96,7 +96,7 @@ def _choose_cursor_id(node: Node) -> int:
 
     cursor_id = 0
     while not cursor_id or cursor_id in node.cursors:
-        cursor_id = node.random.randrange(_SERIAL_LIMIT) * TAG_LIMIT + get_node_tag(node)
+        cursor_id = node.random.randrange(_SERIAL_LIMIT) * TAG_LIMIT + get_node_tag(node.shard)
     return cursor_id
 
 
@@ -154,8 +154,8 @@ def _use_cursor(
     action = args[1].upper()
     index = yield from find_index(node, args[2], _NOT_FOUND[action])
     check_index_access(node, client, index)
-    if node.cluster is not None and cursor_id % TAG_LIMIT != get_node_tag(node):
-        return (yield from forward_to_tagged_node(node, cursor_id % TAG_LIMIT, args, protocol))
+    if node.cluster is not None and cursor_id % TAG_LIMIT != get_node_tag(node.shard):
+        return (yield from forward_to_tagged_node(node.shard, cursor_id % TAG_LIMIT, args, protocol))
     cursor = node.cursors.find(cursor_id, index.name)
     if cursor is None:
         raise CommandError(_NOT_FOUND[action])

@@ -16,9 +16,9 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.registry import Args, Command
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.runner import run_query
-from hashslot.node.queries.tasks import Steps
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
@@ -35,7 +35,7 @@ def refresh_catalog(node: Node, *, asks_all: bool = False) -> Steps[None]:
     if node.cluster is not None and (asks_all or not (node.catalog_keeper.is_current and node.cluster.myself.is_voter)):
         from hashslot.node.queries.catalog_exchange import fetch_newest_catalog
 
-        yield from fetch_newest_catalog(node)
+        yield from fetch_newest_catalog(node.shard)
 
 
 def find_index(node: Node, name: bytes, error: str) -> Steps[SearchIndex]:
@@ -79,7 +79,7 @@ def change_catalog(ctx: Context, args: Args) -> Reply:
         return _start_change(ctx, args)
     _check_change_access(node, ctx.client, args)
     if deletes_documents(args) and node.search.indexer is not None:  # A primary's stream cannot wait.
-        delete_keys(node, node.search.indexer.list_keys_now(args[1]))
+        delete_keys(node.shard, node.search.indexer.list_keys_now(args[1]))
     _change_locally(node, args)
     ctx.dirty += 1
     return OK
@@ -132,11 +132,11 @@ def _change_in_steps(node: Node, client: Client, args: Args) -> Steps[Reply]:
     _check_change_access(node, client, args)
     if deletes_documents(args) and (index := _get_index(node, args[1])) is not None:
         edit_catalog(node.search.catalog.data, args)  # An invalid command deletes nothing.
-        yield from gather(node, DeleteDocuments(index.name, index.fingerprint))
+        yield from gather(node.shard, DeleteDocuments(index.name, index.fingerprint))
     if node.clustered:
-        yield from submit_change(node, args, edit_catalog)
+        yield from submit_change(node.shard, args, edit_catalog)
     else:
-        yield from wait_until_writable(node)
+        yield from wait_until_writable(node.shard)
         _change_locally(node, args)
         node.rdb_saver.count_changes(1)
         node.propagator.propagate(node.databases[0], [b"FT.DROPINDEX", args[1]])

@@ -7,8 +7,8 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, OrderedSet, Reply
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.runner import run_query
-from hashslot.node.queries.tasks import Steps
 from hashslot.node.settings.config import ConfigError
 from hashslot.node.text.glob import match
 
@@ -76,7 +76,7 @@ def ft_info(ctx: Context, args: Args) -> Reply:
         check_index_access(node, client, index)
         from hashslot.node.search.reports import report_index
 
-        return (yield from report_index(node, index, resp))
+        return (yield from report_index(node.shard, index, resp))
 
     return run_query(ctx, report(), node.config.search_timeout)
 
@@ -99,7 +99,7 @@ def ft_tagvals(ctx: Context, args: Args) -> Reply:
         check_index_access(node, client, index)
         from hashslot.node.search.reports import list_tags
 
-        return (yield from list_tags(node, index, args[2]))
+        return (yield from list_tags(node.shard, index, args[2]))
 
     return run_query(ctx, report(), node.config.search_timeout)
 

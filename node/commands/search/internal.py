@@ -5,6 +5,8 @@ They name no keys but reach all of them, so they are administrative commands tha
 
 from __future__ import annotations
 
+from msgspec import msgpack
+
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.access.selectors import READ, WRITE
 from hashslot.node.commands.cluster.commands import require_cluster
@@ -14,12 +16,23 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.catalog_keeper import CatalogRequest
 from hashslot.node.queries.runner import run_query
 from hashslot.node.text.numbers import parse_int
 
 group = CommandGroup("cluster")
 
+TASK_MODULES: dict[str, str] = {
+    "AggregationTask": "hashslot.node.search.aggregation.pipeline",
+    "StatisticsTask": "hashslot.node.search.selection",
+    "SearchTask": "hashslot.node.search.search",
+    "UsageTask": "hashslot.node.search.reports",
+    "TagsTask": "hashslot.node.search.reports",
+    "DeleteDocuments": "hashslot.node.search.deletion",
+    "FindSeries": "hashslot.node.commands.time_series.queries",
+}
+"""The module of each class of `ShardTask`, by the class's name. Another node can have only these run."""
 _FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.SKIP_SLOWLOG
 _VERSION_LIMIT = 1 << 62
 
@@ -59,7 +72,7 @@ def gather(ctx: Context, args: Args) -> Reply:
     require_cluster(ctx)
     _require_all_keys(ctx)
     request: GatherRequest = decode_request(args[1], GatherRequest)
-    return run_query(ctx, serve_request(ctx.node, request))
+    return run_query(ctx, serve_request(ctx.node.shard, request, TASK_MODULES))
 
 
 @group.command(
@@ -85,7 +98,7 @@ def catalog(ctx: Context, args: Args) -> Reply:
         command.check_arity(request.change)
         if not is_catalog_command(command):
             raise CommandError(SYNTAX)
-    return run_query(ctx, serve_request(ctx.node, request, edit_catalog))
+    return run_query(ctx, serve_request(ctx.node.shard, request, edit_catalog))
 
 
 @group.command(
@@ -120,11 +133,20 @@ def setcatalog(ctx: Context, args: Args) -> Reply:
 )
 def forward(ctx: Context, args: Args) -> Reply:
     """Handle FT._FORWARD: reply with the command's encoded reply. The connection keeps the protocol version."""
-    from hashslot.node.queries.forwarding import serve_request
-
     require_cluster(ctx)
     _require_all_keys(ctx)
     if args[1] not in (b"2", b"3") or args[2].upper() != b"FT.CURSOR":
         raise CommandError(SYNTAX)
     ctx.client.set_protocol(int(args[1]))
-    return run_query(ctx, serve_request(ctx, args[2:], prepare_cursor_request))
+    return run_query(ctx, _serve_forwarded(ctx, args[2:]))
+
+
+def _serve_forwarded(ctx: Context, args: list[bytes]) -> Steps[bytes]:
+    """Run the FT.CURSOR request `args`. Return the reply or error in RESP, wrapped in MessagePack."""
+    client = ctx.client
+    try:
+        ctx.node.commands.resolve(args).check_arity(args)
+        reply = yield from prepare_cursor_request(ctx, args)
+    except CommandError as error:
+        reply = error
+    return msgpack.encode(bytes(client.encode_reply(reply)))

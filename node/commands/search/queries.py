@@ -6,8 +6,8 @@ from hashslot.node.commands.search.catalog import check_index_access, find_index
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.runner import run_query
-from hashslot.node.queries.tasks import Steps
 
 group = CommandGroup("module")
 
@@ -38,7 +38,7 @@ def ft_search(ctx: Context, args: Args) -> Reply:
         """Find the index, and search it."""
         index = yield from find_index(node, args[1], describe_missing_index(args[1]))
         check_index_access(node, client, index)
-        return (yield from search.run_search(node, index, options, request, resp))
+        return (yield from search.run_search(node.shard, index, options, request, resp))
 
     return run_query(ctx, run(), options.timeout_ms)
 

@@ -11,8 +11,8 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.runner import run_query
-from hashslot.node.queries.tasks import Steps
 from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types.suggestions import Suggestion, Suggestions, fold_case
 

@@ -64,7 +64,7 @@ def _diagnose_memory(node: Node, usage: MemoryReport) -> Iterator[str]:
         yield "Free memory: the process holds much memory that is not in use. MEMORY PURGE releases what it can."
     if usage.replicas > _SIGNIFICANT_BYTES:
         yield "Replicas: a replica is not keeping up with the replication stream. Check its machine and network."
-    if usage.clients > max(_SIGNIFICANT_BYTES, get_client_memory_limit(node) // 2):
+    if usage.clients > max(_SIGNIFICANT_BYTES, get_client_memory_limit(node.core) // 2):
         yield "Clients: client buffers are large. Check omem in CLIENT LIST, and limit them with maxmemory-clients."
 
 

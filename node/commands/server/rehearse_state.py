@@ -422,4 +422,4 @@ def _close_stateful_clients(ctx: Context, spared: Container[int]) -> None:
         is_listening = client.subscriptions or client.is_monitor or client.tracking is not None
         if is_waiting or is_listening or client.transaction is not None or client.database.index:
             node.blocking.remove_client(client)
-            disconnect_client(node, client)
+            disconnect_client(node.core, node.pubsub, client)

@@ -370,7 +370,7 @@ def ts_get(ctx: Context, args: Args) -> Reply:
     if len(args) == 3:
         if args[2].upper() != b"LATEST":
             raise build_error("wrong 3rd argument")
-        latest = rules.find_latest(ctx.node, ctx.database, series, ctx.expired_until_ms)
+        latest = rules.find_latest(ctx.node.core, ctx.database, series, ctx.expired_until_ms)
     return encode_sample(latest or series.last, ctx.client.resp)
 
 
@@ -378,7 +378,7 @@ def _reply_with_range(ctx: Context, args: Args, *, is_reverse: bool) -> Reply:
     """Return the reply of TS.RANGE or TS.REVRANGE. A long one is computed between other requests, from a snapshot."""
     series = _require_series(ctx.read(args[1]))
     query = parse_range_query(args[2], args[3], Options(args[4:]), is_reverse=is_reverse)
-    latest = rules.find_latest(ctx.node, ctx.database, series, ctx.expired_until_ms) if query.has_latest else None
+    latest = rules.find_latest(ctx.node.core, ctx.database, series, ctx.expired_until_ms) if query.has_latest else None
     result = SeriesRange(series, query, latest)
     check_spanned_buckets(result.count_spanned_buckets())
     return run_query(ctx, encode_samples(result, ctx.client.resp))

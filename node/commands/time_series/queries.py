@@ -9,7 +9,7 @@ import heapq
 from array import array
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from msgspec import Struct, structs
 
@@ -38,16 +38,15 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, EncodedReply, NamedPairs, OrderedSet, Reply
+from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.gathering import gather
+from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.runner import run_query
-from hashslot.node.queries.tasks import KeyScope, Steps
+from hashslot.node.queries.tasks import KeyScope
 from hashslot.node.types.sample_buckets import Aggregator, Sample
 from hashslot.node.types.sample_chunks import TIMESTAMP_MAX, Samples, create_samples
 from hashslot.node.types.series_labels import LABEL_INDEX, Label
 from hashslot.node.types.time_series import TimeSeries
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 group = CommandGroup("module")
 
@@ -84,14 +83,18 @@ class FindSeries(Struct):
     has_latest: bool = False
     query: RangeQuery | None = None
 
-    def run(self, node: Node, scope: KeyScope) -> Steps[list[FoundSeries]]:
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[list[FoundSeries]]:
         """Return the series in `scope`, in no order. Raises: CommandError if EMPTY spans too many buckets."""
-        database, found = node.databases[self.database], []
+        database, found = shard.core.databases[self.database], []
         ranges: list[SeriesRange] = []
         bucket_count = 0
-        for series in self._iter_series(node, scope):
+        for series in self._iter_series(shard, scope):
             if series is not None:
-                latest = find_latest(node, database, series, _get_expired_until_ms(node)) if self.has_latest else None
+                latest = (
+                    find_latest(shard.core, database, series, shard.core.context.expired_until_ms)
+                    if self.has_latest
+                    else None
+                )
                 found.append(FoundSeries(series.key, series.labels, latest or series.last))
                 if self.query is not None:
                     ranges.append(SeriesRange(series, self.query, latest))
@@ -107,9 +110,9 @@ class FindSeries(Struct):
             found[len(ranges)].timestamps, found[len(ranges)].values = timestamps.tobytes(), values.tobytes()
         return found
 
-    def _iter_series(self, node: Node, scope: KeyScope) -> Iterator[TimeSeries | None]:
+    def _iter_series(self, shard: LocalShard, scope: KeyScope) -> Iterator[TimeSeries | None]:
         """Yield each matching series that clients can see, and None for each other candidate."""
-        database = node.databases[self.database]
+        database = shard.core.databases[self.database]
         matchers = [(each.name, each.values) for each in self.filters if each.values is not None and not each.is_negated]
         seen: set[bytes] = set()
         for reference in LABEL_INDEX.find(*min(matchers, key=lambda matcher: LABEL_INDEX.count(*matcher))):
@@ -125,17 +128,12 @@ class FindSeries(Struct):
                 and slot not in database.hidden
                 and (scope.slots is None or scope.slots[slot])
                 and key not in scope.excluded
-                and not (key in database.expires and database.is_expired(key, _get_expired_until_ms(node)))
+                and not (key in database.expires and database.is_expired(key, shard.core.context.expired_until_ms))
                 and all(each.matches(series.labels) for each in self.filters)
             )
             if is_match:
                 seen.add(key)
             yield series if is_match else None
-
-
-def _get_expired_until_ms(node: Node) -> int:
-    """Return the latest expiry time that has passed."""
-    return node.context.expired_until_ms
 
 
 class _Replier:
@@ -152,7 +150,7 @@ class _Replier:
     def _find(self) -> Steps[Iterator[FoundSeries]]:
         """Return the matching series of all shards, by key. Raises: CommandError if the user may not read one of them."""
         runs = []
-        for result in (yield from gather(self._node, self._task)):
+        for result in (yield from gather(self._node.shard, self._task)):
             for start in range(0, len(result), _SORTED_RUN):
                 runs.append(sorted(result[start : start + _SORTED_RUN], key=_get_key))
                 if self._selectors is not None and not all(self._may_read(found.key) for found in runs[-1]):

@@ -13,7 +13,7 @@ from operator import itemgetter
 from hashslot.node.commands.time_series.options import RangeQuery, build_error
 from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.resp import EncodedReply
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
 from hashslot.node.text.numbers import format_double
 from hashslot.node.types.sample_buckets import (
     COUNT,

@@ -7,24 +7,20 @@ Commands that need it then reply TRYAGAIN.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.engine.context import Context
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.types.sample_buckets import Aggregator, Sample
 from hashslot.node.types.sample_chunks import TIMESTAMP_MAX
 from hashslot.node.types.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample
 
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
-
 _SEPARATED = "TRYAGAIN The other key of a compaction rule is being migrated to another node"
 
 
-def _is_moving(node: Node, slot: int) -> bool:
+def _is_moving(core: NodeCore, slot: int) -> bool:
     """Return whether `slot` is being moved to or from this node key by key."""
-    return node.cluster is not None and (slot in node.cluster.slotmap.migrating or slot in node.cluster.slotmap.importing)
+    return core.cluster is not None and (slot in core.cluster.slotmap.migrating or slot in core.cluster.slotmap.importing)
 
 
 def check_rule_keys(ctx: Context, series: TimeSeries, *, has_source: bool = False) -> None:
@@ -33,7 +29,7 @@ def check_rule_keys(ctx: Context, series: TimeSeries, *, has_source: bool = Fals
     if has_source and series.source is not None:
         keys.append(series.source)
     if keys and not ctx.client.is_primary:
-        is_moving, is_being_sent = _is_moving(ctx.node, ctx.slot), ctx.node.key_transit.is_in_transit
+        is_moving, is_being_sent = _is_moving(ctx.node.core, ctx.slot), ctx.node.key_transit.is_in_transit
         if any((is_moving and key not in ctx.keys) or is_being_sent(key) for key in keys):
             raise CommandError(_SEPARATED)
 
@@ -50,7 +46,7 @@ def is_source_of(source: object, destination: object) -> bool:
 
 def list_rules(ctx: Context, series: TimeSeries) -> list[Rule]:
     """Return the rules of `series` that still hold, or whose destination may be on another node."""
-    is_moving = _is_moving(ctx.node, ctx.slot)
+    is_moving = _is_moving(ctx.node.core, ctx.slot)
     return [
         rule
         for rule in series.rules
@@ -63,10 +59,10 @@ def get_source_key(ctx: Context, series: TimeSeries) -> bytes | None:
     key = series.source
     if key is None or is_source_of(ctx.peek(key), series):
         return key
-    return key if _is_moving(ctx.node, ctx.slot) and key not in ctx.keys else None
+    return key if _is_moving(ctx.node.core, ctx.slot) and key not in ctx.keys else None
 
 
-def find_latest(node: Node, database: Database, series: TimeSeries, expired_until_ms: int) -> Sample | None:
+def find_latest(core: NodeCore, database: Database, series: TimeSeries, expired_until_ms: int) -> Sample | None:
     """Return the sample that the open bucket of the source would add to `series` (LATEST), if there is one.
 
     As in RedisTimeSeries, there is none outside database 0.
@@ -77,7 +73,7 @@ def find_latest(node: Node, database: Database, series: TimeSeries, expired_unti
         return None
     slot = database.get_slot(series.key)
     source = database.slots[slot].get(series.source)
-    if source is None and _is_moving(node, slot):
+    if source is None and _is_moving(core, slot):
         raise CommandError(_SEPARATED)
     if source is None or not is_source_of(source, series) or database.is_expired(series.source, expired_until_ms):
         return None

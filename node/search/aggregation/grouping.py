@@ -13,7 +13,7 @@ from typing import Any
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.reachable import RowHolder
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
 from hashslot.node.search.aggregation.ordering import Sorter, check_row_count, make_sort_columns, split_batches
 from hashslot.node.search.aggregation.plan import Group
 from hashslot.node.search.aggregation.reducers import REDUCERS, flatten

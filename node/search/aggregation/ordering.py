@@ -14,7 +14,7 @@ from typing import Any
 
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.reachable import RowHolder
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
 from hashslot.node.search.aggregation.plan import ROWS_MAX
 from hashslot.node.search.values import Value
 

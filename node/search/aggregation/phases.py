@@ -2,35 +2,31 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec.structs import replace
 
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
+from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.search import late_loading
 from hashslot.node.search.aggregation.pipeline import AggregationTask, Batch, finish_plan
 from hashslot.node.search.aggregation.plan import Arrange, Origin, Plan, Source
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.selection import PreparedQuery, gather_from_index
 
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
-
-def run_plan(node: Node, index: SearchIndex, query: PreparedQuery, plan: Plan) -> Steps[tuple[int, list[Batch]]]:
+def run_plan(shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan) -> Steps[tuple[int, list[Batch]]]:
     """Return the total and the rows of `plan`, as `finish_plan` does."""
-    if node.clustered and (late := _list_late_sources(plan)):
+    if shard.core.clustered and (late := _list_late_sources(plan)):
         ranking = replace(plan, sources=plan.sources | dict.fromkeys(late, Source(Origin.KEY, b"")))
         for _ in range(late_loading.ATTEMPTS):
-            total, batches = yield from _run_phase(node, index, query, ranking)
-            if (yield from _load_columns(node, index, query, plan, batches)):
+            total, batches = yield from _run_phase(shard, index, query, ranking)
+            if (yield from _load_columns(shard, index, query, plan, batches)):
                 return total, batches
-    return (yield from _run_phase(node, index, query, plan))
+    return (yield from _run_phase(shard, index, query, plan))
 
 
-def _run_phase(node: Node, index: SearchIndex, query: PreparedQuery, plan: Plan) -> Steps[tuple[int, list[Batch]]]:
+def _run_phase(shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan) -> Steps[tuple[int, list[Batch]]]:
     """Return the total and the rows of `plan`, from one request to each shard."""
-    return (yield from finish_plan(plan, (yield from gather_from_index(node, index, AggregationTask(query, plan)))))
+    return (yield from finish_plan(plan, (yield from gather_from_index(shard, index, AggregationTask(query, plan)))))
 
 
 def _list_late_sources(plan: Plan) -> list[bytes]:
@@ -45,7 +41,9 @@ def _list_late_sources(plan: Plan) -> list[bytes]:
     ]
 
 
-def _load_columns(node: Node, index: SearchIndex, query: PreparedQuery, plan: Plan, batches: list[Batch]) -> Steps[bool]:
+def _load_columns(
+    shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan, batches: list[Batch]
+) -> Steps[bool]:
     """Replace the keys in the late columns of `batches` with values. Return False if another column is out of date."""
     late = _list_late_sources(plan)
     sources = {name: each for name, each in plan.sources.items() if each.origin is not Origin.SCORE}
@@ -53,7 +51,7 @@ def _load_columns(node: Node, index: SearchIndex, query: PreparedQuery, plan: Pl
     for columns, _ in batches:
         keys = columns[late[0]]
         results = yield from gather_from_index(
-            node, index, AggregationTask(late_loading.restrict_to_keys(query, keys), loading)
+            shard, index, AggregationTask(late_loading.restrict_to_keys(query, keys), loading)
         )
         rows = {row[0]: row for result in results for row in result.rows}  # In a cluster, a row's rank is its key.
         if rows.keys() != set(keys):

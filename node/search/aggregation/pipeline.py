@@ -10,13 +10,15 @@ import heapq
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import compress, islice
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 from msgspec import Struct
 
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.queries.tasks import KeyScope, Steps
+from hashslot.node.engine.steps import Steps
+from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.tasks import KeyScope
 from hashslot.node.search.aggregation.grouping import Grouper, Row
 from hashslot.node.search.aggregation.ordering import Sorter, check_row_count, drain, make_sort_columns, split_batches
 from hashslot.node.search.aggregation.plan import Apply, Arrange, Filter, Group, Origin, Plan, Source
@@ -24,9 +26,6 @@ from hashslot.node.search.aggregation.reducers import RANKED_REDUCERS
 from hashslot.node.search.expressions import compile_expression
 from hashslot.node.search.selection import MatchBatch, PreparedQuery, select_documents
 from hashslot.node.text.numbers import parse_double
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 COMPUTED_BYTES_MAX = 512 << 20
 """The most bytes of strings that one APPLY may produce with `format`."""
@@ -63,12 +62,12 @@ class AggregationTask(Struct, frozen=True):
     query: PreparedQuery
     plan: Plan
 
-    def run(self, node: Node, scope: KeyScope) -> Steps[ShardResult]:
-        """Return the partial result for the keys of `node` that are in `scope`."""
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[ShardResult]:
+        """Return the partial result for the keys of `shard` that are in `scope`."""
         position, merge_step = self.plan.find_merge_step()
-        if not position and isinstance(merge_step, Group) and self._groups_by_column(node, merge_step):
-            return ShardResult(groups=(yield from self._group_by_column(node, scope, merge_step)))
-        with closing(self._read_matches(node, scope)) as matches:
+        if not position and isinstance(merge_step, Group) and self._groups_by_column(shard, merge_step):
+            return ShardResult(groups=(yield from self._group_by_column(shard, scope, merge_step)))
+        with closing(self._read_matches(shard, scope)) as matches:
             stream: Stream = matches
             for step in self.plan.steps[:position]:
                 assert isinstance(step, Apply | Filter)
@@ -79,9 +78,9 @@ class AggregationTask(Struct, frozen=True):
             sorter, count = yield from _fill_sorter(merge_step, stream)
             return ShardResult(count, (yield from sorter.to_list()))
 
-    def _groups_by_column(self, node: Node, step: Group) -> bool:
+    def _groups_by_column(self, shard: LocalShard, step: Group) -> bool:
         """Return whether `step` groups by one SORTABLE field with few values, and only adds up or compares columns."""
-        index = node.search.indexer and node.search.indexer.find(self.query.options.index)
+        index = shard.search.indexer and shard.search.indexer.find(self.query.options.index)
         sources = self.plan.sources
         if not index or len(step.names) != 1 or step.names[0] not in sources or len(step.reductions) > 8:
             return False
@@ -94,7 +93,7 @@ class AggregationTask(Struct, frozen=True):
             and all(each.origin is Origin.INDEX for each in sources.values())
         )
 
-    def _group_by_column(self, node: Node, scope: KeyScope, step: Group) -> Steps[dict[Any, list[list[Any]]]]:
+    def _group_by_column(self, shard: LocalShard, scope: KeyScope, step: Group) -> Steps[dict[Any, list[list[Any]]]]:
         """Return the states of the groups. The index divides the matches, so no Python code runs for each row."""
         grouper, sources = Grouper(step, self.plan.seed), self.plan.sources
         inputs = {each.source: sources[each.source] for each in step.reductions if each.source is not None}
@@ -104,10 +103,10 @@ class AggregationTask(Struct, frozen=True):
             for key, group in matches.group_by(sources[step.names[0]].path).items():
                 grouper.add_group(key, len(group), {name: _read_source(each, group) for name, each in inputs.items()})
 
-        yield from select_documents(node, self.query, scope, consume, _GROUPED_PER_STEP // (1 + len(inputs)))
+        yield from select_documents(shard, self.query, scope, consume, _GROUPED_PER_STEP // (1 + len(inputs)))
         return (yield from grouper.take_states())
 
-    def _read_matches(self, node: Node, scope: KeyScope) -> Generator[Batch | Deferred | None, None, None]:
+    def _read_matches(self, shard: LocalShard, scope: KeyScope) -> Generator[Batch | Deferred | None, None, None]:
         """Yield the matches of the query with the plan's sources."""
         batches: list[Batch] = []
         step = self.plan.find_merge_step()[1]
@@ -118,7 +117,7 @@ class AggregationTask(Struct, frozen=True):
             if ranks := matches.ranks if needs_ranks else range(len(matches)):
                 batches.append(Batch({name: _read_source(each, matches) for name, each in self.plan.sources.items()}, ranks))
 
-        with closing(select_documents(node, self.query, scope, consume)) as selection:
+        with closing(select_documents(shard, self.query, scope, consume)) as selection:
             for awaited in selection:
                 yield awaited
                 yield from batches

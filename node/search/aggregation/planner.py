@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
 from hashslot.node.search.aggregation.plan import ALL_FIELDS, Apply, Arrange, Filter, Group, Origin, Plan, SortKey, Source
 from hashslot.node.search.aggregation.request import AggregateRequest, Load
 from hashslot.node.search.expressions import compile_expression

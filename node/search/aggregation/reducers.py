@@ -13,7 +13,7 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Any
 
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
 from hashslot.node.search.aggregation.ordering import Sorter, make_sort_columns, split_batches
 from hashslot.node.search.aggregation.plan import Reduction
 from hashslot.node.search.values import Value, to_number

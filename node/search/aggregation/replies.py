@@ -10,7 +10,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.reachable import RowHolder
 from hashslot.node.engine.resp import EncodedReply, Reply, encode2, encode3
-from hashslot.node.queries.tasks import Steps
+from hashslot.node.engine.steps import Steps
 from hashslot.node.search.aggregation.ordering import drain
 from hashslot.node.search.aggregation.pipeline import Batch
 from hashslot.node.search.aggregation.plan import ALL_FIELDS, Plan

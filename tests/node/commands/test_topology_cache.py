@@ -51,7 +51,7 @@ def test_replies_follow_every_change(seed: int) -> None:
             redis.client.tls = rng.random() < 0.5
         else:
             change_something(rng, cluster)
-        view, viewer = cluster.view(), redirection.get_viewer(redis.node, redis.client)
+        view, viewer = cluster.view(), redirection.get_viewer(redis.node.core, redis.client)
         protocol, encode = rng.choice(((2, resp.encode2), (3, resp.encode3)))
         assert redis.wire("CLUSTER", "SLOTS", protocol=protocol) == encode(views.build_slots_reply(view, viewer))
         assert redis.wire("CLUSTER", "SHARDS", protocol=protocol) == encode(views.build_shards_reply(view, viewer))

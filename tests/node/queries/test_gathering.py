@@ -11,10 +11,10 @@ from msgspec import Struct
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.members import FAIL, PRIMARY, REPLICA
+from hashslot.node.commands.search.internal import TASK_MODULES
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.runner import CANNOT_WAIT, TIMED_OUT, run_query
-from hashslot.node.queries.tasks import TASK_MODULES
 from tests.support.harness import Harness
 from tests.support.linked_nodes import E, LinkedNodes
 from tests.support.machines import ME, B, C, D, header
@@ -29,14 +29,14 @@ class ListKeys(Struct):
     result_type: ClassVar[Any] = list[bytes]
     error: str = ""
 
-    def run(self, node, scope):
+    def run(self, shard, scope):
         found = []
         for slot in SLOTS:
-            node.io.ticks += 1_000_000
+            shard.core.io.ticks += 1_000_000
             yield None
             if scope.slots is None or scope.slots[slot]:
-                found += [key for key in node.databases[0].slots[slot] if key not in scope.excluded]
-        if self.error and node.cluster.myself.id == B:
+                found += [key for key in shard.core.databases[0].slots[slot] if key not in scope.excluded]
+        if self.error and shard.core.cluster.myself.id == B:
             raise CommandError(self.error)
         return found
 
@@ -59,7 +59,7 @@ def get_database(cluster, node_id):
 
 def start_query(harness, task=None, only_slot=None, timeout_ms=0):
     def list_keys():
-        results = yield from gather(harness.node, task or ListKeys(), only_slot)
+        results = yield from gather(harness.node.shard, task or ListKeys(), only_slot)
         return sorted(key for result in results for key in result)
 
     harness.node.context.client = harness.client

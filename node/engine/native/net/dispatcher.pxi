@@ -25,21 +25,19 @@ cdef class Dispatcher:
     cdef tuple endpoint_types  # those of CLIENT MAINT_NOTIFICATIONS
     cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
     cdef object atomic  # the ExitStack that holds `Propagator.group_writes` open, or None
-    cdef object budget_class  # ReplyBudget
     cdef tuple python_objects  # owns the references in `Engine.python`
     cdef bytes reply_so_far  # the start of the reply to a suspended EXEC
     cdef list postponed  # its remaining requests, as (Command, arguments)
 
     def __cinit__(self, NativeService service, node):
         from hashslot.node.clients.maint_notifications import ENDPOINT_TYPES
-        from hashslot.node.engine.reply_budget import ReplyBudget
         cdef EngineHooks *hooks = &service.engine.hooks
         self.service, self.engine, self.node, self.context = service, service.engine, node, node.context
         self.observers, self.endpoint_types, self.hello_replies = node.observers, ENDPOINT_TYPES, {}
         self.expiry, self.transactions, self.watchers = node.expiry, node.watches, node.watches.observed_keys
         self.blocking, self.pubsub = NativeBlocking(self, node), NativePubSub(self, node)
         self.tracking = NativeTracking(self, node)
-        self.budget_class, self.reply_so_far, self.postponed = ReplyBudget, b"", []
+        self.reply_so_far, self.postponed = b"", []
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
         hooks.reload_own_client = reload_own_client
@@ -177,7 +175,10 @@ cdef class Dispatcher:
         script_reply = <object>self.engine.deferred
         Py_DECREF(script_reply)
         self.engine.deferred, self.engine.has_ready_keys = NULL, False
-        request = SuspendedRequest(self.node, link.client, self.atomic or ExitStack(), self.reply_so_far, self.postponed)
+        request = SuspendedRequest(
+            self.node.context, self.node.executor, self.node.blocking,
+            link.client, self.atomic or ExitStack(), self.reply_so_far, self.postponed,
+        )
         self.atomic, self.reply_so_far, self.postponed = None, b"", []
         request.reply.reveals = self.engine.reveals
         request.wait_for(script_reply)
@@ -284,7 +285,7 @@ cdef int run_queued_in_python(Engine *engine, const Request *request) noexcept:
     client, command = <object>engine.call.client, <object>request.command.python
     self.enter_python()
     try:
-        reply = self.budget_class(self.node, client, transaction_reply_size).run(
+        reply = self.node.executor.create_reply_budget(client, transaction_reply_size).run(
             command, self.node.executor.run_for_native_exec, client, command, request_to_list(request)
         )
     finally:

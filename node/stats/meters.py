@@ -1,0 +1,44 @@
+"""The statistics that need the cost of each request: CLUSTER SLOT-STATS and HOTKEYS. No I/O."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.node_flags import NodeFlags
+from hashslot.node.engine.registry import Args, Command
+
+
+class RequestMeter(Protocol):
+    """Receives the cost of every request that has keys."""
+
+    def record_request(self, command: Command, args: Args, slot: int, ns: int, bytes_out: int) -> None:
+        """Add one finished request on `slot` to the meter's statistics (CLUSTER SLOT-STATS or HOTKEYS).
+
+        The request took `ns` nanoseconds and got a reply of `bytes_out` bytes. `slot` is -1 for a script that has no
+        single slot.
+        """
+
+
+class RequestMeters(list[RequestMeter]):
+    """The meters that are on. While there are any, requests take the slow path, which measures them."""
+
+    def __init__(self, flags: NodeFlags) -> None:
+        """Start with no meter."""
+        self._flags = flags
+        self._is_suspended = False
+
+    def set_suspended(self, is_suspended: bool) -> None:
+        """Stop or resume measuring. The commands of an AOF are not load, and measuring them rules out the fast path."""
+        self._is_suspended = is_suspended
+        self._update_flag()
+
+    def set_metering(self, meter: RequestMeter, enabled: bool) -> None:
+        """Add `meter` if `enabled` is true, and otherwise remove it. Repeating either has no effect."""
+        if enabled != (meter in self):
+            (self.append if enabled else self.remove)(meter)
+        self._update_flag()
+
+    def _update_flag(self) -> None:
+        """Make requests take the slow path while they are measured."""
+        self._flags.set(SlowPathFlags.MEASURED, bool(self) and not self._is_suspended)
