@@ -50,6 +50,11 @@ class ReplyGate:
         """The last offset that each replica has fsynced to its AOF (WAITAOF)."""
         self.fsynced_offset = 0
         self._waiting: list[_OffsetWaiter] = []
+        self._on_progress: Callable[[], None] = lambda: None
+
+    def call_on_progress(self, listener: Callable[[], None]) -> None:
+        """Call `listener` after each acknowledgement, fsync and removal of a replica."""
+        self._on_progress = listener
 
     @property
     def has_waiters(self) -> bool:
@@ -98,6 +103,7 @@ class ReplyGate:
         """Stop counting the acknowledgements of a disconnected replica."""
         self.acknowledged.pop(replica, None)
         self.on_disk.pop(replica, None)
+        self._on_progress()
 
     def on_fsync(self, offset: int) -> None:
         """Record that the local AOF is fsynced up to the replication `offset`, and resolve satisfied WAITAOF calls."""
@@ -133,6 +139,7 @@ class ReplyGate:
 
     def _resolve_satisfied(self) -> None:
         """Resolve each pending WAIT or WAITAOF whose offset enough replicas (and the disk, if required) have reached."""
+        self._on_progress()
         if self._waiting:
             self._resolve([waiter for waiter in self._waiting if self._is_satisfied(waiter)])
 

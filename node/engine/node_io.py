@@ -10,6 +10,9 @@ from hashslot.cluster.views import LinkView
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.errors import CommandError
 
+CONTROL_TIMEOUT_S = 2.0
+"""How long another node has to answer a request that takes it no time, such as CLUSTER FAILOVER."""
+
 
 class PeerFailure(Enum):
     """Why a request to another node has no reply."""
@@ -60,10 +63,12 @@ class NodeIO(Protocol):
     def send_migrate_batch(self, batch: Any) -> None:
         """Send the keys of one MIGRATE command (a `MigrateBatch`) to the target server."""
 
-    def send_to_peer(self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None]) -> Callable[[], None]:
+    def send_to_peer(
+        self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None], timeout_s: float = 0
+    ) -> Callable[[], None]:
         """Send a request, whose reply is a string, to the client port of a cluster member. Call `done` later, once.
 
-        Return a function that cancels the request, so that `done` is not called.
+        Return a function that cancels the request, so that `done` is not called. A `timeout_s` of 0 means none.
         """
 
     def apply_network_faults(self) -> None:

@@ -53,7 +53,6 @@ _LEVELS = {
     Level.NOTICE: NOTICE,
     Level.WARNING: logging.WARNING,
 }
-_REPLICA_POLL_MS = 1
 _PAUSE_FACTOR = 2
 """Before the handover is granted, writes are paused for at most this multiple of cluster-manual-failover-timeout."""
 
@@ -85,11 +84,6 @@ class MigrationNetwork(Protocol):
         """Ask `source` to migrate the slot `ranges` to this node (CLUSTER MIGRATESLOTS), without waiting.
 
         `done` is called with an error message, or "" if the source accepted.
-        """
-
-    def request_failover(self, replica: NodeId, done: Callable[[str], None]) -> None:
-        """Send CLUSTER FAILOVER to `replica`, without waiting. `done` is called with an error message, or "" if it
-        accepted.
         """
 
 
@@ -558,6 +552,7 @@ class SlotMigrations:
         """
         self._reserved_epochs.pop(job, None)
         self._polled_ms.pop(job, None)
+        self._node.replication.waits.cancel(job)
         self.tasks.on_job_ended(job)
 
     def _wait_for_replicas(self, job: ImportJob) -> None:
@@ -565,23 +560,19 @@ class SlotMigrations:
 
         That way the data survives a power loss or failover after this node has taken the slots. The job has the timeout.
         """
-        replication = self._node.replication
+        replication, aof = self._node.replication, self._node.aof
         replication.flush()
         offset = replication.offset  # The answer to a GETACK does not include that command itself.
         replication.request_acks()
         replication.flush()
-        self._poll_replicas(job, offset, self._node.aof.request_fsync())
+        aof_position = aof.request_fsync()
 
-    def _poll_replicas(self, job: ImportJob, offset: int, aof_position: int) -> None:
-        """Report to `job` once the AOF is fsynced to `aof_position` and every replica that could be elected has `offset`."""
-        if not job.in_progress or job.tracking:
-            return
-        node = self._node
-        is_stored = node.replication.held_replies.tracker.offset >= offset and not node.aof.is_awaiting_fsync(aof_position)
-        if is_stored and self._have_candidates_reached(offset):
-            self.step(job, migration.ReplicasSynced())
-        else:
-            node.io.call_later(_REPLICA_POLL_MS, lambda: self._poll_replicas(job, offset, aof_position))
+        def is_safe() -> bool:
+            """Return whether the import still runs, and the AOF and every replica that could be elected have its data."""
+            is_stored = replication.held_replies.tracker.offset >= offset and not aof.is_awaiting_fsync(aof_position)
+            return job.in_progress and not job.tracking and is_stored and self._have_candidates_reached(offset)
+
+        replication.waits.start(job, is_safe, lambda: self.step(job, migration.ReplicasSynced()))
 
     def _have_candidates_reached(self, offset: int) -> bool:
         """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.

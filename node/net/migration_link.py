@@ -178,10 +178,6 @@ class MigrationLinks:
         request = [b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", *range_args, b"NODE", cluster.myself.id.encode()]
         self._start_task(self._send_command(source, "source", request, done))
 
-    def request_failover(self, replica: NodeId, done: Callable[[str], None]) -> None:
-        """Send CLUSTER FAILOVER to `replica`. `done` is called with an error message, or "" on success."""
-        self._start_task(self._send_command(replica, "replica", [b"CLUSTER", b"FAILOVER"], done))
-
     async def _send_command(self, node_id: NodeId, role: str, request: list[bytes], done: Callable[[str], None]) -> None:
         """Send `request` to the node `node_id`, and call `done` with "" on an OK reply, or else with an error message.
 

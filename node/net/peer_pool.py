@@ -44,7 +44,9 @@ class PeerPool:
         """The idle connections, with the loop's time at which each became idle. The most recent one is last."""
         self._sweep: asyncio.TimerHandle | None = None
 
-    def send(self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None]) -> Callable[[], None]:
+    def send(
+        self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None], timeout_s: float = 0
+    ) -> Callable[[], None]:
         """Implement `NodeIO.send_to_peer`."""
         node, config = self._node, self._node.config
         member = None if node.cluster is None else node.cluster.members.get(node_id)
@@ -58,6 +60,8 @@ class PeerPool:
             connection = _PeerConnection(self, destination, config.tcp_keepalive)
             self._connections[connection] = None
             connection.start_connecting(self._transports)
+        if timeout_s:
+            connection.timer = self._transports.loop.call_later(timeout_s, connection.connection_lost, None)
         return connection.send(encode_request(args), done, node.memory.working.active)
 
     def on_idle(self, connection: _PeerConnection) -> None:
@@ -109,6 +113,8 @@ class _PeerConnection(asyncio.Protocol):
         self._unsent = b""
         """The first request, until the connection is open and authenticated."""
         self._done: Callable[[PeerReply], None] | None = None
+        self.timer: asyncio.TimerHandle | None = None
+        """The timeout of the request in progress."""
         self._request_count = 0
         self._is_closed = False
 
@@ -175,6 +181,8 @@ class _PeerConnection(asyncio.Protocol):
             self._send_first_request()
         else:
             done, self._done = self._done, None
+            if self.timer is not None:
+                self.timer.cancel()
             self._pool.on_idle(self)
             done(reply)
 

@@ -382,13 +382,15 @@ class NodeServer:
         """Send the keys of one MIGRATE command to its target."""
         self._migrate_pool.send_batch(batch)
 
-    def send_to_peer(self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None]) -> Callable[[], None]:
+    def send_to_peer(
+        self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None], timeout_s: float = 0
+    ) -> Callable[[], None]:
         """Send a request to the client port of a cluster member. Return a function that cancels it."""
         if self._peer_pool is None:
             from hashslot.node.net.peer_pool import PeerPool
 
             self._peer_pool = PeerPool(self.node, self.transports, self._migration_links.build_auth_request)
-        return self._peer_pool.send(node_id, args, done)
+        return self._peer_pool.send(node_id, args, done, timeout_s)
 
     def apply_network_faults(self) -> None:
         """Update all connections after a test has changed the partition, the latency or the lag."""

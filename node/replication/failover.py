@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.pause import Pauses
-from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaPhase
+from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.text.numbers import LLONG_MAX
 
@@ -54,7 +54,7 @@ class StandaloneFailover:
     def start(self, target: tuple[str, int] | None, timeout_ms: int, force: bool) -> None:
         """Start a FAILOVER to the replica at `target` (host, port), or to any replica if `target` is None.
 
-        Writes are paused now, and `tick` swaps the roles once the replica has caught up. After `timeout_ms` (0 waits
+        Writes are paused now, and the roles are swapped once the replica has caught up. After `timeout_ms` (0 waits
         forever) the failover is aborted, or with `force` goes ahead anyway.
         """
         self._target = target
@@ -62,6 +62,7 @@ class StandaloneFailover:
         self._force = force
         self.state = WAITING
         self._pause.pause_for_failover(LLONG_MAX)
+        self._replication.waits.start(self, self._find_synced_replica, self._hand_over_to_synced_replica)
         log.log(NOTICE, "FAILOVER requested to %s.", f"{target[0]}:{target[1]}" if target else "any replica")
 
     def abort(self, reason: str) -> None:
@@ -71,39 +72,39 @@ class StandaloneFailover:
         log.log(NOTICE, "Aborting failover: %s", reason)
         in_progress = self.state == IN_PROGRESS
         self.state = NONE
+        self._replication.waits.cancel(self)
         if in_progress:
             self._replication.stop_following()
         self._pause.pause_for_failover(0)
 
     def tick(self, now_ms: int) -> None:
-        """Advance a FAILOVER that is waiting: swap roles with the target replica once it has acknowledged the whole stream.
-
-        At the timeout, abort the failover, or swap anyway if it is forced. Called ten times a second.
-        """
-        if self.state != WAITING:
+        """At the timeout, abort a FAILOVER that is waiting, or swap roles if it is forced. Called ten times a second."""
+        if self.state != WAITING or not 0 < self._deadline_ms <= now_ms:
             return
-        replication = self._replication
-        if self._deadline_ms and now_ms >= self._deadline_ms:
-            if not self._force or self._target is None:
-                self.abort("Replica never caught up before timeout")
-                return
+        if self._force and self._target is not None:
             log.log(NOTICE, "Failover to %s:%d time out exceeded, failing over.", *self._target)
             self._hand_over(self._target)
-            return
+        else:
+            self.abort("Replica never caught up before timeout")
+
+    def _find_synced_replica(self) -> ConnectedReplica | None:
+        """Return the target, or without one any replica, if it has acknowledged the whole stream."""
+        replication = self._replication
         replication.flush()
-        candidates = [self.find_replica(*self._target)] if self._target else list(replication.primary_side.replicas.values())
-        ready = [
-            replica
-            for replica in candidates
-            if replica and replica.phase is ReplicaPhase.ONLINE and replica.acked_offset == replication.offset
-        ]
-        if ready:
-            log.log(NOTICE, "Failover target %s:%d is synced, failing over.", *ready[0].address)
-            self._hand_over(self._target or ready[0].address)
+        synced = [each for each in replication.primary_side.online_replicas if each.acked_offset == replication.offset]
+        return next((each for each in synced if not self._target or each is self.find_replica(*self._target)), None)
+
+    def _hand_over_to_synced_replica(self) -> None:
+        """Swap roles with the replica that has just caught up."""
+        replica = self._find_synced_replica()
+        assert replica is not None
+        log.log(NOTICE, "Failover target %s:%d is synced, failing over.", *replica.address)
+        self._hand_over(self._target or replica.address)
 
     def _hand_over(self, target: tuple[str, int]) -> None:
         """Swap roles with the replica at `target`: this node becomes its replica, and promotes it with PSYNC FAILOVER."""
         self.state = IN_PROGRESS
+        self._replication.waits.cancel(self)
         self._replication.follow(*target)
 
     def on_psync_accepted(self) -> None:

@@ -29,6 +29,7 @@ from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.failover import StandaloneFailover
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.replica_side import ReplicaSide
+from hashslot.node.replication.replica_waits import ReplicaWaits
 from hashslot.node.replication.synchronous import SynchronousReplication
 from hashslot.node.replication.writable_replica import WritableReplicaExpiry
 from hashslot.node.runtime.logs import NOTICE
@@ -97,6 +98,8 @@ class Replication:
         self.synchronous = None if node.cluster is None else SynchronousReplication(node, self, node.cluster)
         self.primary_side = PrimarySide(node, self)
         """Manages this node's replicas."""
+        self.waits = ReplicaWaits(node.io)
+        node.reply_gate.call_on_progress(self.waits.wake)
         self.failover = StandaloneFailover(node.io, node.pause, self)
         self.writable_replica_expiry = WritableReplicaExpiry(
             node.config, node.context, node.databases, node.flags, node.observers
@@ -566,6 +569,7 @@ class Replication:
         `repl-backlog-ttl`.
         """
         self.flush()
+        self.waits.wake()
         self.failover.tick(now_ms)
         self.writable_replica_expiry.tick()
         if self.synchronous is not None:

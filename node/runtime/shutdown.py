@@ -17,6 +17,7 @@ from hashslot.cluster import sync_queries
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.node_io import CONTROL_TIMEOUT_S, PeerReply
 from hashslot.node.engine.resp import NO_REPLY, Reply
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage
 
@@ -96,9 +97,7 @@ class ShutdownController:
         self._cancel()
 
     def tick(self, now_ms: int) -> None:
-        """Finish a pending shutdown once the replicas have caught up or the timeout has passed. Called ten times per
-        second.
-        """
+        """Follow the failover of a pending shutdown, and finish the shutdown at its timeout. Called ten times per second."""
         if self._is_failing_over and not self._has_failed_over and not self._is_voter:
             self._has_failed_over, self._deadline_ms = True, now_ms + _LINGER_AFTER_FAILOVER_MS
         if self._is_failing_over and now_ms < self._deadline_ms:
@@ -106,7 +105,12 @@ class ShutdownController:
         if self._is_failing_over and not self._has_failed_over and not self.is_exiting:
             log.warning("The failover has timed out.")
             self._wait_for_replicas()
-        if self.is_pending and not self.is_exiting and (now_ms >= self._deadline_ms or self._have_replicas_caught_up()):
+        if now_ms >= self._deadline_ms:
+            self._finish()
+
+    def _finish(self) -> None:
+        """Save and exit if a shutdown is pending. If that fails, log the error."""
+        if self.is_pending and not self.is_exiting:
             try:
                 self._save_and_exit()
             except CommandError as error:
@@ -123,7 +127,7 @@ class ShutdownController:
         Does nothing unless this node owns slots.
         """
         node, cluster = self._node, self._node.cluster
-        if cluster is None or node.migrations.network is None or not self._is_voter:
+        if cluster is None or not self._is_voter:
             return
         candidates = [replica for replica in cluster.myself.replicas if not replica.is_failed and replica.link is not None]
         if not candidates:
@@ -133,14 +137,13 @@ class ShutdownController:
         log.warning("Failing over to replica %s before shutting down.", chosen.display_name)
         self._is_failing_over = True
         self._deadline_ms = node.io.monotonic_ms() + node.config.cluster_manual_failover_timeout
-        node.migrations.network.request_failover(chosen.id, self._on_failover_reply)
+        node.io.send_to_peer(chosen.id, [b"CLUSTER", b"FAILOVER"], self._on_failover_reply, CONTROL_TIMEOUT_S)
 
-    def _on_failover_reply(self, error: str) -> None:
-        """Handle the replica's reply to CLUSTER FAILOVER. If `error` is not empty, continue the shutdown without a
-        failover.
-        """
-        if error and self._is_failing_over and not self.is_exiting:
-            log.warning("The replica could not start the failover: %s", error)
+    def _on_failover_reply(self, reply: PeerReply) -> None:
+        """Continue the shutdown without a failover, unless the replica has accepted CLUSTER FAILOVER."""
+        if reply != b"OK" and self._is_failing_over and not self.is_exiting:
+            reason = reply.text if isinstance(reply, CommandError) else "the replica is unreachable"
+            log.warning("The replica could not start the failover: %s", reason)
             self._wait_for_replicas()
 
     def _wait_for_replicas(self) -> None:
@@ -155,6 +158,7 @@ class ShutdownController:
             node.replication.request_acks()
         if self.is_pending:
             node.pause.pause_for_shutdown(True)
+            node.replication.waits.start(self, self._have_replicas_caught_up, self._finish)
 
     @property
     def _is_voter(self) -> bool:
@@ -223,6 +227,7 @@ class ShutdownController:
         """Cancel the shutdown: resume writes, and send an error to the clients that are waiting for it."""
         waiting, self._pending_replies = self._pending_replies, []
         self._is_failing_over = self._has_failed_over = False
+        self._node.replication.waits.cancel(self)
         if self._deadline_ms:
             self._deadline_ms = 0
             self._node.pause.pause_for_shutdown(False)

@@ -76,7 +76,9 @@ class RecordingIO:
     def send_migrate_batch(self, batch: MigrateBatch) -> None:
         self.calls.append(("send_migrate_batch", batch))
 
-    def send_to_peer(self, node_id: str, args: list[bytes], done: Callable[[Any], None]) -> Callable[[], None]:
+    def send_to_peer(
+        self, node_id: str, args: list[bytes], done: Callable[[Any], None], timeout_s: float = 0
+    ) -> Callable[[], None]:
         self.calls.append(("send_to_peer", node_id, args, done))
         return lambda: self.calls.append(("cancel_peer_request", node_id))
 

@@ -175,23 +175,24 @@ def test_shutdown_waits_for_replicas_and_can_be_aborted() -> None:
     redis.node.replication.offset = 100
     redis.node.reply_gate.acknowledge(7, 50)
     waiting = redis.run("SHUTDOWN")
-    assert not waiting.ready and redis.io.calls == []
+    assert not waiting.ready and redis.io.calls == [("call_later", 0)]
     assert redis.run("SHUTDOWN", "ABORT") == "OK"
     assert waiting.value.text == "ERR Errors trying to SHUTDOWN. Check logs."
     assert redis.error("SHUTDOWN", "ABORT") == "ERR No shutdown in progress."
     redis.io.calls.clear()
     redis.run("SHUTDOWN")
     redis.node.reply_gate.acknowledge(7, 100)
-    redis.node.shutdown.tick(redis.node.now_ms)
+    redis.io.timers.pop()()
     assert redis.io.calls == [("shut_down", False)]
     redis = Harness(settings={"shutdown-timeout": "5", "save": ""})
     redis.node.replication.offset = 100
     redis.node.reply_gate.acknowledge(7, 50)
     redis.run("SHUTDOWN")
     redis.node.shutdown.tick(redis.node.now_ms + 4999)
-    assert redis.io.calls == []
+    redis.io.timers.pop()()
+    assert redis.io.calls == [("call_later", 0)]
     redis.node.shutdown.tick(redis.node.now_ms + 5000)
-    assert redis.io.calls == [("shut_down", False)]
+    assert redis.io.calls[1:] == [("shut_down", False)]
 
 
 def test_memory_usage_grows_with_the_value(redis: Harness) -> None:

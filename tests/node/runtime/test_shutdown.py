@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import NodeFlag
+from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
 from tests.support.harness import Harness
 from tests.support.machines import ME, NOW, SETTINGS, D, make_saved_state, primary, replica
@@ -60,19 +60,33 @@ def test_shutdown_waits_for_the_writes_made_during_a_failover_that_fails(is_refu
         make_saved_state(primary(ME, 1, NodeFlag.MYSELF), replica(D, ME)), SETTINGS, Random(1), now_ms=NOW
     )
     cluster.members[D].link = 1
-    redis, callbacks = Harness(cluster=cluster, settings={"save": ""}), []
+    redis = Harness(cluster=cluster, settings={"save": ""})
     node = redis.node
-    node.migrations.network = SimpleNamespace(request_failover=lambda _, done: callbacks.append(done))
     node.reply_gate.acknowledge(REPLICA, 0)
     redis.run("SHUTDOWN", "FAILOVER")
     node.replication.offset = 100
     if is_refused:
-        callbacks[0]("ERR refused")
+        (done,) = [call[3] for call in redis.io.calls if call[:3] == ("send_to_peer", D, [b"CLUSTER", b"FAILOVER"])]
+        done(CommandError("ERR refused"))
     else:
         redis.advance(node.config.cluster_manual_failover_timeout)
     node.shutdown.tick(node.io.monotonic_ms())
+    redis.io.timers.pop()()
     assert not node.shutdown.is_exiting
     assert_writes_wait(redis)
     node.reply_gate.acknowledge(REPLICA, 100)
-    node.shutdown.tick(node.io.monotonic_ms())
+    redis.io.timers.pop()()
     assert node.shutdown.is_exiting
+
+
+@pytest.mark.parametrize("is_aborted", [False, True])
+def test_loss_of_the_lagging_replica_ends_a_shutdown_without_a_tick_unless_it_was_aborted(is_aborted):
+    redis = make_primary_with_lagging_replica()
+    redis.run("SHUTDOWN")
+    redis.io.timers.pop()()
+    assert not redis.io.timers
+    redis.node.reply_gate.remove_replica(REPLICA)
+    if is_aborted:
+        redis.run("SHUTDOWN", "ABORT")
+    redis.io.timers.pop()()
+    assert redis.node.shutdown.is_exiting != is_aborted
