@@ -33,12 +33,12 @@ from hashslot.node.aof.file_format import (
 from hashslot.node.aof.manifest import ManifestError
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import CommandError, ProtocolError
+from hashslot.node.engine.scheduler import BUDGET_NS
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.files import truncate_with_backup
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
 from hashslot.node.persistence.rdb_loader import (
     CHUNK_BYTES,
-    TIME_SLICE_NS,
     USED_MEMORY,
     LoadError,
     LoadProgressLogger,
@@ -143,7 +143,7 @@ class AofLoader:
         client = self._client = self._node.new_client()
         client.mark_as_primary()
         self._node.meters.set_suspended(True)
-        self._node.io.continue_loading(self._load_slice)
+        self._node.io.scheduler.start(self._load_slice, is_urgent=True)
 
     def info(self, now_ms: int) -> dict[str, object]:
         """Return the fields of INFO persistence that exist only while loading."""
@@ -206,22 +206,22 @@ class AofLoader:
 
     # Time slices ------------------------------------------------------------------------------------------------------
 
-    def _load_slice(self) -> None:
-        """Load the AOF for a few milliseconds, then schedule another call on the event loop if more remains.
+    def _load_slice(self) -> int | None:
+        """Load the AOF for one turn of the scheduler. A `Job`.
 
         At the end of the AOF, or on an error, the result is reported to the `on_done` callback.
         """
         started_ns = time.perf_counter_ns()
         try:
-            while time.perf_counter_ns() - started_ns < TIME_SLICE_NS:
+            while time.perf_counter_ns() - started_ns < BUDGET_NS:
                 if not self._load_next():
                     self._complete_load()
-                    return
+                    return None
         except (CorruptAofError, LoadError, RdbError, OSError) as error:
             self._clean_up_and_report(self._make_load_error(error))
-            return
+            return None
         self._progress_logger.log_progress(self.bytes_read, self.size)
-        self._node.io.continue_loading(self._load_slice)
+        return 0
 
     def _load_next(self) -> bool:
         """Do one small step of loading the AOF, and return whether there is more to load.

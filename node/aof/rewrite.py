@@ -156,27 +156,27 @@ class AofRewrite:
             self._finish()
             return
         self._snapshot = create_base_snapshot(node)
-        self._snapshot_slice()
+        node.io.scheduler.start(self._snapshot_slice)
 
-    def _snapshot_slice(self) -> None:
-        """Encode the next batch of keys for the new AOF base file, and schedule the following batch on the event loop.
+    def _snapshot_slice(self) -> int | None:
+        """Encode the next batch of keys for the new AOF base file. A `Job`.
 
         After every 32 batches, and after the last one, a thread first writes the buffered batches to the file.
         """
         if self._aborted:
-            return
+            return None
         assert self._snapshot is not None and self._file is not None
         try:
             self._slices.append(self._snapshot.step(KEYS_PER_SLICE, BYTES_PER_SLICE))
         except TypeError as error:
             self._error = str(error)
             self._finish()
-            return
+            return None
         if self._snapshot.finished or len(self._slices) == _SLICES_PER_WRITE:
             self._thread_busy = True
             self._run_in_thread(self._write_slices, self._on_slices_written)
-        else:
-            self._node.io.call_later(0, self._snapshot_slice)
+            return None
+        return 0
 
     def _write_slices(self) -> None:
         """Write the buffered RDB data to the new AOF base file. Runs in a thread.
@@ -200,7 +200,7 @@ class AofRewrite:
             self._finish()
         else:
             self._thread_busy = False
-            self._snapshot_slice()
+            self._node.io.scheduler.start(self._snapshot_slice)
 
     def _commit_base(self) -> None:
         """Fsync and rename the finished base, then write the manifest that lists it. Runs in a thread."""

@@ -215,11 +215,6 @@ class AofWriter:
         """Whether an fsync is in progress."""
         return self._sync_job is not None
 
-    @property
-    def is_using_thread(self) -> bool:
-        """Whether a thread is writing or fsyncing."""
-        return self._sync_job is not None or self._write_job is not None
-
     # Files --------------------------------------------------------------------------------------------------------
 
     def start(self, file: IncrementFile, offset: int) -> None:

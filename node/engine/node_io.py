@@ -9,6 +9,7 @@ from typing import Any, Protocol
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.scheduler import Scheduler
 
 CONTROL_TIMEOUT_S = 2.0
 """How long another node has to answer a request that takes it no time, such as CLUSTER FAILOVER."""
@@ -26,6 +27,9 @@ PeerReply = bytes | CommandError | PeerFailure
 
 class NodeIO(Protocol):
     """The services that a node needs from the process around it: network, timers, clocks and threads."""
+
+    scheduler: Scheduler
+    """Runs all work that takes more than one event-loop iteration."""
 
     def apply_effects(self, effects: Sequence[Any]) -> None:
         """Carry out, in order, the actions that the cluster state machine asked for, such as send, connect or save.
@@ -100,9 +104,6 @@ class NodeIO(Protocol):
 
         If a long script is running, wait until it ends (`node/scripts/busy.py`).
         """
-
-    def continue_loading(self, step: Callable[[], None]) -> None:
-        """Run `step`, a short part of loading a dataset, on the event loop. Such steps get most of the node's time."""
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Run `work` in a thread, then `then` on the event loop. `work` may block on the disk and must not raise."""

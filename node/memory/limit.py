@@ -104,7 +104,7 @@ class MemoryLimiter:
         """What `_count_all_but_backlog` returned when the node last had no keys. A flush does not free that."""
         self._readers_of_flushed: list[tuple[Database, Walker]] = []
         self._first_database = 0
-        self._eviction_scheduled = self._is_exhausted = False
+        self._is_exhausted = False
         self._sole_database: Database | None = None
         """The database that the native engine may evict from: set only if it is the only one with keys."""
         self._tolerated_excess = 0
@@ -483,18 +483,12 @@ class MemoryLimiter:
             self._sync_native_limit()
 
     def _schedule_eviction(self) -> None:
-        """Schedule a round of background key eviction, to run after waiting clients have been served.
-
-        Does nothing if one is already scheduled, or under `noeviction`. While a thread works on the AOF, the round waits for
-        a millisecond: an event loop that never sleeps keeps the GIL from that thread, and replies wait for its writes.
-        """
-        if not self._eviction_scheduled and self._policy.native_code:
-            self._eviction_scheduled = True
-            self._node.io.call_later(1 if self._node.aof.writer.is_using_thread else 0, self._continue_eviction)
+        """Evict keys in the background, unless the policy is `noeviction`."""
+        if self._policy.native_code:
+            self._node.io.scheduler.start(self._continue_eviction)
 
     def _continue_eviction(self) -> None:
         """Evict keys for half a millisecond if `maxmemory` is still exceeded, and schedule more if that is not enough."""
-        self._eviction_scheduled = False
         if self._compute_excess() > 0:
             self._evict(_BACKGROUND_NS, 0)
 

@@ -5,11 +5,11 @@ and returning free memory to the operating system. None of it decides what is ev
 from __future__ import annotations
 
 from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.engine.scheduler import STEP_NS
 from hashslot.node.memory.accounting import Accounting
 from hashslot.node.memory.process import read_resident_bytes, trim_heap
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
-_SLICE_NS = 1_000_000
 _TRIM_EVERY_TICKS = 10
 _TRIM_MIN_BYTES = 4 << 20
 
@@ -18,9 +18,8 @@ class MemoryReleaser:
     """Releases memory in slices of about a millisecond."""
 
     def __init__(self, accounting: Accounting, io: NodeIO) -> None:
-        """Release the memory that `accounting` counts, on the timers of `io`."""
+        """Release the memory that `accounting` counts, on the scheduler of `io`."""
         self._accounting, self._io = accounting, io
-        self._is_scheduled = False
         self._ticks = 0
         self._least_slack: int | None = None
         """The least by which the process has exceeded `used_memory` since the C library's heap was last trimmed."""
@@ -28,28 +27,21 @@ class MemoryReleaser:
     def tick(self, used: int) -> None:
         """Start whatever work is due. `used` is `used_memory`. Called ten times per second."""
         OPEN_DOCUMENTS.begin_round()
-        self._run_slice()
+        if delay_ms := self._run_slice():
+            self._io.scheduler.start(self._run_slice, delay_ms)
         self._ticks += 1
         if self._ticks % _TRIM_EVERY_TICKS == 0:
             self._trim_if_grown(used)
 
-    def _run_slice(self) -> None:
-        """Do a slice of each kind of work, and schedule another a millisecond later if any is left."""
+    def _run_slice(self) -> int | None:
+        """Do a slice of each kind of work. A `Job`."""
         io = self._io
         if OPEN_DOCUMENTS.has_candidates:
-            until_ns = io.ticks_ns() + _SLICE_NS
+            until_ns = io.ticks_ns() + STEP_NS
             while OPEN_DOCUMENTS.close_if_idle() and io.ticks_ns() < until_ns:
                 pass
             self._accounting.recheck_documents()
-        has_more = self._accounting.release_step() or OPEN_DOCUMENTS.has_candidates
-        if has_more and not self._is_scheduled:
-            self._is_scheduled = True
-            io.call_later(1, self._continue)
-
-    def _continue(self) -> None:
-        """Run the slice that was scheduled."""
-        self._is_scheduled = False
-        self._run_slice()
+        return 1 if self._accounting.release_step() or OPEN_DOCUMENTS.has_candidates else None
 
     def _trim_if_grown(self, used: int) -> None:
         """Have the C library return its free memory if a few more megabytes of the process are unused than before.

@@ -70,7 +70,7 @@ class WorkingMemory(AccountGroup):
         with account:
             garbage.free(_FREE_STEP_ELEMENTS)
         if garbage:
-            self._io.call_later(0, lambda: self.free_and_close(account, garbage))
+            self._io.scheduler.start(lambda: self.free_and_close(account, garbage))
         else:
             account.close()
 

@@ -31,7 +31,6 @@ class SendQueue:
         self._write, self._count_unsent, self._close = write, count_unsent, close
         self._pieces: deque[bytearray] = deque()
         self._size = 0
-        self._is_scheduled = False
 
     def count_unsent(self) -> int:
         """Return the bytes in the queue and in the connection."""
@@ -46,24 +45,18 @@ class SendQueue:
                     pieces.append(bytearray())
                 pieces[-1] += memoryview(data)[start : start + _PIECE_BYTES]
         self._size += len(data)
-        self._send_pieces()
+        if self._send_pieces():
+            self._io.scheduler.start(self._send_pieces, _RETRY_MS)
 
-    def _send_pieces(self) -> None:
-        """Pass pieces to the connection while its buffer is empty, and try again soon if any are left."""
+    def _send_pieces(self) -> int | None:
+        """Pass pieces to the connection while its buffer is empty. A `Job`."""
         while self._pieces and not self._count_unsent():
             piece = bytes(self._pieces[0])
             with self._account:
                 self._pieces.popleft()
             self._size -= len(piece)
             self._write(piece)
-        if self._pieces and not self._is_scheduled:
-            self._is_scheduled = True
-            self._io.call_later(_RETRY_MS, self._on_timer)
-
-    def _on_timer(self) -> None:
-        """Continue sending."""
-        self._is_scheduled = False
-        self._send_pieces()
+        return _RETRY_MS if self._pieces else None
 
     def close(self) -> None:
         """Drop what has not been sent, and close the connection."""

@@ -48,7 +48,6 @@ class ExportSender:
         self._target = target
         self._queue = queue
         self._output: list[bytes] = []
-        self._flush_scheduled = False
         self._snapshot: SlotSnapshot | None = None
         self._paused_slot = -1
         self._closed = False
@@ -91,16 +90,13 @@ class ExportSender:
         self._output += snapshot.take_output()
         if len(args) > 1 and required_level(args) >= FeatureLevel.MODULES:
             snapshot.module_key = args[1]
-        if not self._flush_scheduled:
-            self._flush_scheduled = True
-            self._io.call_later(0, self.flush)
+        self._io.scheduler.start(self.flush)
 
     def flush(self) -> None:
         """Send the buffered commands to the migration's target.
 
         Fails the migration if the unsent bytes then exceed the hard `client-output-buffer-limit` for replicas.
         """
-        self._flush_scheduled = False
         if not self._output or self._closed:
             return
         data = self._output[0] if len(self._output) == 1 else b"".join(self._output)
@@ -119,34 +115,30 @@ class ExportSender:
         """Start sending the existing keys of the job's slots to the target, about a millisecond's work at a time."""
         self._snapshot = SlotSnapshot(self._database, self._job.slots, ValueEncoder(self._target), self._io.free_later)
         self._output.append(resp.encode_request([b"SELECT", b"0"]))
-        self._io.call_later(0, self._send_slice)
+        self._io.scheduler.start(self._send_slice)
 
-    def _send_slice(self) -> None:
-        """Send the target the next keys of the migrating slots (about a millisecond's work), and schedule the next call.
+    def _send_slice(self) -> int | None:
+        """Send the target the next keys of the migrating slots (about a millisecond's work). A `Job`.
 
-        If the connection is congested, only the next call is scheduled. After the last key, the migration job gets a
-        `SnapshotSent` event.
+        Waits while the connection is congested. After the last key, the migration job gets a `SnapshotSent` event.
         """
         snapshot = self._snapshot
         if snapshot is None or self._closed:
-            return
+            return None
         if self._queue.count_unsent() > CONGESTED_BYTES:
-            self._io.call_later(_CONGESTED_RETRY_MS, self._send_slice)
-            return
+            return _CONGESTED_RETRY_MS
         try:
             snapshot.step(COST_PER_SLICE)
         except TypeError as error:
             self._migrations.step(self._job, migration.JobFailure(f"A key cannot be sent: {error}"))
-            return
+            return None
         self._output += snapshot.take_output()
         self._set_paused_slot(snapshot.paused_slot)
         self.flush()
-        if self._closed:
-            return
-        if snapshot.finished:
+        if snapshot.finished and not self._closed:
             self._migrations.step(self._job, migration.SnapshotSent())
-        else:
-            self._io.call_later(0, self._send_slice)
+            return None
+        return 0
 
     def _set_paused_slot(self, slot: int) -> None:
         """Make `slot` the one slot whose client writes are paused while a large value in it is sent; -1 means none.

@@ -30,7 +30,6 @@ class SlotCleaner:
         self._node = node
         self._slots: dict[int, None] = {}
         self._callbacks: list[tuple[set[int], Callable[[], None]]] = []
-        self._slice_scheduled = False
 
     def __bool__(self) -> bool:
         """Return whether any slot still has keys to delete."""
@@ -56,8 +55,7 @@ class SlotCleaner:
         self._slots.update(dict.fromkeys(nonempty))
         if on_done is not None:
             self._callbacks.append((set(nonempty), on_done))
-        if not self._slice_scheduled:
-            self._delete_slice()
+        self._node.io.scheduler.start_now(self._delete_slice)
 
     def finish_slots(self, slots: Iterable[int]) -> None:
         """Finish the background deletion of `slots` now, by deleting all their remaining keys.
@@ -69,12 +67,11 @@ class SlotCleaner:
                 self._delete_keys(slot, 1 << 62)
         self._run_due_callbacks()
 
-    def _delete_slice(self) -> None:
-        """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied, and schedule another call if any remain.
+    def _delete_slice(self) -> int | None:
+        """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied. A `Job`.
 
         If this node has become a replica, abandon the deletion instead, because its primary will delete the keys.
         """
-        self._slice_scheduled = False
         if self._node.flags.mask & _REPLICA:
             # Only its primary may change a replica's data, and the primary cleans the same slots.
             self._node.databases[0].hidden.difference_update(self._slots)
@@ -84,9 +81,7 @@ class SlotCleaner:
             budget -= self._delete_keys(next(iter(self._slots)), budget)
         self._run_due_callbacks()
         self._node.replication.flush()
-        if self._slots and not self._slice_scheduled:
-            self._slice_scheduled = True
-            self._node.io.call_later(1, self._delete_slice)
+        return 1 if self._slots else None
 
     def _delete_keys(self, slot: int, count: int) -> int:
         """Delete up to `count` keys of `slot`, and propagate that as UNLINK commands.

@@ -271,7 +271,7 @@ class _PrimaryConnection(asyncio.Protocol):
         if replica_side.is_paused:
             self._link.loop.call_later(_PAUSED_RETRY_S, self._apply_next_slice)
         elif replica_side.is_syncing and not replica_side.is_loading:
-            self._link.node.io.continue_loading(self._apply_next_slice)
+            self._link.node.io.scheduler.start(self._apply_next_slice, is_urgent=True)
         else:
             self._link.loop.call_soon(self._apply_next_slice)
 

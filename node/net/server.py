@@ -28,6 +28,7 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError, UnexpectedTlsError
 from hashslot.node.engine.gate import LeaseGuard
 from hashslot.node.engine.node_io import PeerReply
+from hashslot.node.engine.scheduler import BUDGET_NS, Scheduler
 from hashslot.node.memory.clients import evict_clients
 from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
@@ -38,7 +39,6 @@ from hashslot.node.net.cron_timer import CronTimer
 from hashslot.node.net.debug_sessions import DebugSessions
 from hashslot.node.net.housekeeping import Housekeeping
 from hashslot.node.net.listeners import PROTECTED_MODE_ERROR, ClientListeners
-from hashslot.node.net.load_pacer import LoadPacer
 from hashslot.node.net.migrate_pool import MigrateConnectionPool
 from hashslot.node.net.migration_link import MigrationLinks
 from hashslot.node.net.replication_link import ReplicaLink
@@ -63,8 +63,7 @@ _THREADS = 4
 """Threads for blocking disk operations: one can write the AOF while another fsyncs it and a third writes a new base file."""
 _FREE_SLICE = 4000
 _EXPIRE_BATCH_SIZE = 500
-_EXPIRE_BUDGET_NS = 2_000_000
-_EXPIRE_PAUSE_S = 0.006
+_EXPIRE_PAUSE_MS = 6
 """The pause between active expiry slices while many keys are expiring. It limits expiry to a quarter of the time."""
 
 
@@ -88,6 +87,9 @@ class NodeServer:
         self.loop = loop
         self.config = config
         self.connections: dict[int, Connection] = {}
+        self.scheduler = Scheduler(
+            self.call_later, self.ticks_ns, time.thread_time_ns, self._is_disk_busy, self._is_script_busy
+        )
         self.node = Node(config, self, random, _now_ms(), cluster=cluster, identity=identity)
         self.transports = transports = TransportFactory(config, loop, self._count_free_connections)
         self.bus: ClusterBus | None = None
@@ -114,9 +116,7 @@ class NodeServer:
         self._link: ReplicaLink | None = None
         self._lazy_free = self.node.memory.lazy_free
         self._threads = ThreadPoolExecutor(_THREADS, "disk")
-        self._expire_cycle_scheduled = False
-        """Whether another active expiry slice is already scheduled."""
-        self._load_pacer = LoadPacer(lambda turn: self.call_later(0, turn), ticks_ns)
+        self._thread_work: set[Callable[[], None]] = set()
         self._loader: RdbLoader | AofLoader | None = None
         """Set while the data is being loaded at startup."""
         self._housekeeping = Housekeeping(self.node, self.connections)
@@ -334,8 +334,7 @@ class NodeServer:
 
     def free_later(self, dropped: list[Any]) -> None:
         """Free the objects in `dropped` incrementally in later event-loop iterations, so as not to block clients."""
-        if not self._lazy_free:
-            self.loop.call_soon(self._free_next_slice)
+        self.scheduler.start(self._free_next_slice)
         self._lazy_free.add(dropped)
 
     def is_freeing(self) -> bool:
@@ -353,14 +352,15 @@ class NodeServer:
             connection.tick(self.node.now_ms)
         evict_clients(self.node.core)
 
-    def _free_next_slice(self) -> None:
-        """Free a bounded part of the values passed to `free_later`, and schedule another call if more is left."""
+    def _free_next_slice(self) -> int | None:
+        """Free a bounded part of the values passed to `free_later`. A `Job`."""
         self.node.memory.free_pending(self._lazy_free, _FREE_SLICE)
         if self._lazy_free:
-            self.loop.call_later(0.001, self._free_next_slice)
-        elif not any(map(len, self.node.databases)):
+            return 1
+        if not any(map(len, self.node.databases)):
             gc.collect()  # Clears Python's free lists, whose small objects each pin a megabyte arena.
             trim_heap()
+        return None
 
     def shut_down(self, restart: bool = False, exit_status: int = 0) -> None:
         """Stop the server: `run` then closes all connections and returns.
@@ -430,14 +430,18 @@ class NodeServer:
 
     def _run_unless_busy(self, action: Callable[[], None]) -> None:
         """Run `action` now or, if a Lua script has exceeded `busy-reply-threshold`, when that script has ended."""
-        if self.node.flags.mask & SlowPathFlags.BUSY:
+        if self._is_script_busy():
             self.node.script_runner.busy.call_after_script(action)
         else:
             action()
 
-    def continue_loading(self, step: Callable[[], None]) -> None:
-        """Run `step`, a short part of loading a dataset, on the event loop. Such steps get most of the node's time."""
-        self._load_pacer.submit(step)
+    def _is_script_busy(self) -> bool:
+        """Return whether a Lua script has exceeded `busy-reply-threshold` and is still running."""
+        return self.node.script_runner.busy.is_suspended
+
+    def _is_disk_busy(self) -> bool:
+        """Return whether the node is waiting for a disk thread."""
+        return bool(self._thread_work) or self.node.rdb_saver.is_waiting_for_disk
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Call `work` in a background thread for disk operations. When it has returned, call `then` on the event loop."""
@@ -450,7 +454,9 @@ class NodeServer:
             work()
             with suppress(RuntimeError):  # The event loop has been closed.
                 self.loop.call_soon_threadsafe(then)
+            self._thread_work.remove(run)
 
+        self._thread_work.add(run)
         self._threads.submit(run)
 
     def call_soon(self, action: Callable[[], None]) -> None:
@@ -530,8 +536,7 @@ class NodeServer:
     def _run_brief_tasks(self) -> None:
         """Run the part of the periodic work that a node with little to do needs more often than once per second."""
         self.clock_ms()
-        if not self._expire_cycle_scheduled:
-            self._run_expire_cycle()
+        self.scheduler.start_now(self._run_expire_cycle)
         self.node.replication.tick(monotonic_ms())
 
     def _run_periodic_tasks(self) -> None:
@@ -546,8 +551,7 @@ class NodeServer:
         node.reply_gate.tick(monotonic_ms())
         node.replication.tick(monotonic_ms())
         if not node.flags.mask & SlowPathFlags.BUSY:
-            if not self._expire_cycle_scheduled:
-                self._run_expire_cycle()
+            self.scheduler.start_now(self._run_expire_cycle)
             node.key_access.tick()
             node.memory.tick()
             evict_clients(node.core)
@@ -604,30 +608,18 @@ class NodeServer:
             sent = all(link is None or is_output_sent(link.transport) for link in links)
             self.node.replication.held_replies.set_stream_sent(sent=sent)
 
-    def _run_expire_cycle(self) -> None:
-        """Run one time slice of active expiry, and schedule another soon if many keys are expiring."""
-        self._expire_cycle_scheduled = False
-        stats, began_ns = self.node.stats, time.perf_counter_ns()
-        while self.node.expiry.expire_keys(_EXPIRE_BATCH_SIZE) > _EXPIRE_BATCH_SIZE // 4:
-            if time.perf_counter_ns() - began_ns > _EXPIRE_BUDGET_NS:
+    def _run_expire_cycle(self) -> int | None:
+        """Run one time slice of active expiry. A `Job`, which continues while many keys are expiring."""
+        stats, began_ns, pause_ms = self.node.stats, time.perf_counter_ns(), None
+        while not pause_ms and self.node.expiry.expire_keys(_EXPIRE_BATCH_SIZE) > _EXPIRE_BATCH_SIZE // 4:
+            if time.perf_counter_ns() - began_ns > BUDGET_NS:
                 stats.expired_time_cap_reached += 1
-                self._expire_cycle_scheduled = True
-                self.loop.call_later(_EXPIRE_PAUSE_S, self._continue_expire_cycle)
-                break
+                pause_ms = _EXPIRE_PAUSE_MS
         elapsed_ns = time.perf_counter_ns() - began_ns
         stats.active_expire_cycle_usec += elapsed_ns // 1000
         self.node.latency.record("expire-cycle", elapsed_ns // 1_000_000)
-
-    def _continue_expire_cycle(self) -> None:
-        """Run another time slice of active key expiry, because the last one ran out of time.
-
-        Skipped while a Lua script has exceeded `busy-reply-threshold`.
-        """
-        self._expire_cycle_scheduled = False
-        if not self.node.flags.mask & SlowPathFlags.BUSY:
-            self.node.set_time(_now_ms())
-            self._run_expire_cycle()
-            self.node.replication.flush()
+        self.node.replication.flush()
+        return pause_ms
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:

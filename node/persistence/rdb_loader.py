@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.scheduler import BUDGET_NS
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
 from hashslot.node.persistence.rdb_saver import SHARD_AUX_FIELD
@@ -42,7 +43,6 @@ USED_MEMORY = b"used-mem"
 CHUNK_BYTES = 16 * 1024
 _BULK_CHUNK_BYTES = 64 * 1024
 """The size of the chunks while the native engine loads all of their keys."""
-TIME_SLICE_NS = 2_000_000
 _PROGRESS_INTERVAL_MS = 2000
 _METADATA_RECORDS = (RdbHeader, AuxField, FunctionRecord, ModuleAux, ResizeDb, SelectDb, SlotImport, SlotInfo)
 
@@ -178,7 +178,7 @@ class RdbLoader:
         if self._error is not None or self._file is None:
             self._clean_up_and_report(self._error)
         else:
-            self._node.io.continue_loading(self._load_slice)
+            self._node.io.scheduler.start(self._load_slice, is_urgent=True)
 
     def info(self, now_ms: int) -> dict[str, object]:
         """Return the fields of INFO persistence that exist only while loading."""
@@ -186,25 +186,25 @@ class RdbLoader:
             self.started_ms, now_ms, self.size, self.bytes_read, self._aux_fields.get(USED_MEMORY, b"")
         )
 
-    def _load_slice(self) -> None:
-        """Load keys from the RDB file for about 2 ms, then schedule another call so that clients are answered in between.
+    def _load_slice(self) -> int | None:
+        """Load keys from the RDB file for one turn of the scheduler. A `Job`.
 
         At the end of the file or on an error, finish loading and call `on_done` instead.
         """
         if self._file is None:
-            return
+            return None
         started_ns = time.perf_counter_ns()
         try:
-            while time.perf_counter_ns() - started_ns < TIME_SLICE_NS:
+            while time.perf_counter_ns() - started_ns < BUDGET_NS:
                 if not self._read_chunk(self._chunk_bytes):
                     self._reader.close()
                     self._complete_load()
-                    return
+                    return None
         except (RdbError, OSError, LoadError) as error:
             self._clean_up_and_report(self._make_load_error(error))
-            return
+            return None
         self._progress_logger.log_progress(self.bytes_read, self.size)
-        self._node.io.continue_loading(self._load_slice)
+        return 0
 
     def _read_chunk(self, size: int) -> bool:
         """Read up to `size` more bytes of the RDB file, and store the keys that they complete in the node.

@@ -52,6 +52,7 @@ class _BackgroundSave(Struct, eq=False):
     dirty: int = 0
     snapshot: IncrementalSnapshot | None = None
     file: SnapshotFile | None = None
+    is_waiting_for_disk: bool = False
 
 
 class RdbSaver:
@@ -91,6 +92,11 @@ class RdbSaver:
     def in_progress(self) -> bool:
         """Whether a background save is running."""
         return self._save is not None
+
+    @property
+    def is_waiting_for_disk(self) -> bool:
+        """Whether a background save cannot continue until its thread has caught up."""
+        return self._save is not None and self._save.is_waiting_for_disk
 
     @property
     def has_save_points(self) -> bool:
@@ -152,7 +158,7 @@ class RdbSaver:
         self.saves += 1
         self._last_attempt_ms = self._node.now_ms
         log.log(NOTICE, "Background saving started")
-        self._node.io.call_later(0, lambda: self._run_slice(save))
+        self._node.io.scheduler.start(lambda: self._run_slice(save))
 
     def abort_background_save(self) -> None:
         """Abort the running background save, if any. The existing RDB file is kept."""
@@ -169,13 +175,13 @@ class RdbSaver:
         if save.file is not None:
             save.file.abort()
 
-    def _run_slice(self, save: _BackgroundSave) -> None:
-        """Write the next batch of keys for the background `save`, and schedule the next call or record success or failure.
+    def _run_slice(self, save: _BackgroundSave) -> int | None:
+        """Write the next batch of keys for the background `save`, and record its success or failure. A `Job`.
 
         Does nothing if `save` has been aborted.
         """
         if save is not self._save:
-            return
+            return None
         try:
             delay_ms = self._write_slice(save)
         except Exception as error:  # Any error must end the save and count as a failure.
@@ -184,14 +190,14 @@ class RdbSaver:
             log.warning("Background saving error: %s", error)
             self.consecutive_failures += 1
             self._record_result(False, save.started_ms)
-            return
-        if delay_ms is not None:
-            self._node.io.call_later(delay_ms, lambda: self._run_slice(save))
-            return
-        self._save = None
-        self.unsaved_changes = max(0, self.unsaved_changes - save.dirty)
-        log.log(NOTICE, "Background saving terminated with success")
-        self._record_result(True, save.started_ms)
+            return None
+        if delay_ms is None:
+            self._save = None
+            self.unsaved_changes = max(0, self.unsaved_changes - save.dirty)
+            log.log(NOTICE, "Background saving terminated with success")
+            self._record_result(True, save.started_ms)
+        save.is_waiting_for_disk = bool(delay_ms)
+        return delay_ms
 
     def _write_slice(self, save: _BackgroundSave) -> int | None:
         """Encode the next batch of keys for the background `save`, and queue it for the thread that writes the file.

@@ -9,12 +9,12 @@ from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.resp import Reply
+from hashslot.node.engine.scheduler import STEP_NS
 from hashslot.node.engine.steps import Steps
 from hashslot.node.memory.working import SMALL_QUERY_BYTES, WorkingMemory
 
 log = logging.getLogger("hashslot")
 
-SLICE_NS = 1_000_000
 TIMED_OUT = "Timeout limit was reached"
 CANNOT_WAIT = "ERR This command needs other shards, so it cannot run in a transaction or script"
 _SLICES_PER_ESTIMATE = 16
@@ -38,7 +38,7 @@ def run_query(ctx: Context, steps: Steps[Reply], timeout_ms: int = 0) -> Reply:
     try:
         while (awaited := next(steps)) is None:
             now_ns = read_clock_ns()
-            if now_ns - began_ns >= SLICE_NS:
+            if now_ns - began_ns >= STEP_NS:
                 began_ns, slices = now_ns, slices + 1
                 _check_memory(memory, account, steps, slices)
                 if may_block:
@@ -91,8 +91,8 @@ class _SuspendedQuery:
         return self._reply
 
     def _schedule_slice(self) -> None:
-        """Run the next slice in the next event-loop iteration, or after the script that is running."""
-        self._io.call_later(0, self._run_slice)
+        """Have the scheduler run the next slice."""
+        self._io.scheduler.start(self._run_slice)
 
     def _run_slice(self) -> None:
         """Continue the query on its account. Abandon it if the client has gone."""
@@ -115,7 +115,7 @@ class _SuspendedQuery:
         try:
             if self._deadline_ns is not None and began_ns >= self._deadline_ns:
                 raise CommandError(TIMED_OUT)
-            while (awaited := next(self._steps)) is None and read_clock_ns() - began_ns < SLICE_NS:
+            while (awaited := next(self._steps)) is None and read_clock_ns() - began_ns < STEP_NS:
                 continue
             self._slices += 1
             _check_memory(self._memory, self._account, self._steps, self._slices)

@@ -69,7 +69,7 @@ class DiskLoad:
         self._replication.discard_data()
         self._reader.bulk_loader = make_native_key_loader(node.databases)
         node.flags.set(SlowPathFlags.LOADING, True)
-        node.io.continue_loading(self._load_slice)
+        node.io.scheduler.start(self._load_slice, is_urgent=True)
 
     def abort(self) -> None:
         """Delete the temporary file. If loading has started, also drop the partly loaded data."""
@@ -82,23 +82,22 @@ class DiskLoad:
             self._replication.discard_data()
             self._node.flags.set(SlowPathFlags.LOADING, False)
 
-    def _load_slice(self) -> None:
-        """Load the next 32 KiB of the RDB's temporary file into the node, and schedule the next call.
+    def _load_slice(self) -> int | None:
+        """Load the next 32 KiB of the RDB's temporary file into the node. A `Job`.
 
         At the end of the file or on an error, call the `on_done` callback given to `start_loading` instead. An error
         also drops the partly loaded data.
         """
         spool, on_done = self._spool, self._on_done
         if spool is None or on_done is None:
-            return
+            return None
         error = ""
         try:
             data = spool.read(self._position, BYTES_PER_SLICE)
             self._position += len(data)
             if data:
                 self._load_chunk(data)
-                self._node.io.continue_loading(self._load_slice)
-                return
+                return 0
             self._reader.close()
             self._node.libraries.replace_all(self._node.libraries.compile_all(self._library_sources))
         except (RdbError, OSError, CommandError) as exception:
@@ -114,6 +113,7 @@ class DiskLoad:
             node.expiry.update_next_field_expiry()
             node.rdb_saver.count_changes(sum(map(len, node.databases)))
         on_done(error, self._database)
+        return None
 
     def _load_chunk(self, data: bytes) -> None:
         """Parse a chunk of the payload and store its records. Raises RdbError if it is invalid."""

@@ -66,8 +66,6 @@ class PrimarySide:
         self._unsupported_key = compatibility.UnsupportedKeyTracker()
         self._last_refusals: dict[tuple[str, int], str] = {}
         """The reason last logged for each refused replica, so that its retries every second do not flood the log."""
-        self._serve_scheduled = False
-        self._step_scheduled = False
         self.direct_links: list[object] | None = None
         """The replicas' transports, if the stream only has to be sent to them and stored in the backlog; otherwise None.
 
@@ -113,7 +111,7 @@ class PrimarySide:
         replica.acked_offset = offset if is_first_sync_ack else max(replica.acked_offset, offset)
         if replica.waits_for_ack:
             self._replication.flush()
-            self._send_buffered(replica)
+            self._node.io.scheduler.start_now(lambda: self._send_buffered(replica))
         if replica.phase is ReplicaPhase.ONLINE:
             self._node.reply_gate.acknowledge(client.id, replica.acked_offset, fsynced_offset)
             self._replication.on_replica_ack(replica)
@@ -243,16 +241,11 @@ class PrimarySide:
     # Syncing ------------------------------------------------------------------------------------------------------
 
     def _schedule_serve(self) -> None:
-        """Arrange for pending SYNC and PSYNC requests to be answered in the next event-loop iteration,
-        if not yet arranged.
-        """
-        if not self._serve_scheduled:
-            self._serve_scheduled = True
-            self._node.io.call_later(0, self._serve_sync_requests)
+        """Arrange for pending SYNC and PSYNC requests to be answered between requests."""
+        self._node.io.scheduler.start(self._serve_sync_requests)
 
     def _serve_sync_requests(self) -> None:
         """Answer waiting replicas: with a partial resync if the backlog allows it, otherwise with a full sync."""
-        self._serve_scheduled = False
         self._replication.flush()
         waiting = [replica for replica in self.replicas.values() if replica.phase is ReplicaPhase.WAITING]
         sync_running = bool(self._syncs)
@@ -353,9 +346,7 @@ class PrimarySide:
         replication.force_select()
         self.invalidate_direct_links()
         node.migrations.propagate_active_imports()
-        if not self._step_scheduled:
-            self._step_scheduled = True
-            node.io.call_later(0, self._step_full_syncs)
+        node.io.scheduler.start(self._step_full_syncs)
 
     def _build_save_options(self, replicas: list[ConnectedReplica], level: FeatureLevel) -> SaveOptions:
         """Return the options for an RDB that all `replicas` can load: the lowest of their RDB versions.
@@ -380,8 +371,8 @@ class PrimarySide:
         fields = build_aux_fields(replication.server_version, self._node.now_ms // 1000, 0, False, position)
         return fields + build_catalog_fields(self._node.search.catalog)
 
-    def _step_full_syncs(self) -> None:
-        """Send the next part of the RDB for each running full sync, and schedule another call until all have ended.
+    def _step_full_syncs(self) -> int | None:
+        """Send the next part of the RDB for each running full sync. A `Job`.
 
         If a sync fails, its replicas are disconnected.
         """
@@ -401,11 +392,10 @@ class PrimarySide:
                 self._syncs.remove(sync)
             congested = congested or bool(sync.congested_replicas())
         if self._syncs:
-            self._node.io.call_later(_CONGESTED_RETRY_MS if congested else 0, self._step_full_syncs)
-            return
-        self._step_scheduled = False
+            return _CONGESTED_RETRY_MS if congested else 0
         if any(replica.phase is ReplicaPhase.WAITING for replica in self.replicas.values()):
             self._schedule_serve()
+        return None
 
     def _on_payload_sent(self, replica: ConnectedReplica) -> None:
         """Mark `replica` as online after its RDB has been sent, and start sending the commands buffered meanwhile.
@@ -420,21 +410,22 @@ class PrimarySide:
             replica.buffered_bytes = 0
             self._node.io.call_later(_LINGER_MS, lambda: self._close_when_drained(replica))
         elif replica.psync_request is None or not replica.waits_for_ack:
-            self._send_buffered(replica)
+            self._node.io.scheduler.start_now(lambda: self._send_buffered(replica))
 
-    def _send_buffered(self, replica: ConnectedReplica) -> None:
-        """Send `replica` the next part of the commands buffered during its full sync, and reschedule until all are sent.
+    def _send_buffered(self, replica: ConnectedReplica) -> int | None:
+        """Send `replica` the next part of the commands buffered during its full sync. A `Job`.
 
         They are sent in parts because there may be a minute's worth.
         """
         replica.waits_for_ack = False
         if replica.client.id not in self.replicas:
-            return
-        congested = replica.client.output_bytes > CONGESTED_BYTES
-        if not congested and replica.send_buffered(max(_BUFFERED_BYTES_PER_SLICE, replica.buffered_bytes // 32)):
-            self.invalidate_direct_links()
-        else:
-            self._node.io.call_later(_CONGESTED_RETRY_MS if congested else 0, lambda: self._send_buffered(replica))
+            return None
+        if replica.client.output_bytes > CONGESTED_BYTES:
+            return _CONGESTED_RETRY_MS
+        if not replica.send_buffered(max(_BUFFERED_BYTES_PER_SLICE, replica.buffered_bytes // 32)):
+            return 0
+        self.invalidate_direct_links()
+        return None
 
     def _put_online(self, replica: ConnectedReplica) -> None:
         """Mark `replica` as online, so that its acknowledgements count for WAIT and min-replicas-to-write."""

@@ -17,8 +17,8 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.engine.scheduler import STEP_NS
 from hashslot.node.engine.steps import Steps
-from hashslot.node.queries.runner import SLICE_NS
 from hashslot.node.search.definitions import Definitions, IndexDefinition
 from hashslot.node.search.documents import open_document
 from hashslot.node.search.index import SearchIndex
@@ -28,7 +28,7 @@ log = logging.getLogger("hashslot")
 
 BACKLOG_MAX = shared_constant("INDEXING_BACKLOG_MAX", 32)
 _DELAY_MS = 20
-_KEYS_PER_STEP, _STEP_NS, _DUE_WINDOW = 64, 300_000, 4096
+_KEYS_PER_STEP, _BATCH_NS, _DUE_WINDOW = 64, 300_000, 4096
 _FREED_AT_ONCE_BYTES = 1 << 18
 
 
@@ -47,7 +47,7 @@ class Indexer:
     Attributes:
         prefixes: Those of all indexes.
         changed_keys: The keys whose documents may be out of date, in the order of their first change.
-        is_scheduled: Whether a timer will do the pending work.
+        is_scheduled: Whether the scheduler will do the pending work.
     """
 
     is_notified_natively = True
@@ -182,7 +182,7 @@ class Indexer:
 
     def _count_step(self) -> Iterator[None]:
         """Yield once for each key that one step has time for."""
-        until_ns = self._io.ticks_ns() + _STEP_NS
+        until_ns = self._io.ticks_ns() + _BATCH_NS
         for _ in range(_KEYS_PER_STEP):
             yield None
             if self._io.ticks_ns() >= until_ns:
@@ -285,25 +285,26 @@ class Indexer:
 
     # Background work --------------------------------------------------------------------------------------------------
 
-    def schedule(self, delay_ms: int = _DELAY_MS) -> None:
-        """Do the pending work after `delay_ms`, unless a timer is set already."""
+    def schedule(self) -> None:
+        """Do the pending work in the background, after a short delay."""
         if not self.is_scheduled:
             self.is_scheduled = True
-            self._io.call_later(delay_ms, self._run_slice)
+            self._io.scheduler.start(self._run_slice, _DELAY_MS)
 
-    def _run_slice(self) -> None:
-        """Work for a millisecond, and continue in the next event-loop iteration if more is left."""
+    def _run_slice(self) -> int | None:
+        """Work for a millisecond. A `Job`."""
         self.is_scheduled = False
-        until_ns = self._io.ticks_ns() + SLICE_NS
+        delay_ms, until_ns = 0, self._io.ticks_ns() + STEP_NS
         try:
             for _ in range(1000):
                 if not self._work():
-                    return
+                    return None
                 if self._io.ticks_ns() >= until_ns:
                     break
         except MemoryError:
-            return self.schedule()
-        self.schedule(0)
+            delay_ms = _DELAY_MS
+        self.is_scheduled = True
+        return delay_ms
 
     def _work(self) -> bool:
         """Do the most urgent piece of work: scan, index changed keys, or link a vector. Return False if there is none."""

@@ -27,12 +27,20 @@ from hashslot.node.engine.client import Client
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.keyspace import Database
+from hashslot.node.engine.scheduler import Scheduler
 from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.runtime.node import Node
 from hashslot.node.settings.config import Config
 from hashslot.node.types.json import Json
 
 START_MS = 1_700_000_000_000
+
+
+def make_stepwise_scheduler(io: Any) -> Scheduler:
+    """Return a scheduler on the timers of `io` whose clocks stand still, so that each turn gives each job one step."""
+    return Scheduler(
+        lambda delay_ms, turn: io.call_later(delay_ms, turn), lambda: 0, lambda: 0, lambda: False, lambda: False
+    )
 
 
 class RecordingIO:
@@ -43,6 +51,7 @@ class RecordingIO:
         self.pending_callbacks: list[Callable[[], None]] = []
         self.timers: list[Callable[[], None]] = []
         """The actions of `call_later`, which run only if a test asks for it."""
+        self.scheduler = make_stepwise_scheduler(self)
         self.ticks = 0
         self.clock: Callable[[], int] = lambda: START_MS
 
@@ -107,9 +116,6 @@ class RecordingIO:
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
         self.calls.append(("call_later", delay_ms))
         self.timers.append(action)
-
-    def continue_loading(self, step: Callable[[], None]) -> None:
-        self.call_later(0, step)
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         work()

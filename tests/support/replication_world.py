@@ -30,7 +30,7 @@ from hashslot.node.runtime.node import Node
 from hashslot.node.settings.config import Config
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
-from tests.support.harness import START_MS, encode_argument
+from tests.support.harness import START_MS, encode_argument, make_stepwise_scheduler
 
 TICK_MS = 100
 
@@ -169,6 +169,7 @@ class WorldNode:
         self.settings = settings
         self.resumed = 0
         """The number of times that postponed clients were resumed."""
+        self.scheduler = make_stepwise_scheduler(self)
         self.node = Node(config, self, random.Random(world.random.getrandbits(32)), world.now_ms)
         self.client = self.node.new_client()
 
@@ -223,9 +224,6 @@ class WorldNode:
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
         self.world.later(delay_ms, action)
-
-    def continue_loading(self, step: Callable[[], None]) -> None:
-        self.call_later(0, step)
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         work()

@@ -6,7 +6,6 @@ import gc
 
 import pytest
 
-from hashslot.node.aof.writer import AofWriter
 from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.memory.clients import estimate_client_memory, evict_clients
@@ -185,15 +184,6 @@ def test_tenacity_limits_eviction_time_per_request() -> None:
     redis.io.ticks += 250_000_000
     total_ms, current_ms = redis.node.memory.get_exceeded_times_ms()
     assert total_ms == current_ms and total_ms - before_ms in (250, 251)
-
-
-def test_background_eviction_sleeps_while_a_thread_works_on_the_aof(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise that thread does not get the GIL, and all replies wait until the eviction has ended."""
-    monkeypatch.setattr(AofWriter, "is_using_thread", True)
-    redis = Harness(settings={"maxmemory-policy": "allkeys-random", "maxmemory-eviction-tenacity": "0"})
-    redis.run("MSET", *(f"{word}{number}" for number in range(100) for word in ("k", "v")))
-    redis.run("CONFIG", "SET", "maxmemory", 1)
-    assert ("call_later", 1) in redis.io.calls and ("call_later", 0) not in redis.io.calls
 
 
 def test_blocked_watched_and_subscribed_names_count_as_client_memory() -> None:

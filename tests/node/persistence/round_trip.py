@@ -11,6 +11,7 @@ from __future__ import annotations
 import sys
 
 from tests.support.engines.fake_time import CLOCK, START_MS
+from tests.support.harness import make_stepwise_scheduler
 
 if __name__ == "__main__":
     CLOCK.install()
@@ -59,6 +60,7 @@ class DiskServer(SocketlessServer):
 
     def __init__(self, config: Config, *, clustered: bool) -> None:
         super().__init__(two_node_cluster() if clustered else None, 1 << 20, config=config)
+        self.scheduler = make_stepwise_scheduler(self)  # A step takes no simulated time, so a share would never be used up.
         self.node.flags.set(SlowPathFlags.LOADING, True)
         self.node.rdb_saver.allow_saving(False)
         if not (loader := self._create_loader()).size:
@@ -70,9 +72,6 @@ class DiskServer(SocketlessServer):
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
         super().call_later(delay_ms or 1, action)
-
-    def continue_loading(self, step: Callable[[], None]) -> None:
-        self.call_later(0, step)  # A step takes no simulated time, so the pacer would run all of them at once.
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         work()
