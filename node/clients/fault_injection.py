@@ -339,4 +339,4 @@ class FaultInjector:
         if cluster is None or not self.unreachable:
             return False
         addresses = [cluster.members[item].address for item in self.unreachable if item in cluster.members]
-        return any(item.ip == ip and port in (item.port, item.bus_port) for item in addresses)
+        return any(item.ip == ip and port in (item.port, item.secondary_port, item.bus_port) for item in addresses)

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -29,7 +29,7 @@ from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
 from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.hostname_resolver import HostnameResolver
 from hashslot.node.net.sockets import open_listeners
-from hashslot.node.net.transports import TransportFactory, get_bus_port, get_replication_port
+from hashslot.node.net.transports import NodeConnection, TransportFactory, get_bus_port, get_replication_port
 from hashslot.node.persistence.files import Durability, write_atomically
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.runtime.logs import NOTICE
@@ -90,7 +90,7 @@ def build_cluster_settings(config: Config) -> MachineSettings:
     )
 
 
-class _BusConnection(asyncio.Protocol):
+class _BusConnection(NodeConnection):
     """One cluster bus connection, inbound or outbound."""
 
     def __init__(self, bus: ClusterBus, link: int, outgoing: bool) -> None:
@@ -101,18 +101,16 @@ class _BusConnection(asyncio.Protocol):
         self.id = link
         self.outgoing = outgoing
         self.created_ms = time.time_ns() // 1_000_000
-        self.transport: asyncio.Transport | None = None
         self._bus = bus
         self._buffer = bytearray()
         self._pending_writes: list[bytes] = []
         self.delayed_input: DelayedInput | None = None
         """Set once a test has made this node slow."""
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+    def on_open(self) -> None:
         """Report the new connection to the cluster state machine, and send the data queued while connecting."""
-        self.transport = transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
-        peer = transport.get_extra_info("peername") or ("",)
-        own = transport.get_extra_info("sockname") or ("",)
+        peer = self.transport.get_extra_info("peername") or ("",)
+        own = self.transport.get_extra_info("sockname") or ("",)
         if self.outgoing:
             self._bus.step(events.LinkOpened(self.id, own[0]))
         else:
@@ -121,9 +119,10 @@ class _BusConnection(asyncio.Protocol):
         for data in waiting:
             self.write(data)
 
-    def connection_lost(self, exc: Exception | None) -> None:
+    def on_lost(self, error: Exception | None) -> None:
         """Report the closed connection to the bus, which forgets it and informs the cluster state machine."""
-        self.transport = None
+        if error is not None:
+            log.debug("Cluster bus link %d has failed: %r", self.id, error)
         if self.delayed_input is not None:
             self.delayed_input.take()
             self.delayed_input = None
@@ -154,31 +153,26 @@ class _BusConnection(asyncio.Protocol):
                 frame = bytes(memoryview(buffer)[:length])
                 del buffer[:length]
                 self._bus.on_message(self, decode(frame), length)
-                if self.transport is None:
+                if not self.is_open:
                     return
                 if is_split:  # The frame that the last chunk has split is complete, and a run of messages may follow.
                     buffer[:], is_split = self._bus.deliver_light_messages(self.id, bytes(buffer)), False
         except CodecError as error:
-            peer = self.transport.get_extra_info("peername") if self.transport else None
+            peer = self.transport.get_extra_info("peername") if self.is_open else None
             log.log(NOTICE, "Closing bus link %s: %s", peer[0] if peer else "", error)
             self.abort()
 
     def write(self, data: bytes) -> None:
         """Send `data`, or queue it until the link is connected."""
-        if self.transport is None:
+        if not self.is_open:
             self._pending_writes.append(data)
-        elif not self.transport.is_closing():  # uvloop raises on a transport whose loss it has yet to report.
-            self.transport.write(data)
+        else:
+            super().write(data)
 
     @property
     def unsent_bytes(self) -> int:
         """The number of bytes waiting to be sent on this link, including those queued while it is still connecting."""
-        return self.transport.get_write_buffer_size() if self.transport else sum(map(len, self._pending_writes))
-
-    def abort(self) -> None:
-        """Close the connection at once, dropping unsent data. Does nothing if it is not connected."""
-        if self.transport is not None:
-            self.transport.abort()
+        return self.transport.get_write_buffer_size() if self.is_open else sum(map(len, self._pending_writes))
 
 
 class ClusterBus:
@@ -202,13 +196,11 @@ class ClusterBus:
         assert node.replication.synchronous is not None
         self._synchronous = node.replication.synchronous
         self._links: dict[int, _BusConnection] = {}
-        self._connecting: dict[int, asyncio.Task[None]] = {}
         self._listeners: list[asyncio.Server] = []
         self._resolver = HostnameResolver(self._loop, self._on_hostname_resolved)
         self._encoded: tuple[Message, bytes] | None = None
         self._unsynced_ms: int | None = None
         """Since when nodes.conf has had changes that are not fsynced."""
-        self._is_closed = False
         self._failed: OSError | None = None
         """The error that prevented saving nodes.conf. Once it is set, nothing more is sent."""
         self.on_tick_needed: Callable[[], None] = lambda: None
@@ -254,15 +246,12 @@ class ClusterBus:
         self.tick()
 
     def close(self) -> None:
-        """Close all links and listeners, and open no more links."""
-        self._is_closed = True
+        """Close all links and listeners."""
         self._resolver.close()
         for listener in self._listeners:
             listener.close()
-        for task in self._connecting.values():
-            task.cancel()
         for link in list(self._links.values()):
-            link.abort()
+            link.abandon()
 
     def is_tick_due(self) -> bool:
         """Return whether the state machine needs the current tick, or has news from replication or nodes.conf to act on."""
@@ -447,43 +436,19 @@ class ClusterBus:
         return self._node.fault_injection.latency_ms
 
     def apply_network_faults(self) -> None:
-        """Close the links to the nodes that a test has made unreachable, and release input that is no longer delayed."""
+        """Close the links from the nodes that a test has made unreachable, and release input that is no longer delayed."""
         for link in list(self._links.values()):
             if link.delayed_input and not self.latency_ms:
                 link.delayed_input.release()
             member = self._cluster.member_of_link(link.id)
-            if member is not None and member.id in self._node.fault_injection.unreachable:
+            if not link.outgoing and member is not None and member.id in self._node.fault_injection.unreachable:
                 link.abort()
 
     def _connect(self, effect: events.Connect) -> None:
-        """Start connecting to the cluster bus address in `effect`, in the background.
-
-        If a test has made that address unreachable, report the connection as lost instead.
-        """
-        if self._is_closed:
-            return
-        link = _BusConnection(self, effect.link, outgoing=True)
-        self._links[link.id] = link
-        if self._node.fault_injection.is_partitioned_from(effect.ip, effect.bus_port):
-            self._loop.call_soon(self.on_link_lost, link)
-            return
-        self._connecting[link.id] = self._loop.create_task(self._open_link(link, effect.ip, effect.bus_port))
-
-    async def _open_link(self, link: _BusConnection, ip: str, port: int) -> None:
-        """Connect `link` to the given bus address, and report it as lost if that fails or times out."""
-        timeout_s = max(1.0, self._cluster.settings.node_timeout_ms / 1000)
-        try:
-            await asyncio.wait_for(
-                self._transports.connect(lambda: link, ip, port, encrypted=self._node.config.tls_cluster), timeout_s
-            )
-        except (OSError, TimeoutError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
-            log.debug("Unable to connect to cluster node [%s]:%d -> %s", ip, port, error)
-            self.on_link_lost(link)
-        else:
-            if link.id not in self._links:
-                link.abort()
-        finally:
-            self._connecting.pop(link.id, None)
+        """Start connecting to the cluster bus address in `effect`, in the background."""
+        link = self._links[effect.link] = _BusConnection(self, effect.link, outgoing=True)
+        encrypted, timeout_s = self._node.config.tls_cluster, max(1.0, self._cluster.settings.node_timeout_ms / 1000)
+        self._transports.connect(link, effect.ip, effect.bus_port, encrypted=encrypted, timeout_s=timeout_s)
 
     def _send(self, effect: events.SendMessage) -> None:
         """Encode a message and write it to its link, if the link still exists."""
@@ -510,18 +475,17 @@ class ClusterBus:
         link = self._links.pop(effect.link, None)
         if link is not None:
             # Close gracefully, so that messages just written are still sent.
-            if link.transport is not None:
+            if link.is_open:
                 link.transport.close()
-            task = self._connecting.pop(effect.link, None)
-            if task is not None:
-                task.cancel()
+            else:
+                link.abandon()
 
     def list_bus_links(self) -> list[LinkView]:
         """Return the open links to known members, for CLUSTER LINKS."""
         views = []
         for link in self._links.values():
             member = self._cluster.member_of_link(link.id)
-            if member is None or link.transport is None:
+            if member is None or not link.is_open:
                 continue
             unsent = link.unsent_bytes
             views.append(LinkView(member.id, link.outgoing, link.created_ms, "rw" if unsent else "r", unsent, unsent))

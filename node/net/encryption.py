@@ -308,8 +308,8 @@ async def connect_tls(
     create_transport: Callable[[asyncio.Future[None]], TlsTransport],
     address: tuple[str, int],
     local: tuple[str, int] | None,
-) -> TlsTransport:
-    """Connect to `address` from `local`, complete the TLS handshake, and return the transport built by `create_transport`.
+) -> None:
+    """Connect to `address` from `local`, and complete the TLS handshake of the transport built by `create_transport`.
 
     Raises: OSError if the connection or the handshake fails.
     """
@@ -321,4 +321,3 @@ async def connect_tls(
     except asyncio.CancelledError:
         transport.abort()
         raise
-    return transport

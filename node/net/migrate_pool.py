@@ -10,13 +10,11 @@ import asyncio
 import socket
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, cast
 
-from hashslot.node.migration.key_migration import MigrateBatch, MigrateFailure
-from hashslot.node.net.transports import TransportFactory
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+from hashslot.node.engine.core import NodeCore
+from hashslot.node.memory.transfers import TransferMemory
+from hashslot.node.migration.key_migration import KeyMigrator, MigrateBatch, MigrateFailure
+from hashslot.node.net.transports import NodeConnection, TransportFactory
 
 IDLE_TIMEOUT_S = 10.0
 IDLE_CONNECTIONS_MAX = 64
@@ -32,14 +30,13 @@ Target = tuple[str, int]
 class MigrateConnectionPool:
     """A node's pool of connections to MIGRATE targets."""
 
-    def __init__(self, node: Node, transports: TransportFactory) -> None:
+    def __init__(self, core: NodeCore, transit: KeyMigrator, memory: TransferMemory, transports: TransportFactory) -> None:
         """Create an empty pool of the connections over which MIGRATE sends keys to other servers."""
-        self.node = node
+        self._config, self.io, self.memory = core.config, core.io, memory
         self.loop = transports.loop
         self._transports = transports
         self._idle: dict[Target, list[_MigrateConnection]] = {}
-        self._transit = node.key_transit
-        self._busy: set[_MigrateConnection | asyncio.Task[None]] = set()
+        self._transit = transit
 
     def send_batch(self, batch: MigrateBatch) -> None:
         """Send `batch`, the keys of one MIGRATE command, to its target server over an idle connection or a new one."""
@@ -47,49 +44,13 @@ class MigrateConnectionPool:
         if idle := self._idle.get(target):
             link = idle.pop()
             self._transit.cached_sockets -= 1
-            self._busy.add(link)
             link.send_batch(batch)
-            return
-        task = self.loop.create_task(self._connect_and_send(target, batch))
-        self._busy.add(task)
-        task.add_done_callback(self._busy.discard)
-
-    def close(self) -> None:
-        """Close all connections, and cancel connection attempts."""
-        for link_or_task in list(self._busy):
-            if isinstance(link_or_task, asyncio.Task):
-                link_or_task.cancel()
-            else:
-                link_or_task.abort()
-        for links in self._idle.values():
-            for link in links:
-                link.abort()
-
-    async def _connect_and_send(self, target: Target, batch: MigrateBatch) -> None:
-        """Open a connection to `target` and send `batch` over it. Fail the batch if connecting fails."""
-        link = _MigrateConnection(self, target)
-        try:
-            await asyncio.wait_for(
-                self._transports.connect(lambda: link, *target, encrypted=self.node.config.tls_cluster),  # as in Redis
-                batch.request.timeout_ms / 1000,
-            )
-        except (TimeoutError, socket.gaierror, UnicodeError):
-            self.refresh_time()
-            batch.fail(MigrateFailure.CONNECTING)
-        except OSError:
-            self.refresh_time()
-            batch.fail(MigrateFailure.WRITING)
         else:
-            self._busy.add(link)
-            link.send_batch(batch)
-
-    def refresh_time(self) -> None:
-        """Update the node's cached wall-clock time."""
-        self.node.set_time(time.time_ns() // 1_000_000)
+            link, encrypted = _MigrateConnection(self, target, batch), self._config.tls_cluster  # as in Redis
+            self._transports.connect(link, *target, encrypted=encrypted, timeout_s=batch.request.timeout_ms / 1000)
 
     def release(self, link: _MigrateConnection) -> None:
         """Return `link` to the pool for reuse, or close it if the pool is full."""
-        self._busy.discard(link)
         if self._transit.cached_sockets >= IDLE_CONNECTIONS_MAX:
             link.abort()
             return
@@ -98,7 +59,6 @@ class MigrateConnectionPool:
 
     def remove(self, link: _MigrateConnection) -> None:
         """Remove a closed connection from the pool."""
-        self._busy.discard(link)
         idle = self._idle.get(link.target, [])
         if link in idle:
             idle.remove(link)
@@ -107,19 +67,18 @@ class MigrateConnectionPool:
             self._idle.pop(link.target, None)
 
 
-class _MigrateConnection(asyncio.Protocol):
+class _MigrateConnection(NodeConnection):
     """One connection to a MIGRATE target. `selected` is its current database, or -1 if unknown."""
 
-    def __init__(self, pool: MigrateConnectionPool, target: Target) -> None:
-        """Create the protocol for one connection of `pool`, over which MIGRATE sends keys to the address `target`."""
+    def __init__(self, pool: MigrateConnectionPool, target: Target, batch: MigrateBatch) -> None:
+        """Create the protocol for one connection of `pool` to the address `target`. It sends `batch` first."""
         self.target = target
         self.selected = -1
         self._version: int | None = None
         """The RDB version that the target accepts, as learned from the previous batch."""
         self._pool = pool
-        self._loop, self._memory = pool.loop, pool.node.memory.transfers
-        self._transport: asyncio.Transport | None = None
-        self._batch: MigrateBatch | None = None
+        self._loop, self._memory = pool.loop, pool.memory
+        self._batch: MigrateBatch | None = batch
         self._chunks: Iterator[bytes] = iter(())
         self._received = bytearray()
         self._congested = False
@@ -127,13 +86,18 @@ class _MigrateConnection(asyncio.Protocol):
         self._progress_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Store the transport, set its write buffer limit, and enable TCP_NODELAY."""
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
-        self._transport.set_write_buffer_limits(high=_WRITE_BYTES)
-        sock = transport.get_extra_info("socket")
-        if sock is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    def on_open(self) -> None:
+        """Send the first batch."""
+        assert self._batch is not None
+        self.transport.set_write_buffer_limits(high=_WRITE_BYTES)
+        self.send_batch(self._batch)
+
+    def on_connect_failed(self, error: Exception) -> None:
+        """Fail the first batch. Redis notices a refused connection only when it writes."""
+        assert self._batch is not None
+        self._pool.io.clock_ms()
+        is_unanswered = isinstance(error, TimeoutError | socket.gaierror | UnicodeError)
+        self._batch.fail(MigrateFailure.CONNECTING if is_unanswered else MigrateFailure.WRITING)
 
     # Sending a batch --------------------------------------------------------------------------------------------------
 
@@ -153,13 +117,13 @@ class _MigrateConnection(asyncio.Protocol):
         If more is left, continue in the next event-loop iteration, so that other clients are served in between.
         """
         self._write_scheduled = False
-        batch, transport = self._batch, self._transport
+        batch, transport = self._batch, self.transport
         if batch is None or self._congested:
             return
-        if transport is None or transport.is_closing():
+        if transport.is_closing():
             self._retry_or_fail_batch()
             return
-        self._pool.refresh_time()
+        self._pool.io.clock_ms()
         began_s = self._loop.time()
         until_s = time.perf_counter() + _TIME_SLICE_S
         parts: list[bytes] = []
@@ -201,7 +165,7 @@ class _MigrateConnection(asyncio.Protocol):
         if batch is None:
             self.abort()  # No request is outstanding.
             return
-        self._pool.refresh_time()
+        self._pool.io.clock_ms()
         self._progress_s = self._loop.time()
         self._received += data
         *lines, rest = self._received.split(b"\r\n")
@@ -246,12 +210,12 @@ class _MigrateConnection(asyncio.Protocol):
             return
         self._batch = None
         self.abort()
-        self._pool.refresh_time()
+        self._pool.io.clock_ms()
         batch.fail()
 
-    def connection_lost(self, exc: Exception | None) -> None:
+    def on_lost(self, error: Exception | None) -> None:
         """Remove this connection from the pool, and retry or fail the MIGRATE that it was carrying, if any."""
-        self._transport, self._chunks = None, iter(())
+        self._chunks = iter(())
         self._stop_timer()
         self._pool.remove(self)
         self._retry_or_fail_batch()
@@ -264,17 +228,11 @@ class _MigrateConnection(asyncio.Protocol):
         batch, self._batch = self._batch, None
         if batch is None:
             return
-        self._pool.refresh_time()
+        self._pool.io.clock_ms()
         if batch.replies_received == 0 and batch.attempts < _ATTEMPTS:
             self._pool.send_batch(batch)  # The target may have closed a cached connection before reading anything.
         else:
             batch.fail()
-
-    def abort(self) -> None:
-        """Close the connection immediately."""
-        self._stop_timer()
-        if self._transport is not None:
-            self._transport.abort()
 
     def _stop_timer(self) -> None:
         """Cancel the pending timer, if any: the current MIGRATE's timeout, or the one that closes an idle connection."""

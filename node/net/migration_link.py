@@ -11,7 +11,8 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, cast
+from functools import partial
+from typing import Any
 
 import hiredis
 
@@ -20,21 +21,20 @@ from hashslot.cluster.migration import ExportJob, MigrationJob, Stage, SyncSlots
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.node.engine import resp
+from hashslot.node.engine.core import NodeCore
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
-from hashslot.node.net.sockets import enable_keepalive
-from hashslot.node.net.transports import TransportFactory, get_replication_port
+from hashslot.node.net.peer_pool import PeerPool, PeerReplies, build_auth_request, find_peer_address
+from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
 from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
 
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
-
 log = logging.getLogger("hashslot")
 
-_REQUEST_TIMEOUT_S = 2.0
 _WRITE_HIGH_BYTES = 1 << 20
 _RECEIVE_BYTES = 32 * 1024
 """The socket receive buffer of an import, which the kernel doubles. It bounds how much is read at once."""
@@ -49,76 +49,36 @@ _DRAIN_ITERATIONS = 64
 class MigrationLinks:
     """Opens the connections that slot migration jobs need. Implements `MigrationNetwork`."""
 
-    def __init__(self, node: Node, transports: TransportFactory, connections: dict[int, Connection]) -> None:
-        """Register this object with `node` as the opener of the connections that atomic slot migrations need.
+    def __init__(
+        self,
+        core: NodeCore,
+        migrations: SlotMigrations,
+        transports: TransportFactory,
+        peers: PeerPool,
+        connections: dict[int, Connection],
+    ) -> None:
+        """Register this object with `migrations` as the opener of the connections that atomic slot migrations need.
 
         `connections` maps client IDs to their connections.
         """
-        self._node = node
-        self._transports = transports
+        self._core, self._transports, self._peers = core, transports, peers
         self._loop = transports.loop
         self._connections = connections
-        self._tasks: set[asyncio.Task[None]] = set()
         self._jobs_being_queried: set[str] = set()
-        self._migrations: SlotMigrations = node.migrations
+        self._migrations = migrations
         self._migrations.network = self
         self._migrations.clock_ms = monotonic_ms
-
-    def close(self) -> None:
-        """Cancel the connection attempts and the one-off requests to other nodes that slot migrations have in progress."""
-        for task in self._tasks:
-            task.cancel()
-
-    def _start_task(self, work: Any) -> None:
-        """Run the coroutine `work` as a task that `close` can cancel."""
-        task = self._loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    def _get_address(self, node_id: NodeId) -> tuple[str, int]:
-        """Return the IP and replication port of a cluster member.
-
-        Raises: OSError if the member or its address is unknown.
-        """
-        cluster = self._node.cluster
-        member = None if cluster is None else cluster.members.get(node_id)
-        if member is None or not member.address.ip:
-            raise OSError("target node not found")
-        return member.address.ip, get_replication_port(self._node.config, member.address)
-
-    def build_auth_request(self) -> list[bytes]:
-        """Return the AUTH request for other nodes, built from `masteruser` and `masterauth`; empty if no password is set."""
-        config = self._node.config
-        if not config.masterauth:
-            return []
-        user = [config.masteruser.encode()] if config.masteruser else []
-        return [b"AUTH", *user, config.masterauth.encode()]
 
     # Exports ------------------------------------------------------------------------------------------------------
 
     def connect_to_target(self, job: ExportJob) -> None:
         """Start connecting, in the background, to the node that receives the slots of the outgoing migration `job`."""
-        self._start_task(self._connect_to_target(job))
-
-    async def _connect_to_target(self, job: ExportJob) -> None:
-        """Connect to the node that receives the slots of the migration `job`. If that fails or times out, fail the job."""
-        try:
-            host, port = self._get_address(job.target)
-            log.info("Connecting slot migration %s (ip: %s, port %d)", job.display_name, host, port)
-            await asyncio.wait_for(
-                self._transports.connect(
-                    lambda: _ExportLink(self._node, self, job), host, port, encrypted=self._node.config.tls_replication
-                ),
-                self._node.config.repl_timeout,
-            )
-        except (OSError, TimeoutError, UnicodeError) as error:
-            self._refresh_time()
-            reason = (error.strerror if isinstance(error, OSError) else None) or str(error) or "timeout"
-            self._migrations.step(job, migration.JobFailure(f"Unable to connect to target node: {reason}"))
-
-    def _refresh_time(self) -> None:
-        """Update the node's cached wall-clock time."""
-        self._node.set_time(time.time_ns() // 1_000_000)
+        link, config = _ExportLink(self._core, self._migrations, job), self._core.config
+        if (address := find_peer_address(self._core, job.target)) is None:
+            self._loop.call_soon(link.abort, OSError("target node not found"))
+            return
+        log.info("Connecting slot migration %s (ip: %s, port %d)", job.display_name, *address)
+        self._transports.connect(link, *address, encrypted=config.tls_replication, timeout_s=config.repl_timeout)
 
     # Imports ------------------------------------------------------------------------------------------------------
 
@@ -145,26 +105,20 @@ class MigrationLinks:
         """
         if job.name not in self._jobs_being_queried:
             self._jobs_being_queried.add(job.name)
-            self._start_task(self._query_peer(job))
-
-    async def _query_peer(self, job: MigrationJob) -> None:
-        """Ask the other side of the slot migration `job` whether the target has the slots.
-
-        The migration's state machine gets the answer: True, False, or None if the outcome is still open or that node
-        is unreachable.
-        """
-        taken: bool | None = None
-        try:
             requests = [[b"CLUSTER", b"GETSLOTMIGRATIONS"], [b"CLUSTER", b"MYID"], [b"CLUSTER", b"NODES"]]
-            jobs, peer_id, nodes = await self._send_requests(job.peer, requests)
-            is_answer = isinstance(jobs, list) and isinstance(nodes, bytes)  # A node that is loading replies with errors.
-            if is_answer and peer_id == job.peer.encode():
-                taken = _infer_outcome(job, jobs, nodes)
-        except (OSError, TimeoutError, ValueError, hiredis.HiredisError) as error:
-            log.debug("Failed to query the peer of slot migration %s: %s", job.display_name, error)
-        finally:
-            self._jobs_being_queried.discard(job.name)
-        self._refresh_time()
+            self._peers.send_pipeline(job.peer, requests, partial(self._on_peer_status, job), CONTROL_TIMEOUT_S)
+
+    def _on_peer_status(self, job: MigrationJob, replies: PeerReplies) -> None:
+        """Tell `job` whether the target has the slots: None if that is still open, or the peer is unreachable or loading."""
+        self._jobs_being_queried.discard(job.name)
+        taken: bool | None = None
+        match replies:
+            case [list(jobs), peer_id, bytes(nodes)] if peer_id == job.peer.encode():
+                with suppress(ValueError):
+                    taken = _infer_outcome(job, jobs, nodes)
+            case _:
+                log.debug("Failed to query the peer of slot migration %s: %s", job.display_name, replies)
+        self._core.io.clock_ms()
         self._migrations.step(job, migration.TakeoverStatus(taken))
 
     def request_export(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
@@ -172,55 +126,19 @@ class MigrationLinks:
 
         `done` is called with an error message, or "" on success.
         """
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         assert cluster is not None
         range_args = [b"%d" % slot for slot_range in ranges for slot in slot_range]
         request = [b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", *range_args, b"NODE", cluster.myself.id.encode()]
-        self._start_task(self._send_command(source, "source", request, done))
 
-    async def _send_command(self, node_id: NodeId, role: str, request: list[bytes], done: Callable[[str], None]) -> None:
-        """Send `request` to the node `node_id`, and call `done` with "" on an OK reply, or else with an error message.
+        def report(reply: PeerReply) -> None:
+            """Pass the source's answer to `done`."""
+            if isinstance(reply, PeerFailure):
+                done(f"the source is unreachable: {reply.value}")
+            else:
+                done(reply.text if isinstance(reply, CommandError) else "")
 
-        `role`, such as "replica", is what the error message calls that node if it is unreachable.
-        """
-        error = ""
-        try:
-            (reply,) = await self._send_requests(node_id, [request])
-            error = "" if reply == b"OK" else str(reply)
-        except (OSError, TimeoutError, UnicodeError, hiredis.HiredisError) as failure:
-            error = f"the {role} is unreachable: {str(failure) or 'timeout'}"
-        done(error)
-
-    async def _send_requests(self, node_id: NodeId, requests: list[list[bytes]]) -> list[Any]:
-        """Send `requests` to another node over a new connection, and return its replies.
-
-        Error replies are returned as exceptions.
-        """
-        host, port = self._get_address(node_id)
-        auth = self.build_auth_request()
-        sent = [auth, *requests] if auth else requests
-        replies: list[Any] = []
-        async with asyncio.timeout(_REQUEST_TIMEOUT_S):
-            reader = asyncio.StreamReader()
-            protocol = asyncio.StreamReaderProtocol(reader)
-            encrypted = self._node.config.tls_replication
-            transport = await self._transports.connect(lambda: protocol, host, port, encrypted=encrypted)
-            writer = asyncio.StreamWriter(transport, protocol, reader, self._loop)
-            try:
-                writer.write(b"".join(map(resp.encode_request, sent)))
-                parser = hiredis.Reader()
-                while len(replies) < len(sent):
-                    data = await reader.read(65536)
-                    if not data:
-                        raise OSError("the connection was closed")
-                    parser.feed(data)
-                    while (reply := parser.gets()) is not False:
-                        replies.append(reply)
-            finally:
-                writer.close()
-                with suppress(OSError):
-                    await writer.wait_closed()
-        return replies[len(sent) - len(requests) :]
+        self._peers.send(source, request, report, CONTROL_TIMEOUT_S)
 
 
 def _infer_outcome(job: MigrationJob, jobs: Any, nodes: bytes) -> bool | None:
@@ -300,65 +218,59 @@ class _ImportLink(asyncio.Protocol):
         self._connection.connection_lost(exc)
 
 
-class _ExportLink(asyncio.Protocol):
+class _ExportLink(NodeConnection):
     """The source's connection to the target.
 
     It reads the handshake replies, then the target's CLUSTER SYNCSLOTS messages.
     """
 
-    def __init__(self, node: Node, links: MigrationLinks, job: ExportJob) -> None:
+    def __init__(self, core: NodeCore, migrations: SlotMigrations, job: ExportJob) -> None:
         """Create the protocol for the connection over which the migration `job` sends its slots to the target node."""
-        self._node = node
-        self._links = links
+        self._core = core
         self._job = job
-        self._migrations: SlotMigrations = node.migrations
+        self._migrations = migrations
         self._parser = hiredis.Reader()
         self._target = TargetFeatures()
-        self._transport: asyncio.Transport
         self._unread: UnreadInput
         self._closed = False
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+    def on_connect_failed(self, error: Exception) -> None:
+        """Fail the migration."""
+        self._core.io.clock_ms()
+        reason = (error.strerror if isinstance(error, OSError) else None) or str(error) or "timeout"
+        self._step(migration.JobFailure(f"Unable to connect to target node: {reason}"))
+
+    def on_open(self) -> None:
         """Begin the outgoing slot migration's handshake with its target: authenticate, or ask for its features.
 
         If the migration ended while connecting, close the connection instead.
         """
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
-        self._transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
-        self._unread = UnreadInput(transport)
-        sock = self._transport.get_extra_info("socket")
-        if sock is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            enable_keepalive(sock, self._node.config.tcp_keepalive)
+        self.transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
+        self._unread = UnreadInput(self.transport)
         if not self._job.in_progress:
             self._close()
             return
         self._migrations.on_export_connected(
-            self._job, self._write, self._transport.get_write_buffer_size, self._close, self._target
+            self._job, self.write, self.transport.get_write_buffer_size, self._close, self._target
         )
-        if auth := self._links.build_auth_request():
+        if auth := build_auth_request(self._core.config):
             self._step(migration.StageReached(Stage.SENDING_AUTH))
-            self._transport.write(resp.encode_request(auth))
+            self.write(resp.encode_request(auth))
             self._step(migration.StageReached(Stage.READING_AUTH))
         else:
             self._query_features()
 
-    def _write(self, data: bytes) -> None:
-        """Send `data`, unless the connection has been lost while it was queued."""
-        if not self._transport.is_closing():
-            self._transport.write(data)
-
     def _query_features(self) -> None:
         """Offer RESTORE-CHUNK, and ask whether the target has idempotent producers. ESTABLISH follows that answer."""
         self._step(migration.StageReached(Stage.SENDING_ESTABLISH))
-        self._transport.write(b"".join(map(resp.encode_request, (_CHUNKS_OFFER, [b"COMMAND", b"INFO", b"XIDMPRECORD"]))))
+        self.write(b"".join(map(resp.encode_request, (_CHUNKS_OFFER, [b"COMMAND", b"INFO", b"XIDMPRECORD"]))))
 
     def _send_establish(self) -> None:
         """Send CLUSTER SYNCSLOTS ESTABLISH with the job's name and slot ranges."""
         job = self._job
         slots = [b"%d" % slot for slot_range in job.ranges for slot in slot_range]
         options = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
-        self._transport.write(resp.encode_request([b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *options]))
+        self.write(resp.encode_request([b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *options]))
         self._step(migration.StageReached(Stage.READING_ESTABLISH))
 
     def _step(self, event: migration.Event) -> None:
@@ -366,18 +278,14 @@ class _ExportLink(asyncio.Protocol):
         self._migrations.step(self._job, event)
 
     def _close(self) -> None:
-        """Abort the connection to the slot migration's target, because the migration no longer needs it.
-
-        The migration is not notified of a lost connection.
-        """
-        if not self._closed:
-            self._closed = True
-            self._unread.close()
-            self._transport.abort()
+        """Abort the connection to the slot migration's target, without notifying the migration."""
+        self._closed = True
+        self._unread.close()
+        self.abandon()
 
     def data_received(self, data: bytes) -> None:
         """Parse and handle each complete RESP message from the migration's target. Invalid RESP fails the migration."""
-        self._node.set_time(time.time_ns() // 1_000_000)
+        self._core.io.clock_ms()
         self._parser.feed(data)
         try:
             while not self._closed and (reply := self._parser.gets()) is not False:
@@ -417,24 +325,14 @@ class _ExportLink(asyncio.Protocol):
         elif isinstance(reply, Exception):
             self._step(migration.JobFailure(f"The target replied with an error: -{reply}"))
 
-    def eof_received(self) -> None:
-        """Abort the connection, because its target has closed it.
-
-        The default is to send the buffered output first. That never ends if the target's receive window is full.
-        """
-        self._transport.abort()
-
-    def connection_lost(self, exc: Exception | None) -> None:
+    def on_lost(self, error: Exception | None) -> None:
         """Fail the outgoing slot migration, because the connection to its target is lost.
 
         Messages that the target sent before are handled first, since they may decide who owns the slots.
         """
+        self.data_received(self._unread.read())
         if not self._closed:
-            self.data_received(self._unread.read())  # The target's last message may decide who owns the slots.
-        if not self._closed:
-            self._closed = True
-            self._unread.close()
-            self._node.set_time(time.time_ns() // 1_000_000)
+            self._close()
             reason = "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information."
             sender = self._migrations.get_sender(self._job)
             self._step(migration.JobFailure(reason + ("" if sender is None else sender.refusal_hint), connection_lost=True))

@@ -11,13 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import socket
 import time
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from hashslot.node.net.delayed_input import DelayedInput
-from hashslot.node.net.sockets import enable_keepalive
-from hashslot.node.net.transports import TransportFactory
+from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
 
 if TYPE_CHECKING:
@@ -51,13 +49,9 @@ class ReplicaLink:
         self.replica_side: ReplicaSide = node.replication.replica_side
         self._host = host
         self._port = port
-        self._task: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._closed = False
-        self.transport: asyncio.Transport | None = None
-        """The current connection, if any."""
-        self.delayed_input: DelayedInput | None = None
-        """The input of that connection which a test holds back."""
+        self.connection: _PrimaryConnection | None = None
 
     def start(self) -> None:
         """Schedule the first connection attempt."""
@@ -68,47 +62,27 @@ class ReplicaLink:
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
-        if self._task is not None:
-            self._task.cancel()
         self.replica_side.stop()
+        if self.connection is not None:
+            self.connection.abandon()
 
     def _connect(self) -> None:
         """Start a connection attempt in the background."""
         self._timer = None
-        self._task = self.loop.create_task(self._try_connect())
-
-    async def _try_connect(self) -> None:
-        """Connect to the primary once, and schedule a retry on failure."""
-        replica_side = self.replica_side
-        replica_side.on_connecting()
-        if self.node.fault_injection.is_partitioned_from(self._host, self._port):
-            self.on_disconnected()
-            return
+        self.replica_side.on_connecting()
         config = self.node.config
         timeout_s: float = config.repl_timeout
         if config.cluster_enabled:  # TCP's retries grow so far apart that the end of a partition would be noticed late.
             timeout_s = min(timeout_s, max(1.0, config.cluster_node_timeout / 1000))
-        try:
-            await asyncio.wait_for(
-                self._transports.connect(
-                    lambda: _PrimaryConnection(self), self._host, self._port, encrypted=self.node.config.tls_replication
-                ),
-                timeout_s,
-            )
-        except (TimeoutError, OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
-            log.info("Error condition on socket for SYNC: %s", str(error) or "timeout")
-            self.on_disconnected()
+        self.connection = connection = _PrimaryConnection(self)
+        self._transports.connect(connection, self._host, self._port, encrypted=config.tls_replication, timeout_s=timeout_s)
 
     def apply_network_faults(self) -> None:
-        """Update this replica's link to its primary after a test has changed the partition, the latency or the lag.
-
-        An open connection is aborted if the primary is now unreachable. A pending reconnect is tried at once.
-        """
-        if self.transport is not None:
-            if self.node.fault_injection.is_partitioned_from(self._host, self._port):
-                self.transport.abort()
-            elif self.delayed_input and not self.node.fault_injection.is_lagging:
-                self.delayed_input.release()
+        """Release delayed input, or reconnect at once, after a test has changed the partition, the latency or the lag."""
+        if self.connection is not None:
+            is_up = self.connection.is_open and not self.connection.transport.is_closing()
+            if is_up and self.connection.delayed_input and not self.node.fault_injection.is_lagging:
+                self.connection.delayed_input.release()
         elif self._timer is not None:
             self._timer.cancel()
             self._connect()
@@ -118,17 +92,15 @@ class ReplicaLink:
 
         Called when the connection is lost or cannot be opened; `reason` says why. Does nothing after `close`.
         """
-        self.transport = None
+        self.connection = None
         if self._closed:
             return
         self.node.set_time(time.time_ns() // 1_000_000)
         self.replica_side.on_disconnected(reason)
-        if self._timer is not None:  # A connection that opens just as the attempt times out is reported twice.
-            self._timer.cancel()
         self._timer = self.loop.call_later(self.replica_side.retry_ms / 1000, self._connect)
 
 
-class _PrimaryConnection(asyncio.Protocol):
+class _PrimaryConnection(NodeConnection):
     """One connection to the primary.
 
     Its loss is reported only after all received data is applied, and nothing is reported after that.
@@ -143,30 +115,28 @@ class _PrimaryConnection(asyncio.Protocol):
         """Why the connection was lost, stored until the remaining data is applied."""
         self._held_output: list[bytes] | None = None
         """What will be sent once this replica has caught up after a stall. None at all other times."""
-        self._delayed_input = DelayedInput(link.loop, self._on_input)
+        self.delayed_input = DelayedInput(link.loop, self._on_input)
         self._has_new_input = False
         self._stall_check_due_s = 0.0
         self._timer: asyncio.TimerHandle
         """The next check for a stall, or for the end of catching up."""
-        self._transport: asyncio.Transport
         self._unread: UnreadInput
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Set the socket's TCP options, and start the replication handshake with the primary."""
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
-        self._link.transport, self._link.delayed_input = self._transport, self._delayed_input
-        sock = self._transport.get_extra_info("socket")
-        if sock is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            enable_keepalive(sock, self._link.node.config.tcp_keepalive)
-        self._unread = UnreadInput(transport)
+    def on_connect_failed(self, error: Exception) -> None:
+        """Schedule another attempt."""
+        log.info("Error condition on socket for SYNC: %s", str(error) or "timeout")
+        self._link.on_disconnected()
+
+    def on_open(self) -> None:
+        """Start the replication handshake with the primary."""
+        self._unread = UnreadInput(self.transport)
         self._schedule_stall_check()
         self._refresh_time()
         self._link.replica_side.on_connected(self._send, self._close, self._read_rest)
 
     def _read_rest(self) -> bytes:
         """Return the input that has arrived but has not been handled. While a test makes this replica lag, none has."""
-        return b"" if self._link.node.fault_injection.is_lagging else self._delayed_input.take() + self._unread.read()
+        return b"" if self._link.node.fault_injection.is_lagging else self.delayed_input.take() + self._unread.read()
 
     def _refresh_time(self) -> None:
         """Update the node's cached wall-clock time."""
@@ -174,11 +144,11 @@ class _PrimaryConnection(asyncio.Protocol):
 
     def _send(self, data: bytes) -> None:
         """Write `data` to the primary, unless the connection has been lost. After a stall, catch up first."""
-        if self._ended or self._transport.is_closing():
+        if self._ended or self.transport.is_closing():
             return
         self._catch_up_if_stalled()
         if self._held_output is None:
-            self._transport.write(data)
+            self.transport.write(data)
         else:
             self._held_output.append(data)
 
@@ -201,8 +171,8 @@ class _PrimaryConnection(asyncio.Protocol):
         if self._held_output is None and time.monotonic() > self._stall_check_due_s + _STALL_S:
             self._link.replica_side.on_stalled(round((time.monotonic() - self._stall_check_due_s) * 1000))
             self._held_output, self._has_new_input = [], True
-            if self._applying and not self._transport.is_closing():
-                self._transport.resume_reading()
+            if self._applying and not self.transport.is_closing():
+                self.transport.resume_reading()
             self._timer.cancel()
             self._poll_catch_up(_CATCH_UP_POLLS_MAX)
 
@@ -225,7 +195,7 @@ class _PrimaryConnection(asyncio.Protocol):
         """
         if not self._ended:
             self._mark_ended()
-            self._transport.abort()
+            self.transport.abort()
             self._link.on_disconnected()
 
     def _mark_ended(self) -> None:
@@ -236,12 +206,12 @@ class _PrimaryConnection(asyncio.Protocol):
         self._ended = True
         self._timer.cancel()
         self._unread.close()
-        self._delayed_input.take()
+        self.delayed_input.take()
 
     def data_received(self, data: bytes) -> None:
         """Apply `data` now or, if a test has made this replica slow or lagging, later."""
-        if (delay_ms := self._link.node.fault_injection.stream_delay_ms) or self._delayed_input:
-            self._delayed_input.add(data, delay_ms)
+        if (delay_ms := self._link.node.fault_injection.stream_delay_ms) or self.delayed_input:
+            self.delayed_input.add(data, delay_ms)
         else:
             self._on_input(data)
 
@@ -259,8 +229,8 @@ class _PrimaryConnection(asyncio.Protocol):
         self._has_new_input = True
         if not self._link.replica_side.on_data(data):
             return
-        if self._held_output is None and not self._transport.is_closing() and not self._link.replica_side.may_read_ahead:
-            self._transport.pause_reading()
+        if self._held_output is None and not self.transport.is_closing() and not self._link.replica_side.may_read_ahead:
+            self.transport.pause_reading()
         if not self._applying:
             self._applying = True
             self._schedule_next_slice()
@@ -291,15 +261,15 @@ class _PrimaryConnection(asyncio.Protocol):
             return
         if self._disconnect_reason is not None:
             self._report_disconnect()
-        elif not self._transport.is_closing():
-            self._transport.resume_reading()
+        elif not self.transport.is_closing():
+            self.transport.resume_reading()
 
-    def connection_lost(self, exc: Exception | None) -> None:
+    def on_lost(self, error: Exception | None) -> None:
         """Apply the replication data that the primary sent before the connection broke, then schedule a reconnect."""
         if self._ended:
             return
         self._catch_up_if_stalled()
-        self._disconnect_reason = str(exc) if exc else "closed by the primary"
+        self._disconnect_reason = str(error) if error else "closed by the primary"
         if rest := self._read_rest():
             self._on_input(rest)
         if not self._applying and not self._ended:

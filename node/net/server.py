@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.views import LinkView
@@ -41,6 +41,7 @@ from hashslot.node.net.housekeeping import Housekeeping
 from hashslot.node.net.listeners import PROTECTED_MODE_ERROR, ClientListeners
 from hashslot.node.net.migrate_pool import MigrateConnectionPool
 from hashslot.node.net.migration_link import MigrationLinks
+from hashslot.node.net.peer_pool import PeerPool
 from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.sockets import Listener, is_loopback, is_output_sent, raise_open_files_limit
 from hashslot.node.net.supervision import notify_ready, notify_stopping
@@ -53,9 +54,6 @@ from hashslot.node.runtime.node import Node
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.process import ProcessIdentity
-
-if TYPE_CHECKING:
-    from hashslot.node.net.peer_pool import PeerPool
 
 log = logging.getLogger("hashslot")
 
@@ -90,17 +88,19 @@ class NodeServer:
         self.scheduler = Scheduler(
             self.call_later, self.ticks_ns, time.thread_time_ns, self._is_disk_busy, self._is_script_busy
         )
-        self.node = Node(config, self, random, _now_ms(), cluster=cluster, identity=identity)
-        self.transports = transports = TransportFactory(config, loop, self._count_free_connections)
+        self.node = node = Node(config, self, random, _now_ms(), cluster=cluster, identity=identity)
+        self.transports = transports = TransportFactory(
+            config, loop, self._count_free_connections, node.fault_injection.is_partitioned_from
+        )
         self.bus: ClusterBus | None = None
         self.guard: LeaseGuard | None = None
         if cluster is not None:
             self.guard = LeaseGuard(cluster, ticks_ns, self._check_lease, loop.call_later, EPOCH_NS)
             self.node.replication.held_replies.attach_guard(self.guard)
             self.bus = ClusterBus(self.node, transports, nodes_conf or Path("nodes.conf"), self.guard)
-        self._migrate_pool = MigrateConnectionPool(self.node, transports)
-        self._migration_links = MigrationLinks(self.node, transports, self.connections)
-        self._peer_pool: PeerPool | None = None
+        self._migrate_pool = MigrateConnectionPool(node.core, node.key_transit, node.memory.transfers, transports)
+        self._peer_pool = PeerPool(node.core, node.memory.working, transports)
+        MigrationLinks(node.core, node.migrations, transports, self._peer_pool, self.connections)
         self._debug_sessions = DebugSessions(self.node, self.connections)
         self.restart = False
         self.exit_status = 0
@@ -292,10 +292,6 @@ class NodeServer:
         self.transports.close()
         if self._link is not None:
             self._link.close()
-        self._migrate_pool.close()
-        self._migration_links.close()
-        if self._peer_pool is not None:
-            self._peer_pool.close()
         self._debug_sessions.close()
         if self.bus is not None:
             self.bus.close()
@@ -386,16 +382,13 @@ class NodeServer:
         self, node_id: NodeId, args: list[bytes], done: Callable[[PeerReply], None], timeout_s: float = 0
     ) -> Callable[[], None]:
         """Send a request to the client port of a cluster member. Return a function that cancels it."""
-        if self._peer_pool is None:
-            from hashslot.node.net.peer_pool import PeerPool
-
-            self._peer_pool = PeerPool(self.node, self.transports, self._migration_links.build_auth_request)
         return self._peer_pool.send(node_id, args, done, timeout_s)
 
     def apply_network_faults(self) -> None:
         """Update all connections after a test has changed the partition, the latency or the lag."""
         for connection in self.connections.values():
             connection.release_delayed_input()
+        self.transports.apply_partition()
         if self.bus is not None:
             self.bus.apply_network_faults()
         if self._link is not None:

@@ -1,5 +1,8 @@
 """Create plain or TLS connections to and from this node, according to the current settings. Performs I/O.
 
+Every connection that a node opens is a `NodeConnection`, and goes through `TransportFactory.connect`. Together they apply
+its timeout and socket options, handle EOF, and honour injected partitions.
+
 `tls.py` and `encryption.py` are imported only when TLS is used, because a plain-text node does not need them.
 """
 
@@ -10,11 +13,11 @@ import logging
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 from hashslot.node.net.handshakes import HandshakeTracker
-from hashslot.node.net.sockets import ListenError, get_source_address
+from hashslot.node.net.sockets import ListenError, get_source_address, set_client_options
 from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.settings.config import BY_NAME, Config
 
@@ -31,17 +34,103 @@ _TLS_SETTINGS = tuple(setting.name for setting in dict.fromkeys(BY_NAME.values()
 _TLS_FILE_SETTINGS = tuple(name for name in _TLS_SETTINGS if name.endswith(("-file", "-dir")))
 
 
+class NodeConnection(asyncio.Protocol):
+    """A connection between this node and another server.
+
+    A subclass gets either `on_connect_failed`, or `on_open` and later `on_lost`. After `abandon` it gets none of them.
+    """
+
+    transport: asyncio.Transport
+    """Set from `on_open` on."""
+    is_open = _has_ended = False
+    _factory: TransportFactory | None = None
+    _attempt: asyncio.Task[None] | None = None
+
+    def on_open(self) -> None:
+        """Start using the connection."""
+
+    def on_lost(self, error: Exception | None) -> None:
+        """Handle the end of the connection."""
+
+    def on_connect_failed(self, error: Exception) -> None:
+        """Handle a failure to connect, by default as a lost connection."""
+        self.on_lost(error)
+
+    def on_connecting(self, factory: TransportFactory, attempt: asyncio.Task[None]) -> None:
+        """Record that `factory` is opening this connection in the task `attempt`."""
+        self._factory, self._attempt = factory, attempt
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Report the open connection, unless it is no longer wanted or crosses a partition."""
+        self.transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
+        if self._factory is not None and not self._has_ended:
+            self._factory.on_connected(self)
+        if self._has_ended:
+            self.transport.abort()
+        else:
+            self.is_open, self._attempt = True, None
+            self.on_open()
+
+    def write(self, data: bytes) -> None:
+        """Send `data`, unless the connection is closing: uvloop raises if it has yet to report the loss."""
+        if not self.transport.is_closing():
+            self.transport.write(data)
+
+    def eof_received(self) -> None:
+        """Abort the connection. The default is to send the buffered output first, which the peer may never read."""
+        self.transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Report the lost connection."""
+        if self._end():
+            self.on_lost(exc)
+
+    def abort(self, error: Exception | None = None) -> None:
+        """Break the connection and drop its unsent data, or fail the attempt to connect with `error`."""
+        if self.is_open:
+            self.transport.abort()
+        elif self._end():
+            self.on_connect_failed(error or ConnectionAbortedError())
+
+    def abandon(self) -> None:
+        """Break the connection or cancel the attempt to connect, without reporting it."""
+        if self.is_open:
+            self.transport.abort()
+        self._end()
+
+    def _end(self) -> bool:
+        """Mark the connection as ended. Return False if it already was."""
+        if self._has_ended:
+            return False
+        self.is_open, self._has_ended = False, True
+        if self._attempt is not None:
+            self._attempt.cancel()
+            self._attempt = None
+        if self._factory is not None:
+            self._factory.on_ended(self)
+        return True
+
+
 class TransportFactory:
     """Opens and accepts one node's connections, and keeps its SSL contexts up to date."""
 
-    def __init__(self, config: Config, loop: asyncio.AbstractEventLoop, count_free_connections: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        config: Config,
+        loop: asyncio.AbstractEventLoop,
+        count_free_connections: Callable[[], int],
+        is_partitioned_from: Callable[[str, int], bool],
+    ) -> None:
         """Create the factory for a node's plain and TLS connections, and listen for changes of the `tls-*` settings.
 
         `count_free_connections` returns how many connections `maxclients` still allows.
         """
         self.loop = loop
         self.handshakes = HandshakeTracker(count_free_connections)
-        self._config = config
+        self._config, self._is_partitioned_from = config, is_partitioned_from
+        self._outbound: dict[NodeConnection, list[tuple[str, int]]] = {}
+        """The connections that are open or being opened, each with its address as given and as resolved."""
+        self._is_closed = False
         self._contexts: TlsContexts | None = None
         """The contexts for new connections. Existing connections keep the ones they were created with."""
         self._validated: tuple[dict[str, object], TlsContexts | None] | None = None
@@ -62,7 +151,10 @@ class TransportFactory:
         self._schedule_file_check(self._stat_files())
 
     def close(self) -> None:
-        """Stop checking the certificate files for changes."""
+        """Abandon all outbound connections, open no more, and stop checking the certificate files for changes."""
+        self._is_closed = True
+        for connection in list(self._outbound):
+            connection.abandon()
         if self._timer is not None:
             self._timer.cancel()
 
@@ -98,7 +190,8 @@ class TransportFactory:
 
         `known` is the files' present state, from `_stat_files`. An earlier timer is cancelled.
         """
-        self.close()
+        if self._timer is not None:
+            self._timer.cancel()
         if self._contexts is not None and (pause_s := self._config.tls_auto_reload_interval):
             self._timer = self.loop.call_later(pause_s, self._reload_if_files_changed, known)
 
@@ -147,23 +240,60 @@ class TransportFactory:
         log_prefix = "Error accepting cluster node connection from"
         return TlsTransport(self._contexts.nodes, create_protocol, self.handshakes, log_prefix=log_prefix)
 
-    async def connect(self, create_protocol: ProtocolFactory, host: str, port: int, *, encrypted: bool) -> asyncio.Transport:
-        """Connect to another server, with TLS if `encrypted`, and return the transport.
+    def connect(self, connection: NodeConnection, host: str, port: int, *, encrypted: bool, timeout_s: float) -> None:
+        """Open `connection` to another server in the background, with TLS if `encrypted`."""
 
-        Raises: OSError if connecting fails, or UnicodeError if `host` is not a valid name.
-        """
+        async def attempt() -> None:
+            """Connect, or report why that failed."""
+            try:
+                async with asyncio.timeout(timeout_s):
+                    if not self._abort_if_partitioned(connection):
+                        await self._open(connection, host, port, encrypted)
+            except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name, such as `a..b`.
+                connection.abort(error)
+
+        if not self._is_closed:
+            self._outbound[connection] = [(host, port)]
+            connection.on_connecting(self, self.loop.create_task(attempt()))
+
+    def on_connected(self, connection: NodeConnection) -> None:
+        """Set the options of the new socket of `connection`, and check the address that its host name has led to."""
+        if (sock := connection.transport.get_extra_info("socket")) is not None:
+            set_client_options(sock, self._config)
+        if peer := connection.transport.get_extra_info("peername"):
+            self._outbound[connection].append(peer[:2])
+        self._abort_if_partitioned(connection)
+
+    def on_ended(self, connection: NodeConnection) -> None:
+        """Forget `connection`."""
+        del self._outbound[connection]
+
+    def apply_partition(self) -> None:
+        """Break the open connections that cross a newly injected partition. The others are checked when they open."""
+        for connection in [each for each in self._outbound if each.is_open]:
+            self._abort_if_partitioned(connection)
+
+    def _abort_if_partitioned(self, connection: NodeConnection) -> bool:
+        """Abort `connection` if it crosses an injected partition, and return whether it does."""
+        crosses = any(self._is_partitioned_from(*address) for address in self._outbound.get(connection, ()))
+        if crosses:
+            connection.abort(ConnectionError("the network is partitioned"))
+        return crosses
+
+    async def _open(self, connection: NodeConnection, host: str, port: int, encrypted: bool) -> None:
+        """Connect the socket, and complete the TLS handshake if `encrypted`."""
         local = get_source_address(self._config)
         if not encrypted:
-            transport, _ = await self.loop.create_connection(create_protocol, host, port, local_addr=local)
-            return transport
+            await self.loop.create_connection(lambda: connection, host, port, local_addr=local)
+            return
         if self._contexts is None:  # Changed settings take effect only in the next event-loop iteration.
             raise ConnectionError("TLS is not ready yet")
         from hashslot.node.net.encryption import TlsTransport, connect_tls
 
         context, log_prefix = self._contexts.outbound, f"Error connecting with TLS to port {port} of"
-        return await connect_tls(
+        await connect_tls(
             self.loop,
-            lambda ready: TlsTransport(context, create_protocol, self.handshakes, ready, log_prefix),
+            lambda ready: TlsTransport(context, lambda: connection, self.handshakes, ready, log_prefix),
             (host, port),
             local,
         )

@@ -69,11 +69,11 @@ async def connect_pair(certificates: CertificateSet | None = None) -> tuple[Repl
             config.load(name.removeprefix("--"), [value])
     node: Any = SimpleNamespace(
         replication=SimpleNamespace(replica_side=replica_side),
-        fault_injection=SimpleNamespace(is_partitioned_from=lambda host, port: False, is_lagging=False, stream_delay_ms=0),
+        fault_injection=SimpleNamespace(is_lagging=False, stream_delay_ms=0),
         config=config,
         set_time=lambda now_ms: None,
     )
-    wires = TransportFactory(config, asyncio.get_running_loop(), lambda: 1)
+    wires = TransportFactory(config, asyncio.get_running_loop(), lambda: 1, lambda host, port: False)
     wires.start()
 
     def accept(listener: socket.socket) -> socket.socket:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any, cast
 
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import BusHeader, MessageType, NodeFlag, Ping
-from hashslot.node.net.bus import ClusterBus
+from hashslot.node.net.bus import _BusConnection
 from hashslot.node.net.replication_link import ReplicaLink
+from hashslot.node.net.transports import TransportFactory
+from hashslot.node.settings.config import Config
+from tests.support.harness import Harness
 
 INVALID_HOSTNAME = "a..b"
 
@@ -20,46 +22,28 @@ def test_bus_codec_passes_an_invalid_hostname_through() -> None:
     assert decode(encode(meet)) == meet
 
 
-async def connect_plain(create_protocol: Any, host: str, port: int, *, encrypted: bool) -> Any:
-    """Connect as `TransportFactory.connect` does without TLS."""
-    assert not encrypted
-    return await asyncio.get_running_loop().create_connection(create_protocol, host, port)
+def create_transports() -> TransportFactory:
+    return TransportFactory(Config(), asyncio.get_running_loop(), lambda: 1, lambda host, port: False)
 
 
 def test_bus_link_to_an_invalid_hostname_is_reported_lost() -> None:
-    lost: list[Any] = []
-
     async def connect() -> None:
-        bus = SimpleNamespace(
-            _cluster=SimpleNamespace(settings=SimpleNamespace(node_timeout_ms=1000)),
-            _node=SimpleNamespace(config=SimpleNamespace(tls_cluster=False)),
-            _transports=SimpleNamespace(connect=connect_plain),
-            _connecting={7: None},
-            on_link_lost=lost.append,
-        )
-        await ClusterBus._open_link(cast(Any, bus), cast(Any, SimpleNamespace(id=7)), INVALID_HOSTNAME, 17000)
-        assert not bus._connecting
+        transports, lost = create_transports(), asyncio.Queue()
+        link = _BusConnection(SimpleNamespace(on_link_lost=lost.put_nowait), 7, outgoing=True)
+        transports.connect(link, INVALID_HOSTNAME, 17000, encrypted=False, timeout_s=60)
+        assert await lost.get() is link
+        assert lost.empty() and not transports._outbound
 
-    asyncio.run(connect())
-    assert [link.id for link in lost] == [7]
+    asyncio.run(asyncio.wait_for(connect(), 20))
 
 
 def test_replica_link_to_an_invalid_hostname_is_retried() -> None:
-    lost: list[str] = []
-
     async def connect() -> None:
-        rehearsal = SimpleNamespace(is_partitioned_from=lambda host, port: False, is_lagging=False, stream_delay_ms=0)
-        config = SimpleNamespace(repl_timeout=1, tls_replication=False, cluster_enabled=False)
-        node = SimpleNamespace(config=config, fault_injection=rehearsal)
-        link = SimpleNamespace(
-            replica_side=SimpleNamespace(on_connecting=lambda: None),
-            node=node,
-            _transports=SimpleNamespace(connect=connect_plain),
-            _host=INVALID_HOSTNAME,
-            _port=1,
-            on_disconnected=lambda: lost.append("again"),
-        )
-        await ReplicaLink._try_connect(cast(Any, link))
+        redis, lost = Harness(), asyncio.Queue()
+        redis.run("REPLICAOF", INVALID_HOSTNAME, 1)
+        link = ReplicaLink(redis.node, create_transports(), INVALID_HOSTNAME, 1)
+        link.on_disconnected = lambda: lost.put_nowait("again")
+        link.start()
+        assert await lost.get() == "again" and lost.empty()
 
-    asyncio.run(connect())
-    assert lost == ["again"]
+    asyncio.run(asyncio.wait_for(connect(), 20))

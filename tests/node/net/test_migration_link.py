@@ -25,9 +25,9 @@ def create_link(lost):
         step=lambda job, event: getattr(event, "connection_lost", False) and lost.set(),
         get_sender=lambda job: None,
     )
-    node = SimpleNamespace(migrations=migrations, config=Config(), set_time=lambda now_ms: None)
+    core = SimpleNamespace(config=Config(), io=SimpleNamespace(clock_ms=int))
     job = SimpleNamespace(in_progress=True, ranges=[], source="source", name="job")
-    return _ExportLink(node, SimpleNamespace(build_auth_request=list), job)
+    return _ExportLink(core, migrations, job)
 
 
 def end_stream(target):
