@@ -14,7 +14,6 @@ from __future__ import annotations
 import logging
 import os
 import re
-import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -211,9 +210,9 @@ class AofLoader:
 
         At the end of the AOF, or on an error, the result is reported to the `on_done` callback.
         """
-        started_ns = time.perf_counter_ns()
+        started_ns = self._node.io.ticks_ns()
         try:
-            while time.perf_counter_ns() - started_ns < BUDGET_NS:
+            while self._node.io.ticks_ns() - started_ns < BUDGET_NS:
                 if not self._load_next():
                     self._complete_load()
                     return None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -24,6 +23,7 @@ from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import Message
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.gate import LeaseGuard
+from hashslot.node.net import clock
 from hashslot.node.net.bus_protection import enforce_bus_protection
 from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
 from hashslot.node.net.delayed_input import DelayedInput
@@ -100,7 +100,7 @@ class _BusConnection(NodeConnection):
         """
         self.id = link
         self.outgoing = outgoing
-        self.created_ms = time.time_ns() // 1_000_000
+        self.created_ms = clock.wall_ns() // 1_000_000
         self._bus = bus
         self._buffer = bytearray()
         self._pending_writes: list[bytes] = []

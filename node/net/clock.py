@@ -1,6 +1,8 @@
-"""The monotonic clock, which unlike the wall clock is unaffected by administrators and NTP. Performs I/O: clocks.
+"""The clocks of a node. Performs I/O: clocks.
 
-The cluster state machine, the lease and replication use this clock. It never goes backwards, and it includes time spent
+`node/net` reads them as attributes of this module, and the rest of the node through `NodeIO`, so tests can replace them.
+
+The cluster, the lease and replication use the monotonic clock. It never goes backwards, and includes time spent
 suspended where the system supports that. It is offset to equal Unix time at process start; `get_wall_clock_offset_ms`
 returns how far the wall clock has been adjusted since. Key expiry and all displayed times use the wall clock.
 """
@@ -28,7 +30,12 @@ CLOCK = _find_suspend_aware_clock()
 """The system's clock ID, or None if only `time.monotonic_ns` is available."""
 ticks_ns = time.monotonic_ns if CLOCK is None else partial(time.clock_gettime_ns, CLOCK)
 """Nanoseconds since an arbitrary point before process start. Called for every chunk of requests, so it adds no offset."""
-EPOCH_NS = time.time_ns() - ticks_ns()
+wall_ns = time.time_ns
+awake_s = time.monotonic
+"""The clock of the event loop's timers."""
+work_ns, cpu_ns = time.perf_counter_ns, time.thread_time_ns
+"""The elapsed time and this thread's CPU time, for measuring work."""
+EPOCH_NS = wall_ns() - ticks_ns()
 """The offset from `ticks_ns` to Unix time when this module was imported."""
 
 
@@ -39,4 +46,4 @@ def monotonic_ms() -> int:
 
 def get_wall_clock_offset_ms() -> int:
     """Return how many ms the wall clock has been set forward since process start; negative if it was set back."""
-    return time.time_ns() // 1_000_000 - monotonic_ms()
+    return wall_ns() // 1_000_000 - monotonic_ms()

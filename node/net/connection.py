@@ -12,7 +12,6 @@ from collections import deque
 from collections.abc import Callable
 from itertools import groupby, islice
 from operator import itemgetter, length_hint
-from time import time_ns
 from typing import TYPE_CHECKING, Any, cast
 
 from hashslot.node.engine.client import Client, SlowPathFlags
@@ -24,7 +23,7 @@ from hashslot.node.engine.output_labels import Reveals, add_label, get_label, re
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.engine.registry import Args
 from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
-from hashslot.node.net.clock import ticks_ns
+from hashslot.node.net import clock
 from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
 
@@ -115,7 +114,7 @@ class Connection(asyncio.Protocol):
         """Set up the new client's socket, record its addresses, and register its connection."""
         transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         transport.set_write_buffer_limits(high=_CONGESTED_BYTES)
-        self._node.set_time(time_ns() // 1_000_000)
+        self._node.set_time(clock.wall_ns() // 1_000_000)
         self.client.created_ms = self.client.last_seen_ms = self._node.now_ms
         init_client_socket(self.client, transport, self._node.config)
         if self.register(transport):
@@ -188,9 +187,9 @@ class Connection(asyncio.Protocol):
 
     def _on_input(self, data: bytes) -> None:
         """Parse a chunk of input, and run the requests that it completes."""
-        began_ns = ticks_ns()
+        began_ns = clock.ticks_ns()
         node = self._node
-        node.context.now_ms = self.client.last_seen_ms = node.fault_injection.clock.state.read(time_ns() // 1_000_000)
+        node.context.now_ms = self.client.last_seen_ms = node.fault_injection.clock.state.read(clock.wall_ns() // 1_000_000)
         if node.context.now_ms >= node.expiry.next_field_expiry_ms:
             node.expiry.expire_fields()
             if node.replication.has_unflushed_data:
@@ -246,7 +245,7 @@ class Connection(asyncio.Protocol):
 
         Return whether the native engine may serve the client's next request itself.
         """
-        self._serve(requests, ticks_ns())
+        self._serve(requests, clock.ticks_ns())
         return self.can_use_fast_path
 
     def finish_direct_call(self) -> bool:
@@ -332,7 +331,7 @@ class Connection(asyncio.Protocol):
     def _record(self, requests: list[Args], replies: list[bytes]) -> None:
         """Add `requests` and their encoded `replies` to a test server's recent requests."""
         if self._node.recent_requests.is_enabled:
-            self._node.recent_requests.add(self.client, ticks_ns(), requests, replies)
+            self._node.recent_requests.add(self.client, clock.ticks_ns(), requests, replies)
 
     def _send_replies(self, requests: list[Args], replies: list[bytes]) -> None:
         """Send the encoded `replies` to `requests` in one write, as soon as the data that they reveal is safe."""
@@ -381,7 +380,7 @@ class Connection(asyncio.Protocol):
             self._enforce_query_limit()
             return
         while requests:
-            self._serve(requests, ticks_ns())
+            self._serve(requests, clock.ticks_ns())
             if self.client.closing or self._has_unfinished_request():
                 return  # `resume` continues with the rest.
             parser.limited = not self.client.authenticated
@@ -517,7 +516,7 @@ class Connection(asyncio.Protocol):
         replication, guard = self._node.replication, self._guard
         if replication.is_feeding and replication.has_unflushed_data:
             self._delay_until_stream_sent()
-        elif guard is not None and ticks_ns() >= guard.lease_end_ns:
+        elif guard is not None and clock.ticks_ns() >= guard.lease_end_ns:
             self._delay_until_stream_sent(reveals_writes=False)
 
     def _delay_until_stream_sent(self, *, reveals_writes: bool = True) -> None:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections.abc import Callable
+
+from hashslot.node.net import clock
 
 TICK_MS = 100
 _TICK_S = TICK_MS / 1000
@@ -33,7 +34,7 @@ class CronTimer:
     def wake(self) -> None:
         """Skip no further ticks, because there may be new work."""
         if self._sleep is not None:
-            ticks = int((time.monotonic() - self._ticked_s) / _TICK_S) + 1
+            ticks = int((clock.awake_s() - self._ticked_s) / _TICK_S) + 1
             if self._ticked_s + ticks * _TICK_S < self._due_s:
                 self._sleep.cancel()
                 self._schedule(ticks)
@@ -42,7 +43,7 @@ class CronTimer:
     def _schedule(self, ticks: int) -> asyncio.TimerHandle:
         """Set the timer to the given number of `ticks` after the last one."""
         self._due_s = self._ticked_s + ticks * _TICK_S
-        return self._loop.call_later(max(0.0, self._due_s - time.monotonic()), self._on_timer)
+        return self._loop.call_later(max(0.0, self._due_s - clock.awake_s()), self._on_timer)
 
     def _on_timer(self) -> None:
         """Tick, after pending socket input has been read if the timer is late.
@@ -51,14 +52,14 @@ class CronTimer:
         those peers as unresponsive.
         """
         self._sleep = None
-        if time.monotonic() - self._due_s > _LATE_S:
+        if clock.awake_s() - self._due_s > _LATE_S:
             self._loop.call_soon(self._loop.call_soon, self._tick)
         else:
             self._tick()
 
     def _tick(self) -> None:
         """Call the function, and schedule the first tick at which it needs to be called again."""
-        self._ticked_s = time.monotonic()
+        self._ticked_s = clock.awake_s()
         ticks = max(1, math.ceil(self._run() / TICK_MS))
         timer = self._schedule(ticks)
         self._sleep = timer if ticks > 1 else None

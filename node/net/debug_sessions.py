@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.net.clock import ticks_ns
+from hashslot.node.net import clock
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.encryption import TlsSession
 from hashslot.node.scripts.debug_mode import DebugSession
@@ -164,7 +164,7 @@ class DebugSessions:
         This process drops the connection. `tls` is the connection's TLS state, if any. If the fork fails, the client
         gets an error through `reply`.
         """
-        client, parent_pid, stats, began_ns = connection.client, os.getpid(), self._node.stats, ticks_ns()
+        client, parent_pid, stats, began_ns = connection.client, os.getpid(), self._node.stats, clock.ticks_ns()
         try:
             pid = os.fork()
         except OSError as error:
@@ -181,7 +181,7 @@ class DebugSessions:
             finally:
                 os._exit(0)
         stats.total_forks += 1
-        stats.latest_fork_usec = (ticks_ns() - began_ns) // 1000
+        stats.latest_fork_usec = (clock.ticks_ns() - began_ns) // 1000
         log.warning("Client %s is debugging a script in process %d.", client.address, pid)
         if not self._child_pids:
             self._node.io.call_later(_POLL_INTERVAL_MS, self._reap_children)

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable
 from typing import Protocol
+
+from hashslot.node.net import clock
 
 log = logging.getLogger("hashslot")
 
@@ -67,7 +68,7 @@ class HandshakeTracker:
 
     def log_failure(self, description: str, host: str, reason: str) -> None:
         """Log "`description`: `reason`" as a warning, at most once a minute for the same host and reason."""
-        now_s = time.monotonic()
+        now_s = clock.awake_s()
         if now_s - self._last_logged_s.get((host, reason), -_LOG_INTERVAL_S) < _LOG_INTERVAL_S:
             return
         if len(self._last_logged_s) >= _LOG_HISTORY_MAX:

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import time
 from collections.abc import Iterator
 
 from hashslot.node.engine.core import NodeCore
+from hashslot.node.engine.scheduler import BUDGET_NS
 from hashslot.node.memory.transfers import TransferMemory
 from hashslot.node.migration.key_migration import KeyMigrator, MigrateBatch, MigrateFailure
+from hashslot.node.net import clock
 from hashslot.node.net.transports import NodeConnection, TransportFactory
 
 IDLE_TIMEOUT_S = 10.0
 IDLE_CONNECTIONS_MAX = 64
 _WRITE_BYTES = 256 * 1024
-_TIME_SLICE_S = 0.002
 _LINE_MAX = 64 * 1024
 _ATTEMPTS = 2
 
@@ -125,11 +125,11 @@ class _MigrateConnection(NodeConnection):
             return
         self._pool.io.clock_ms()
         began_s = self._loop.time()
-        until_s = time.perf_counter() + _TIME_SLICE_S
+        until_ns = clock.work_ns() + BUDGET_NS
         parts: list[bytes] = []
         size = 0
         more = True
-        while more and size < _WRITE_BYTES and time.perf_counter() < until_s:
+        while more and size < _WRITE_BYTES and clock.work_ns() < until_ns:
             chunk = next(self._chunks, None)
             more = chunk is not None
             if chunk:

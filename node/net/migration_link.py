@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -26,6 +25,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.value_encoder import TargetFeatures
+from hashslot.node.net import clock
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.peer_pool import PeerPool, PeerReplies, build_auth_request, find_peer_address
@@ -189,11 +189,11 @@ class _ImportLink(asyncio.Protocol):
         if not self._unapplied:
             transport.resume_reading()
             return
-        end_ns = time.perf_counter_ns() + _SLICE_NS
+        end_ns = clock.work_ns() + _SLICE_NS
         while self._unapplied and not transport.is_closing():
             data, self._unapplied = self._unapplied[:_APPLIED_BYTES], self._unapplied[_APPLIED_BYTES:]
             self._connection.data_received(data)
-            if time.perf_counter_ns() >= end_ns:
+            if clock.work_ns() >= end_ns:
                 break
         self._loop.call_soon(self._apply_slice)
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from typing import TYPE_CHECKING
 
+from hashslot.node.net import clock
 from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
@@ -95,7 +95,7 @@ class ReplicaLink:
         self.connection = None
         if self._closed:
             return
-        self.node.set_time(time.time_ns() // 1_000_000)
+        self.node.set_time(clock.wall_ns() // 1_000_000)
         self.replica_side.on_disconnected(reason)
         self._timer = self.loop.call_later(self.replica_side.retry_ms / 1000, self._connect)
 
@@ -140,7 +140,7 @@ class _PrimaryConnection(NodeConnection):
 
     def _refresh_time(self) -> None:
         """Update the node's cached wall-clock time."""
-        self._link.node.set_time(time.time_ns() // 1_000_000)
+        self._link.node.set_time(clock.wall_ns() // 1_000_000)
 
     def _send(self, data: bytes) -> None:
         """Write `data` to the primary, unless the connection has been lost. After a stall, catch up first."""
@@ -154,7 +154,7 @@ class _PrimaryConnection(NodeConnection):
 
     def _schedule_stall_check(self) -> None:
         """Start the timer whose lateness reveals that this process has stalled."""
-        self._stall_check_due_s = time.monotonic() + _STALL_S
+        self._stall_check_due_s = clock.awake_s() + _STALL_S
         self._timer = self._link.loop.call_later(_STALL_S, self._on_stall_check)
 
     def _on_stall_check(self) -> None:
@@ -168,8 +168,8 @@ class _PrimaryConnection(NodeConnection):
 
         The host of a killed primary would answer an acknowledgement with a reset, and discard that stream.
         """
-        if self._held_output is None and time.monotonic() > self._stall_check_due_s + _STALL_S:
-            self._link.replica_side.on_stalled(round((time.monotonic() - self._stall_check_due_s) * 1000))
+        if self._held_output is None and clock.awake_s() > self._stall_check_due_s + _STALL_S:
+            self._link.replica_side.on_stalled(round((clock.awake_s() - self._stall_check_due_s) * 1000))
             self._held_output, self._has_new_input = [], True
             if self._applying and not self.transport.is_closing():
                 self.transport.resume_reading()

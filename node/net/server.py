@@ -12,7 +12,6 @@ import logging
 import os
 import signal
 import socket
-import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -32,8 +31,9 @@ from hashslot.node.engine.scheduler import BUDGET_NS, Scheduler
 from hashslot.node.memory.clients import evict_clients
 from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
+from hashslot.node.net import clock
 from hashslot.node.net.bus import ClusterBus
-from hashslot.node.net.clock import EPOCH_NS, monotonic_ms, ticks_ns
+from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.cron_timer import CronTimer
 from hashslot.node.net.debug_sessions import DebugSessions
@@ -85,9 +85,8 @@ class NodeServer:
         self.loop = loop
         self.config = config
         self.connections: dict[int, Connection] = {}
-        self.scheduler = Scheduler(
-            self.call_later, self.ticks_ns, time.thread_time_ns, self._is_disk_busy, self._is_script_busy
-        )
+        self.ticks_ns = clock.work_ns
+        self.scheduler = Scheduler(self.call_later, self.ticks_ns, clock.cpu_ns, self._is_disk_busy, self._is_script_busy)
         self.node = node = Node(config, self, random, _now_ms(), cluster=cluster, identity=identity)
         self.transports = transports = TransportFactory(
             config, loop, self._count_free_connections, node.fault_injection.is_partitioned_from
@@ -95,7 +94,7 @@ class NodeServer:
         self.bus: ClusterBus | None = None
         self.guard: LeaseGuard | None = None
         if cluster is not None:
-            self.guard = LeaseGuard(cluster, ticks_ns, self._check_lease, loop.call_later, EPOCH_NS)
+            self.guard = LeaseGuard(cluster, clock.ticks_ns, self._check_lease, loop.call_later, clock.EPOCH_NS)
             self.node.replication.held_replies.attach_guard(self.guard)
             self.bus = ClusterBus(self.node, transports, nodes_conf or Path("nodes.conf"), self.guard)
         self._migrate_pool = MigrateConnectionPool(node.core, node.key_transit, node.memory.transfers, transports)
@@ -405,7 +404,7 @@ class NodeServer:
 
     def system_us(self) -> int:
         """Return the system's Unix time in microseconds."""
-        return time.time_ns() // 1000
+        return clock.wall_ns() // 1000
 
     def monotonic_ms(self) -> int:
         """Return monotonic time in ms, offset to equal Unix time at process start."""
@@ -414,8 +413,6 @@ class NodeServer:
     def generate_secret(self, size: int) -> bytes:
         """Return `size` cryptographically secure random bytes."""
         return os.urandom(size)
-
-    ticks_ns = staticmethod(time.perf_counter_ns)
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
         """Run `action` after `delay_ms`. If a Lua script is then making the node reply BUSY, wait until the script ends."""
@@ -582,7 +579,7 @@ class NodeServer:
         Called before any reply that depends on those writes is sent to a client.
         """
         guard = self.guard
-        if guard is not None and self.bus is not None and ticks_ns() >= guard.report_writes_at_ns:
+        if guard is not None and self.bus is not None and clock.ticks_ns() >= guard.report_writes_at_ns:
             self.bus.report_writes()
         self.node.replication.flush()
         self._update_stream_sent()
@@ -603,12 +600,12 @@ class NodeServer:
 
     def _run_expire_cycle(self) -> int | None:
         """Run one time slice of active expiry. A `Job`, which continues while many keys are expiring."""
-        stats, began_ns, pause_ms = self.node.stats, time.perf_counter_ns(), None
+        stats, began_ns, pause_ms = self.node.stats, clock.work_ns(), None
         while not pause_ms and self.node.expiry.expire_keys(_EXPIRE_BATCH_SIZE) > _EXPIRE_BATCH_SIZE // 4:
-            if time.perf_counter_ns() - began_ns > BUDGET_NS:
+            if clock.work_ns() - began_ns > BUDGET_NS:
                 stats.expired_time_cap_reached += 1
                 pause_ms = _EXPIRE_PAUSE_MS
-        elapsed_ns = time.perf_counter_ns() - began_ns
+        elapsed_ns = clock.work_ns() - began_ns
         stats.active_expire_cycle_usec += elapsed_ns // 1000
         self.node.latency.record("expire-cycle", elapsed_ns // 1_000_000)
         self.node.replication.flush()
@@ -626,4 +623,4 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 def _now_ms() -> int:
     """Return the wall-clock time as Unix time in ms."""
-    return time.time_ns() // 1_000_000
+    return clock.wall_ns() // 1_000_000

@@ -7,7 +7,6 @@ file that cannot be read to its end aborts startup: the log says where it is dam
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -193,9 +192,9 @@ class RdbLoader:
         """
         if self._file is None:
             return None
-        started_ns = time.perf_counter_ns()
+        started_ns = self._node.io.ticks_ns()
         try:
-            while time.perf_counter_ns() - started_ns < BUDGET_NS:
+            while self._node.io.ticks_ns() - started_ns < BUDGET_NS:
                 if not self._read_chunk(self._chunk_bytes):
                     self._reader.close()
                     self._complete_load()

@@ -139,7 +139,7 @@ def test_rates_cover_the_same_time_when_ticks_are_skipped():
 
 
 def test_timer_sleeps_until_work_is_due_or_it_is_woken(monkeypatch):
-    monkeypatch.setattr(cron_timer, "time", SimpleNamespace(monotonic=CLOCK.seconds))
+    monkeypatch.setattr(cron_timer, "clock", SimpleNamespace(awake_s=CLOCK.seconds))
     monkeypatch.setattr(CLOCK, "now_ms", 0)
     loop, ticks, idle_ms = FakeClockLoop(), [], [0, 970, 970, 0, 0, 970, 0]
 

@@ -105,7 +105,7 @@ class ServedNode:
         """Return a context in which connections read the test's wall-clock time."""
         if self.service is not None:
             self.service.fixed_time_ms = self.now_ms
-        return patch("hashslot.node.net.connection.time_ns", lambda: self.now_ms * 1_000_000)
+        return patch("hashslot.node.net.clock.wall_ns", lambda: self.now_ms * 1_000_000)
 
     def _run_pending(self) -> None:
         while self.poller is not None and select([self.poller], [], [], 0)[0]:

@@ -35,7 +35,7 @@ class Scheduler:
         time.time = lambda: self.wall_ms / 1000
         time.monotonic_ns = time.clock_gettime_ns = lambda clock=0: self.now_ns
         time.monotonic = lambda: self.now_ns / 1e9
-        time.perf_counter_ns = self._read_work_clock
+        time.perf_counter_ns = time.thread_time_ns = self._read_work_clock
         time.perf_counter = lambda: self._read_work_clock() / 1e9
 
     def _read_work_clock(self) -> int:
