@@ -19,19 +19,18 @@ __path__.append(f"{__path__[0]}/released")  # The modules that only hold aliases
 __all__ = ["Cluster", "Node", "NodeHandle", "NotStarted", "RequestFault", "SentinelGroup", "Server"]
 
 _MODULES = {
-    "Cluster": "cluster",
-    "NodeHandle": "processes",
-    "NotStarted": "launcher_process",
-    "RequestFault": "state",
-    "SentinelGroup": "sentinel",
-    "Server": "servers",
+    "Cluster": "testing.cluster",
+    "NodeHandle": "local.messages",
+    "NotStarted": "local.messages",
+    "RequestFault": "testing.state",
+    "SentinelGroup": "testing.sentinel",
+    "Server": "testing.servers",
 }
-"""The module of `hashslot.testing` that defines each public name."""
+"""The module that defines each public name."""
 
 if TYPE_CHECKING:
+    from hashslot.local.messages import NodeHandle, NotStarted
     from hashslot.testing.cluster import Cluster
-    from hashslot.testing.launcher_process import NotStarted
-    from hashslot.testing.processes import NodeHandle
     from hashslot.testing.sentinel import SentinelGroup
     from hashslot.testing.servers import Server
     from hashslot.testing.state import RequestFault
@@ -49,4 +48,4 @@ else:
         from importlib import import_module
 
         name = "NodeHandle" if name == "Node" else name  # `Node` is a compatibility alias.
-        return getattr(import_module(f"hashslot.testing.{_MODULES[name]}"), name)
+        return getattr(import_module(f"hashslot.{_MODULES[name]}"), name)

@@ -2,25 +2,16 @@
 
 from __future__ import annotations
 
-import gc
 import sys
-
-
-def enter() -> None:
-    """Raise the garbage collector's thresholds at startup, so that it runs less often.
-
-    Imports create no garbage, and scanning for it takes 5 % of their time.
-    """
-    gc.set_threshold(100_000, 20, 100)
 
 
 def main() -> None:
     """Run the `hashslot` command line. Exit with status 130 on Ctrl-C during startup."""
-    enter()
     try:
         from hashslot.node.runtime.hidden_passwords import restore_hidden_arguments
-        from hashslot.node.runtime.subprocesses import restart_if_passwords_are_visible
+        from hashslot.node.runtime.subprocesses import raise_gc_thresholds, restart_if_passwords_are_visible
 
+        raise_gc_thresholds()
         if not restore_hidden_arguments():
             restart_if_passwords_are_visible()
         from hashslot.cli.main import main as run

@@ -10,8 +10,8 @@ from typing import BinaryIO
 
 import click
 
+from hashslot.formats.aof_files import list_aof_files
 from hashslot.node.aof.file_format import CorruptAofError
-from hashslot.node.aof.manifest import ManifestError, parse_manifest
 from hashslot.node.engine.errors import ProtocolError
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.files import LockHeldError, acquire_lock, lock_file_path, truncate_with_backup
@@ -26,24 +26,6 @@ _AOF_FILE_NAME = re.compile(r"(.+?)(\.\d+\.(base|incr)\.\w+)?")
 
 class _TruncatedAofError(CorruptAofError):
     """The file ends in the middle of a request or transaction."""
-
-
-def list_aof_files(path: Path) -> list[Path]:
-    """Return the data files of the AOF at `path`, which is a manifest, a directory that contains one, or a single file.
-
-    Raises: CorruptAofError if there is not exactly one valid manifest; OSError if it cannot be read.
-    """
-    if path.is_dir():
-        manifests = sorted([*path.glob("*.manifest"), *path.glob("*/*.manifest")])
-        if len(manifests) != 1:
-            raise CorruptAofError(f"the directory contains {'several manifests' if manifests else 'no manifest'}")
-        path = manifests[0]
-    if path.suffix != ".manifest":
-        return [path]
-    try:
-        return [path.parent / entry.name for entry in parse_manifest(path.read_bytes()).data_files]
-    except ManifestError as error:
-        raise CorruptAofError(str(error)) from None
 
 
 def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: None) -> int:

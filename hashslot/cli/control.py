@@ -1,9 +1,4 @@
-"""The launcher's JSON control channel, used by the test API and the lab. Performs I/O: stdin, stdout and files.
-
-Each request on stdin and each reply on stdout is one line of JSON:
-
-    {"nodes": 6, "replicas": 1, "options": ["--maxclients", "100"]}     the first line: `LaunchOptions`
-    {"do": "kill", "node": 0}                                           then one command per line
+"""The launcher's side of its control channel, which `messages.py` defines. Performs I/O: stdin, stdout and files.
 
 The cluster stops when stdin is closed, so it never outlives the controlling program. Ctrl-C reaches this process too
 but is ignored, because that program may still need the cluster during its own cleanup.
@@ -18,14 +13,14 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 from hashslot.cli.children import LOG_FILE, format_node_command
-from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
+from hashslot.cli.launcher import Launcher, LaunchError, StartInterrupted
 from hashslot.cli.node_options import may_restrict_default_user
 from hashslot.cli.tls_setup import get_client_files
+from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, encode_message
 
 _START_ATTEMPTS = 3
 """Another process may take a free port before the node binds it."""
@@ -34,11 +29,7 @@ _BASELINE_RDB_FILE = "kept.rdb"
 
 
 def main() -> None:
-    """Run a local cluster for a parent process, which controls it with lines of JSON on stdin.
-
-    The first line holds the launch options, and each later line is a command such as killing a node. Every line gets a
-    JSON reply on stdout. The cluster stops when stdin is closed.
-    """
+    """Run a local cluster for a parent process, which controls it with lines of JSON on stdin."""
     for name in ("SIGINT", "SIGHUP"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
@@ -49,15 +40,15 @@ def main() -> None:
     try:
         launcher = _start_cluster(LaunchOptions(**{"port": 0, **requested}, with_parent=True))
     except LaunchError as error:
-        send_reply(error=str(error))
+        send_reply({"error": str(error)})
         return
     try:
-        send_reply(**_describe_cluster(launcher))
+        send_reply(_describe_cluster(launcher))
         for command in _read_commands(launcher):
             try:
-                send_reply(**execute_command(launcher, **command))
+                send_reply(execute_command(launcher, command))
             except LaunchError as error:
-                send_reply(error=str(error))
+                send_reply({"error": str(error)})
     except (StartInterrupted, BrokenPipeError):
         pass
     finally:
@@ -92,43 +83,38 @@ def _print_progress(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
-def _open_reply_channel() -> Callable[..., None]:
-    """Return a function that writes its keyword arguments to stdout as one line of JSON.
+def _open_reply_channel() -> Callable[[object], None]:
+    """Return a function that writes a message to stdout.
 
     All other output goes to stderr from now on, also that of nodes with `logfile ""`.
     """
     channel = os.fdopen(os.dup(sys.stdout.fileno()), "w")
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
-    return lambda **fields: print(json.dumps(fields), file=channel, flush=True)
+    return lambda message: print(encode_message(message), file=channel, flush=True)
 
 
-def _describe_cluster(launcher: Launcher) -> dict[str, Any]:
-    """Return the fields that every reply has: the nodes, their logs, the directory, how to connect, and the time."""
-    return {
-        "nodes": [
-            {
-                "id": child.id,
-                "host": child.address.ip,
-                "port": child.address.port,
-                "pid": child.pid,
-                "zone": launcher.get_zone(child),
-            }
-            for child in launcher.children
+def _describe_cluster(launcher: Launcher, command: str = "") -> LauncherReply:
+    """Return the reply to a request that has succeeded."""
+    return LauncherReply(
+        nodes=[
+            NodeHandle(number, child.id, child.address.ip, child.address.port, child.pid, launcher.get_zone(child))
+            for number, child in enumerate(launcher.children)
         ],
-        "logs": [child.log_path for child in launcher.children],
-        "directory": str(launcher.directory),
-        "persistent": launcher.is_persistent,
-        "tls": get_client_files(launcher.settings),
-        "tls_key_password": launcher.settings.tls_key_file_pass,
-        "password": launcher.settings.requirepass,
-        "secret": launcher.secret,
-        "restricts_default_user": may_restrict_default_user(launcher.settings),
-        "has_elections": launcher.settings.sync_eligible or not launcher.settings.cluster_replica_no_failover,
-        "time_ms": time.time_ns() // 1_000_000,
-    }
+        logs=[child.log_path for child in launcher.children],
+        directory=str(launcher.directory),
+        persistent=launcher.is_persistent,
+        tls=get_client_files(launcher.settings),
+        tls_key_password=launcher.settings.tls_key_file_pass,
+        password=launcher.settings.requirepass,
+        secret=launcher.secret,
+        restricts_default_user=may_restrict_default_user(launcher.settings),
+        has_elections=launcher.settings.sync_eligible or not launcher.settings.cluster_replica_no_failover,
+        time_ms=time.time_ns() // 1_000_000,
+        command=command,
+    )
 
 
-def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
+def _read_commands(launcher: Launcher) -> Iterator[LauncherCommand]:
     """Yield each line of stdin, parsed as a JSON command, until stdin is closed or `launcher` should stop."""
     while not launcher.should_stop:
         if os.name == "posix" and not select.select([sys.stdin], [], [], _POLL_INTERVAL_S)[0]:
@@ -136,35 +122,21 @@ def _read_commands(launcher: Launcher) -> Iterator[dict[str, Any]]:
         line = sys.stdin.readline()
         if not line:
             return
-        yield json.loads(line)
+        yield LauncherCommand(**json.loads(line))
 
 
-def execute_command(
-    launcher: Launcher,
-    do: str,
-    node: int = 0,
-    options: Sequence[str] = (),
-    zone: str = "",
-    only: Sequence[int] = (),
-    epoch: int = 0,
-) -> dict[str, Any]:
-    """Execute the control command `do` on the node with index `node`, and return the fields of the JSON reply.
-
-    The commands are "add" (in the availability `zone`), "kill", "start" (with the additional arguments `options`), "stop"
-    (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep" (copy every node's RDB file to kept.rdb) and
-    "renew" (restart all nodes from those copies; or, without waiting, `only` some, above the cluster's current `epoch`).
-    The reply also has "command", the command line of a node that was added or started.
+def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherReply:
+    """Execute `request`, and return the reply.
 
     Raises: LaunchError if the command is unknown or fails.
     """
-    child = launcher.children[node]
-    command = ""
+    do, child, command = request.do, launcher.children[request.node], ""
     if do == "add":
-        command = format_node_command(launcher.build_node_arguments(launcher.add_node(zone)))
+        command = format_node_command(launcher.build_node_arguments(launcher.add_node(request.zone)))
     elif do == "kill":
         launcher.kill_node(child)
     elif do == "start":
-        launcher.start_node(child, options)
+        launcher.start_node(child, request.options)
         command = format_node_command(launcher.build_node_arguments(child))
     elif do in ("stop", "continue"):
         if os.name != "posix":
@@ -177,16 +149,16 @@ def execute_command(
         for member in launcher.children:
             _mirror_file(member.directory / launcher.settings.dbfilename, member.directory / _BASELINE_RDB_FILE)
     elif do == "renew":
-        renewed = [launcher.children[number] for number in only] or launcher.children
+        renewed = [launcher.children[number] for number in request.only] or launcher.children
         for member in renewed:
             launcher.kill_node(member)
             _reset_node_directory(member.directory, launcher.settings.dbfilename)
-        launcher.start_from_initial_topology(renewed, epoch)
-        if not only:
+        launcher.start_from_initial_topology(renewed, request.epoch)
+        if not request.only:
             launcher.wait_until_usable(_print_progress)
     else:
         raise LaunchError(f"Unknown control command {do!r}.")
-    return {**_describe_cluster(launcher), "command": command}
+    return _describe_cluster(launcher, command)
 
 
 def _reset_node_directory(directory: Path, rdb_file: str) -> None:
@@ -208,7 +180,3 @@ def _mirror_file(source: Path, target: Path) -> None:
         shutil.copyfile(source, target)
     else:
         target.unlink(missing_ok=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -11,15 +11,16 @@ import hmac
 import os
 import select
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from hashslot.cli import control
 from hashslot.cli.launcher import Launcher, LaunchError
 from hashslot.cli.readiness import format_address
 from hashslot.gossip.ids import Address
+from hashslot.local.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server.rehearse import ANSWER_SUMMARY, ANSWER_SYNTAX, UNKNOWN_FAULT, parse_fault
 from hashslot.node.engine import resp
@@ -33,8 +34,6 @@ from hashslot.node.net.sockets import is_loopback
 from hashslot.node.runtime.version import REDIS_VERSION
 from hashslot.node.settings.setting_types import to_bytes
 from hashslot.testing.cluster import Cluster
-from hashslot.testing.launcher_process import NotStarted
-from hashslot.testing.processes import NodeHandle
 from hashslot.testing.servers import ManagedServers, Server
 from hashslot.testing.state import RequestFault
 
@@ -76,18 +75,15 @@ class _OwnLauncher:
     def __init__(self, launcher: Launcher) -> None:
         """Wrap `launcher`, whose nodes are already running."""
         self._launcher: Launcher | None = launcher
-        self.details: dict[str, Any] = {}
 
-    def start_nodes(self) -> list[dict[str, Any]]:
-        """Return the running nodes."""
-        return self.send_command("status")
+    def start(self) -> LauncherReply:
+        """Describe the running nodes."""
+        return self.execute(LauncherCommand("status"))
 
-    def send_command(self, do: str, node: int = 0, options: Iterable[str] = (), **more: Any) -> list[dict[str, Any]]:
-        """Execute a command of the control channel, and return the nodes afterwards."""
+    def execute(self, request: LauncherCommand) -> LauncherReply:
+        """Execute `request`, and return the reply."""
         assert self._launcher is not None
-        self.details = control.execute_command(self._launcher, do, node, list(options), **more)
-        nodes: list[dict[str, Any]] = self.details["nodes"]
-        return nodes
+        return control.execute_command(self._launcher, request)
 
     def close(self) -> None:
         """Let go of the launcher, which stops its nodes itself."""

@@ -22,7 +22,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
-from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hashslot.cli import cluster_dir, ports, tls_setup
@@ -31,17 +30,20 @@ from hashslot.cli.children import LOG_FILE, ChildNode, format_node_command
 from hashslot.cli.cluster_dir import ClusterManifest, StoredMember
 from hashslot.cli.node_options import (
     choose_replication_login,
-    format_options,
+    format_arguments,
     list_option_names,
     needs_launcher_login,
     override_includes,
+    resolve_replica_count,
     share_includes,
 )
-from hashslot.cli.readiness import ReadinessCheck, StatusFields, explain_waiting_shard, find_stranded_shards
+from hashslot.cli.readiness import ReadinessCheck
 from hashslot.cli.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
+from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
+from hashslot.local.messages import LaunchOptions
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.engine.choice import preload_engine
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
@@ -89,31 +91,6 @@ class StartInterrupted(Exception):
 
 class LaunchError(Exception):
     """The cluster cannot be started. The message is one line with the reason and a remedy."""
-
-
-class LaunchOptions(Struct):
-    """The options of `hashslot up`. None means not specified. `options` are command-line options for every node."""
-
-    nodes: int | None = None
-    replicas: int | None = None
-    port: int | None = None
-    bind: str | None = None
-    directory: Path | None = None
-    tls: bool | None = None
-    """Use TLS for all connections, with generated certificates."""
-    zones: int | None = None
-    """The number of availability zones over which the nodes of each shard are spread."""
-    restart: bool = False
-    with_parent: bool = False
-    """Stop when the process that started the launcher exits."""
-    accept_data_loss: bool = False
-    """Make a synchronous shard serve the data that it has, if none of its nodes is known to have all."""
-    clustered: bool = True
-    """If False, each node is a standalone server."""
-    options: list[str] = field(default_factory=list)
-    sentinels: int = 0
-    """How many of the first nodes are Sentinel endpoints. They have `sentinel_settings` instead of `options`."""
-    sentinel_settings: dict[str, str] = field(default_factory=dict)
 
 
 class Launcher(NodeSupervisor):
@@ -181,7 +158,7 @@ class Launcher(NodeSupervisor):
         stored = self._open_directory()
         if stored is None:
             nodes = 6 if requested.nodes is None else requested.nodes
-            replicas = (1 if nodes >= 6 else 0) if requested.replicas is None else requested.replicas
+            replicas = resolve_replica_count(nodes, requested.replicas)
             port = 7000 if requested.port is None else requested.port
             bind = requested.bind or "127.0.0.1"
             self._manifest = ClusterManifest(
@@ -258,7 +235,9 @@ class Launcher(NodeSupervisor):
             raise LaunchError(f"--{rejected[0]} is not supported by `hashslot up`: {reason}. Remove the option.")
         try:
             mode = {"cluster-enabled": "yes"} if self.is_clustered else {}
-            return read_config([*format_options(mode), *override_includes(share_includes(options), self._get_tls_options())])
+            return read_config(
+                [*format_arguments(mode), *override_includes(share_includes(options), self._get_tls_options())]
+            )
         except ConfigFileError as error:
             *context, reason = str(error).strip().splitlines()
             quoted = mask_passwords([line.removeprefix(">>> ") for line in context[-1:] if "include" in names])
@@ -509,13 +488,13 @@ class Launcher(NodeSupervisor):
             options["appendonly"] = "yes"  # All nodes may be killed at once, so replicas alone cannot preserve writes.
         if self.children.index(child) < self._requested.sentinels:
             shared = {name: self.settings.format_value(name) for name in _SENTINEL_SETTINGS}
-            return format_options(options | shared | {"rehearse-sentinel": "yes"} | self._requested.sentinel_settings)
+            return format_arguments(options | shared | {"rehearse-sentinel": "yes"} | self._requested.sentinel_settings)
         needed = self._get_tls_options() | choose_replication_login(self.settings, given, self.secret)
         if self.settings.tls_replication and not self.settings.tls_cluster:
             needed["tls-replication"] = "no"  # The nodes have no TLS port.
         if zone := self.get_zone(child):
             needed["availability-zone"] = zone
-        return format_options(options) + override_includes(share_includes(given), needed)
+        return format_arguments(options) + override_includes(share_includes(given), needed)
 
     def _spawn(self, child: ChildNode, options: Sequence[str] = ()) -> None:
         """Start the node `child` in a new process and record its PID. Uses fork where that is safe."""
@@ -674,7 +653,7 @@ class Launcher(NodeSupervisor):
         """
         user, password = self._credentials
         files = tls_setup.get_client_files(self.settings)
-        access_args = [*(["--user", user] if user else []), *(["--tls", *format_options(files)] if files else [])]
+        access_args = [*(["--user", user] if user else []), *(["--tls", *format_arguments(files)] if files else [])]
         command, environment = build_hashslot_command(["cluster", *args, "--yes", *access_args])
         environment["HASHSLOT_AUTH"] = password
         if subprocess.run(command, env=environment, check=False).returncode:

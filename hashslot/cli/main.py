@@ -30,6 +30,18 @@ _LAZY_COMMANDS = {
     "verify": "hashslot.verify.cli",
 }
 """Subcommands that are imported on first use, each with the module that defines it under the same name."""
+_COMMAND_HINTS = {
+    "start": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
+    "run": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
+    "server": "Use `hashslot node` to start one node, or `hashslot up` to start a cluster",
+    "stop": "Press Ctrl-C to stop `hashslot up` and its nodes, or use `hashslot down` after `hashslot up --detach`",
+    "restart": "Stop `hashslot up` with Ctrl-C and start it again. With --dir it keeps its data",
+    "status": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
+    "info": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
+    "create": "Use `hashslot up` to start a new cluster, or `hashslot cluster create` to form one from running nodes",
+    "cli": "Use `redis-cli -c -p 7000` to send commands to a cluster",
+}
+"""Subcommands that users often guess, each with a hint about what to use instead."""
 
 
 class _LazyGroup(click.Group):
@@ -51,10 +63,8 @@ class _LazyGroup(click.Group):
 
         For a commonly guessed name that does not exist, such as `start`, fail with a hint about the right command.
         """
-        from hashslot.cli.suggestions import COMMAND_HINTS
-
-        if self.get_command(ctx, args[0]) is None and args[0] in COMMAND_HINTS:
-            ctx.fail(f"No such command {args[0]!r}. {COMMAND_HINTS[args[0]]}.")
+        if self.get_command(ctx, args[0]) is None and args[0] in _COMMAND_HINTS:
+            ctx.fail(f"No such command {args[0]!r}. {_COMMAND_HINTS[args[0]]}.")
         return super().resolve_command(ctx, args)
 
 
@@ -183,9 +193,9 @@ def _run_cluster(
     **given: Any,
 ) -> None:
     """Start the cluster of `hashslot up` with the node `options`, print how to reach it, and supervise it."""
-    from hashslot.cli.launcher import Launcher, LaunchError, LaunchOptions, StartInterrupted
-    from hashslot.cli.node_options import override_includes
-    from hashslot.testing.options import REHEARSE_SETTINGS, SYNC_SETTINGS
+    from hashslot.cli.launcher import Launcher, LaunchError, StartInterrupted
+    from hashslot.cli.node_options import REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
+    from hashslot.local.messages import LaunchOptions
 
     defaults = {**(SYNC_SETTINGS if sync else {}), **(REHEARSE_SETTINGS if rehearse or control_port is not None else {})}
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}

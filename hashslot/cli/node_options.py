@@ -15,6 +15,20 @@ from hashslot.node.access.launcher_login import CONTROL_USER
 if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
 
+SYNC_SETTINGS = {"sync-eligible": "yes"}
+"""What `sync=True` and `hashslot up --sync` stand for."""
+REHEARSE_SETTINGS = {
+    "enable-rehearse-command": "yes",
+    "cluster-replica-no-failover": "yes",
+    "cluster-allow-replica-migration": "no",
+    "repl-diskless-sync-delay": "0",
+}
+"""The settings of test servers, whatever an included file says. A busy machine then triggers no failover or replica
+migration, and a restart does not wait for further replicas.
+"""
+
+REPEATABLE_DIRECTIVES = frozenset(("include", "loadmodule", "rename-command", "user"))
+"""Directives that may be given several times. Their values are stored one per line."""
 _INCLUDE_OPTION = re.compile(r"\A--include(?=\s|\Z)", re.IGNORECASE)
 
 
@@ -23,15 +37,20 @@ def list_option_names(arguments: Sequence[str]) -> set[str]:
     return {argument[2:].partition(" ")[0].lower() for argument in arguments if argument.startswith("--")}
 
 
-def format_options(options: Mapping[str, str]) -> list[str]:
+def format_arguments(settings: Mapping[str, str]) -> list[str]:
     """Convert `{name: value}` to the command-line arguments `["--name", "value", ...]`."""
-    return [argument for name, value in options.items() for argument in (f"--{name}", value)]
+    return [
+        argument
+        for name, text in settings.items()
+        for value in (text.splitlines() if name in REPEATABLE_DIRECTIVES else [text])
+        for argument in (f"--{name}", value)
+    ]
 
 
 def override_includes(arguments: Sequence[str], options: Mapping[str, str]) -> list[str]:
     """Return the user's `arguments`, followed by those of `options` that they do not name."""
     named = list_option_names(arguments)
-    return [*arguments, *format_options({name: value for name, value in options.items() if name not in named})]
+    return [*arguments, *format_arguments({name: value for name, value in options.items() if name not in named})]
 
 
 def share_includes(arguments: Sequence[str]) -> list[str]:
@@ -60,3 +79,8 @@ def choose_replication_login(config: Config, arguments: Sequence[str], secret: s
     if may_restrict_default_user(config):
         return {"masteruser": CONTROL_USER, "masterauth": secret}
     return {"masterauth": config.requirepass} if config.requirepass or config.masterauth else {}
+
+
+def resolve_replica_count(nodes: int, replicas: int | None) -> int:
+    """Return the number of replicas per primary: `replicas` if given, else 1 with six or more nodes, else 0."""
+    return int(nodes >= 6) if replicas is None else replicas

@@ -7,12 +7,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hashslot.client.blocking import BlockingConnection
-from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
+from hashslot.client.replies import NodeReplyError
+from hashslot.local.health import STATUS_REQUESTS, StatusFields, parse_status
 
 if TYPE_CHECKING:
     import ssl
-
-_QUERIES = ([b"CLUSTER", b"INFO"], [b"INFO", b"replication"], [b"INFO", b"persistence"], [b"CLUSTER", b"NODES"])
 
 
 class StatusProbe:
@@ -27,24 +26,13 @@ class StatusProbe:
         self._login, self._tls = login, tls
         self._connection: BlockingConnection | None = None
 
-    def fetch_status(self) -> dict[str, str]:
-        """Return the fields of CLUSTER INFO, INFO replication and INFO persistence, or {} if the node does not respond.
-
-        The result also has "id", "slots" (the node's own slot ranges) and "nodes" (the text of CLUSTER NODES). If the
-        node replies NOAUTH or NOPERM, the only key is "refusal", with the error text.
-        """
+    def fetch_status(self) -> StatusFields:
+        """Return the node's status, or {} if it does not respond."""
         try:
-            replies = self._ensure_connected().execute_all(_QUERIES)
+            return parse_status(self._ensure_connected().execute_all(STATUS_REQUESTS))
         except OSError:
             self.close()
             return {}
-        for reply in replies:
-            if isinstance(reply, NodeReplyError) and str(reply).startswith(("NOAUTH ", "NOPERM ")):
-                return {"refusal": str(reply)}
-        *sections, nodes = (reply_to_text(reply) if isinstance(reply, bytes) else "" for reply in replies)
-        fields = parse_info_fields("".join(sections))
-        own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
-        return {**fields, "id": "".join(own_line[:1]), "slots": " ".join(own_line[8:]), "nodes": nodes}
 
     def take_over(self) -> None:
         """Send CLUSTER FAILOVER TAKEOVER on the connection of the last query. The next status shows the outcome."""

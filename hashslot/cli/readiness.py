@@ -1,21 +1,18 @@
-"""Determines whether a local cluster is usable, and explains why not. Performs I/O: sockets."""
+"""Polls the nodes of a starting cluster until they are ready. Performs I/O: sockets."""
 
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.cli.cluster_dir import StoredMember
 from hashslot.cli.probe import StatusProbe
-from hashslot.cluster.wait_advice import explain_wait
 from hashslot.gossip.ids import Address
-from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.local.health import StatusFields, explain_not_ready, parse_members
 
 if TYPE_CHECKING:
     import ssl
-
-StatusFields = dict[str, str]
 
 
 def format_address(address: Address) -> str:
@@ -24,11 +21,7 @@ def format_address(address: Address) -> str:
 
 
 class ReadinessCheck:
-    """Polls nodes until each one reports that it is ready.
-
-    `local` are the nodes that the launcher has started and `external` are the other members. `login` holds the
-    arguments of AUTH.
-    """
+    """Polls nodes until each one reports that it is ready."""
 
     def __init__(
         self,
@@ -68,7 +61,7 @@ class ReadinessCheck:
         self.is_waiting_for_external_node = False
         for name, probe in list(self._waiting.items()):
             status = probe.fetch_status()
-            if reason := _explain_not_ready(name, status) or explain_sync_pending(name, status, self._target_sync_replicas):
+            if reason := explain_not_ready(name, status, self._target_sync_replicas):
                 return reason
             self.statuses[name] = status
             probe.close()
@@ -91,8 +84,7 @@ class ReadinessCheck:
         """
         for probe in self._waiting.values():
             if (status := probe.fetch_status()) and "nodes" in status:
-                lines = [line.split() for line in status["nodes"].splitlines()]
-                return any(fields[0] == owner.id and len(fields) > 8 for fields in lines)
+                return any(entry.id == owner.id and entry.slots for entry in parse_members(status["nodes"]).values())
         return True
 
 
@@ -103,73 +95,3 @@ def _is_listening(address: Address) -> bool:
     except OSError:
         return False
     return True
-
-
-def _explain_not_ready(name: str, status: StatusFields) -> str:
-    """Return a message that says why the node `name` is not ready to serve, or "" if it is ready.
-
-    `status` holds the node's INFO and CLUSTER INFO fields, and is empty if the node did not respond.
-    """
-    if not status:
-        return f"{name} is not responding yet"
-    if "refusal" in status:
-        remedy = "Set a masteruser and masterauth that may run CLUSTER and INFO"
-        return f"{name} rejected the status query ({status['refusal']}). {remedy}"
-    if status.get("loading") == "1":
-        return f"{name} is loading its data ({status.get('loading_loaded_perc', '?')} %)"
-    if status.get("cluster_state", "ok") != "ok":
-        for address, slots in _find_failing_owners(status["nodes"]):
-            explanation = "the flag is cleared once that node has been responding for a while"
-            return f"{name} has flagged {address}, which owns {slots:,} slots, as failed; {explanation}"
-        missing = SLOT_COUNT - int(status.get("cluster_slots_assigned", SLOT_COUNT))
-        if missing:
-            return f"{missing:,} slots have no owner. Assign them with `hashslot cluster fix {name}`"
-        if status.get("sync_state") in ("pending", "fenced"):
-            return explain_sync_pending(name, status, -1)
-        return f"{name} has not reached the other nodes yet"
-    if status.get("role") == "slave" and status.get("master_link_status") != "up":
-        return f"{name} is syncing from {status.get('master_host')}:{status.get('master_port')}"
-    return ""
-
-
-def explain_sync_pending(name: str, status: StatusFields, target: int) -> str:
-    """Return why synchronous replication is not established on the node `name`, or "" if it is or is not in use.
-
-    `status` holds its INFO replication fields. `target` is `target-sync-replicas`: the size of a full set, or -1 for all.
-    """
-    state = status.get("sync_state")
-    if status.get("role") == "master":
-        is_waiting = state in ("pending", "fenced") or (state == "off" and target != 0 and bool(status.get("slots")))
-        return f"{name} has not been confirmed as a synchronous primary (sync_state:{state})" if is_waiting else ""
-    if state in ("off", "catching-up") and (target < 0 or int(status["sync_replicas"]) < target):
-        return f"{name} has not joined the in-sync set of its shard"
-    return ""
-
-
-def explain_waiting_shard(statuses: Mapping[str, StatusFields]) -> str:
-    """Return for which nodes the first synchronous shard in `statuses` that waits does so, and the remedy. Or ""."""
-    for name, status in statuses.items():
-        addresses = {fields[0]: fields[1].partition("@")[0] for fields in map(str.split, status["nodes"].splitlines())}
-        awaited = [addresses.get(node, node) for node in status.get("sync_waiting_for", "").split()]
-        if awaited and (explanation := explain_wait(status["sync_state"], awaited)):
-            return f"{name} {explanation[0]}: {explanation[1]}"
-    return ""
-
-
-def find_stranded_shards(statuses: Mapping[str, StatusFields]) -> dict[str, str]:
-    """Return the fenced primaries in `statuses` that no node can replace, each with its shard's node with the most data."""
-    stranded = {}
-    for name, status in statuses.items():
-        if status.get("sync_state") == "fenced" and status.get("sync_waiting_for") == "":
-            replicas = {fields[0] for fields in map(str.split, status["nodes"].splitlines()) if fields[3] == status["id"]}
-            shard = [name, *(other for other in statuses if statuses[other]["id"] in replicas)]
-            stranded[name] = max(shard, key=lambda node: int(statuses[node].get("master_repl_offset", 0)))
-    return stranded
-
-
-def _find_failing_owners(nodes: str) -> Iterator[tuple[str, int]]:
-    """Yield the address and slot count of each slot owner flagged FAIL or PFAIL in the CLUSTER NODES text `nodes`."""
-    for fields in map(str.split, nodes.splitlines()):
-        if len(fields) > 8 and fields[2].split(",")[-1].rstrip("?") == "fail":
-            ranges = [field.split("-") for field in fields[8:] if not field.startswith("[")]
-            yield fields[1].partition("@")[0], sum(int(slot_range[-1]) - int(slot_range[0]) + 1 for slot_range in ranges)

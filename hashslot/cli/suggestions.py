@@ -1,4 +1,4 @@
-"""Suggestions for mistyped or unknown options and subcommands."""
+"""Suggestions for mistyped or unknown options."""
 
 from __future__ import annotations
 
@@ -15,19 +15,6 @@ _OPTION_ALIASES = {
     "folder": "dir", "background": "detach", "daemon": "detach",
 }  # fmt: skip
 """Option names that are common in other tools, mapped to their equivalents here."""
-
-COMMAND_HINTS = {
-    "start": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
-    "run": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
-    "server": "Use `hashslot node` to start one node, or `hashslot up` to start a cluster",
-    "stop": "Press Ctrl-C to stop `hashslot up` and its nodes, or use `hashslot down` after `hashslot up --detach`",
-    "restart": "Stop `hashslot up` with Ctrl-C and start it again. With --dir it keeps its data",
-    "status": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
-    "info": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
-    "create": "Use `hashslot up` to start a new cluster, or `hashslot cluster create` to form one from running nodes",
-    "cli": "Use `redis-cli -c -p 7000` to send commands to a cluster",
-}
-"""Subcommands that users often guess, each with a hint about what to use instead."""
 
 
 def is_node_option(name: str) -> bool:

@@ -15,7 +15,6 @@ from functools import partial
 from statistics import mode
 
 from hashslot.admin.options import AUTH_VARIABLES, to_command_line_args
-from hashslot.cli.local_cluster import LocalClusterError
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
@@ -28,6 +27,7 @@ from hashslot.lab.load_spec import InvalidLoadError, parse_load
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.lab.own_nodes import ActionError, OwnNodes
+from hashslot.local.messages import NotStarted
 from hashslot.node.runtime.subprocesses import build_hashslot_command
 
 _REQUEST_TIMEOUT_S = 5.0
@@ -121,7 +121,7 @@ class LabActions:
         try:
             with self._show_activity(f"In progress: {description}"):
                 return await self._actions[action](**arguments)
-        except (ActionError, InvalidLoadError, LocalClusterError, NoReplyError, NodeReplyError, KeyError) as error:
+        except (ActionError, InvalidLoadError, NotStarted, NoReplyError, NodeReplyError, KeyError) as error:
             reason = "the node has left the cluster" if isinstance(error, KeyError) else str(error)
             message = f"{_get_verb(action)} failed: {reason}"
             self._monitor.add_event("error", message)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.options import parse_host_argument, parse_setting_options, with_connection_options
-from hashslot.testing.options import SYNC_SETTINGS
+from hashslot.cli.node_options import SYNC_SETTINGS
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
@@ -78,11 +78,11 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
       hashslot lab --json | jq .figures                   metrics for plotting
       hashslot lab --record failover.jsonl                record, to play back later with --replay
     """
-    from hashslot.cli.local_cluster import LocalClusterError
     from hashslot.lab.load_spec import InvalidLoadError
     from hashslot.lab.monitor import ClusterNotFoundError
     from hashslot.lab.recording import InvalidRecordingError, read_frames
     from hashslot.lab.session import LabOptions, replay, run_lab
+    from hashslot.local.messages import NotStarted
 
     if flags["zones"] and (entry or recording):
         raise click.UsageError("--zones applies only to a cluster that the lab starts. Any other shows its own zones.")
@@ -115,7 +115,7 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
                 record=flags["record"],
             )
             asyncio.run(_run_until_signal(run_lab(options, echo, on_frame)))
-    except (InvalidLoadError, ClusterNotFoundError, LocalClusterError, InvalidRecordingError, OSError) as error:
+    except (InvalidLoadError, ClusterNotFoundError, NotStarted, InvalidRecordingError, OSError) as error:
         click.echo(f"hashslot lab: {error}", err=True)
         sys.exit(2)
     except KeyboardInterrupt:

@@ -1,4 +1,4 @@
-"""The lab's network faults, and the REHEARSE requests that make each node apply them. No I/O."""
+"""The network faults of a local cluster, and the REHEARSE requests that make each node apply them. No I/O."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ class Slowness(Struct, frozen=True):
 
 
 class InjectedFaults:
-    """The partitions, lags and delays that last until the lab heals them. Nodes are given by their IDs.
+    """The partitions, lags and delays that last until they are healed. Nodes are given by their IDs.
 
     Attributes:
+        without_clients: The partitioned nodes that do not serve their clients.
         lagging: The replicas that apply nothing from their primaries.
         slow: The delay of each slow node.
     """
@@ -27,7 +28,7 @@ class InjectedFaults:
         """Start without any fault."""
         self._partitions: list[frozenset[str]] = []
         """Groups of nodes that reach each other, but no other node."""
-        self._without_clients: set[str] = set()
+        self.without_clients: set[str] = set()
         self._cut_links: set[frozenset[str]] = set()
         """Pairs of nodes that are partitioned from each other."""
         self.lagging: set[str] = set()
@@ -36,11 +37,16 @@ class InjectedFaults:
     def partition(self, nodes: Collection[str], *, clients: bool) -> None:
         """Partition `nodes` from all other nodes and, if `clients` is true, from their clients."""
         self._partitions.append(frozenset(nodes))
-        self._without_clients.update(nodes if clients else ())
+        self.without_clients.update(nodes if clients else ())
 
-    def cut_link(self, replica: str, primary: str) -> None:
-        """Partition `replica` from only `primary`."""
-        self._cut_links.add(frozenset((replica, primary)))
+    def reconnect(self, nodes: Collection[str]) -> None:
+        """Undo `partition` for `nodes`. The rest of their groups stay partitioned."""
+        self._partitions = [rest for group in self._partitions if (rest := group.difference(nodes))]
+        self.without_clients.difference_update(nodes)
+
+    def cut_link(self, node: str, other: str) -> None:
+        """Partition `node` from only `other`."""
+        self._cut_links.add(frozenset((node, other)))
 
     def is_partitioned(self, node: str) -> bool:
         """Return whether `node` is in a group that is partitioned from all other nodes."""
@@ -51,18 +57,24 @@ class InjectedFaults:
         is_separated = any((node in group) != (other in group) for group in self._partitions)
         return not is_separated and frozenset((node, other)) not in self._cut_links
 
-    def build_requests(self, node: str, members: Iterable[str]) -> list[tuple[str, ...]]:
-        """Return the requests that give `node` exactly its current faults. `members` are all nodes of the cluster."""
-        unreachable = [other for other in members if not self._can_reach(node, other)]
+    def build_cut(self, node: str, members: Iterable[str], *, clients: bool = False) -> tuple[str, ...]:
+        """Return the request that gives `node` exactly its partitions. With `clients`, it loses its clients in any case.
+
+        `members` are all nodes of the cluster.
+        """
+        scope = "CLIENTS" if clients or node in self.without_clients else "BUS"
+        return "REHEARSE", "CUT", scope, *(other for other in members if not self._can_reach(node, other))
+
+    def build_delays(self, node: str, *, lags: bool = False) -> list[tuple[str, ...]]:
+        """Return the requests that give `node` exactly its lag and latency. With `lags`, it lags in any case."""
         slowness = self.slow.get(node, Slowness(0, clients=True))
         return [
-            ("REHEARSE", "CUT", "CLIENTS" if node in self._without_clients else "BUS", *unreachable),
-            ("REHEARSE", "LAG", "1" if node in self.lagging else "0"),
+            ("REHEARSE", "LAG", "1" if lags or node in self.lagging else "0"),
             ("REHEARSE", "SLOW", str(slowness.ms), *([] if slowness.clients else ["PEERS"])),
         ]
 
     def describe(self, members: Collection[str]) -> dict[str, Any]:
-        """Return the faults of those nodes that are among `members`, as a frame's "faults" field has them."""
+        """Return the faults of those nodes that are among `members`, as JSON data."""
         return {
             "partitioned": [node for node in members if self.is_partitioned(node)],
             "cut_links": sorted(sorted(pair) for pair in self._cut_links if all(node in members for node in pair)),

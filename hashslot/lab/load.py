@@ -10,16 +10,17 @@ import random
 import time
 from bisect import bisect
 from collections import deque
-from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Collection, Coroutine, Mapping, Sequence
 from itertools import accumulate, count, islice
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import Address, NodeReplyError, Redirection, parse_redirection
+from hashslot.client.replies import Address, NodeReplyError, parse_redirection
+from hashslot.client.retrying import RequestUnit, RetryingClient
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load_spec import LoadSpec
@@ -42,11 +43,8 @@ _MAX_PENDING_REQUESTS = 20_000
 _MAX_PENDING_BYTES = 32_000_000
 _REQUEST_TIMEOUT_S = 1.0
 """The timeout of one attempt, and the age at which a request is no longer retried."""
-_RETRY_INTERVAL_S = 0.2
 _LATENCY_WINDOW_S = 10
 """Latency percentiles cover this many seconds."""
-_REDIRECTS_BEFORE_DELAY = 5
-"""After this many redirects a request waits for the next retry, because the nodes do not agree on the owner yet."""
 
 
 class RequestSampler:
@@ -109,18 +107,7 @@ class IntervalStats(Struct):
     latencies: list[float] = []
 
 
-class _PendingRequest(Struct, gc=False):
-    """A request that has been sent, and has neither been served nor given up. `ask_target` is set after an ASK reply."""
-
-    args: tuple[str | bytes | int, ...]
-    slot: int
-    began_s: float
-    has_failed: bool = False
-    redirects: int = 0
-    ask_target: Address | None = None
-
-
-class LoadGenerator:
+class LoadGenerator(RetryingClient[RequestUnit]):
     """Sends a load the way many independent cluster clients do.
 
     Requests are sent on schedule whether or not earlier ones were answered, so a dead shard affects only its own share.
@@ -135,19 +122,16 @@ class LoadGenerator:
 
         `source` supplies the randomness, and `access` is the login of a replay.
         """
+        super().__init__(connections, pipelines=CONNECTIONS_PER_NODE, timeout_s=_REQUEST_TIMEOUT_S, retry_interval_s=0.2)
         self._access = access or ConnectOptions()
         self._addresses: Collection[Address] = ()
         self._replayed = IntervalStats(0.0)
         """The replay's totals at the end of the previous interval."""
         self.replay: LabReplay | None = None
-        self._connections = connections
         self._source = source
         self._tasks: set[asyncio.Task[None]] = set()
         self._scheduler: asyncio.Task[None] | None = None
-        self._refresh_task: asyncio.Task[None] | None = None
-        self._owners: list[Address | None] = [None] * SLOT_COUNT
         self._intervals = deque([IntervalStats(time.monotonic())], _LATENCY_WINDOW_S)
-        self._retries: list[_PendingRequest] = []
         self._pending_count = 0
         self.load = load
         self.moved_count = self.ask_count = self.error_count = 0
@@ -155,15 +139,10 @@ class LoadGenerator:
         self.served_s: dict[Address, float] = {}
         """The monotonic time at which each node last served a request."""
 
-    def set_slot_owners(self, owners: Mapping[tuple[int, int], Address]) -> None:
-        """Update the cached slot map from `owners`, which maps inclusive slot ranges to node addresses."""
-        for (start, end), address in owners.items():
-            self._owners[start : end + 1] = [address] * (end - start + 1)
-
     def set_members(self, addresses: Collection[Address]) -> None:
         """Send load only to the nodes at `addresses`. Close the connections to all others, and forget their slots."""
         self._addresses = addresses
-        self._connections.set_addresses(addresses)
+        self._pool.set_addresses(addresses)
         if self.replay is not None:
             self.replay.log.set_members(addresses)
         self._owners = [owner if owner in addresses else None for owner in self._owners]
@@ -208,9 +187,9 @@ class LoadGenerator:
         return task
 
     async def _send_on_schedule(self, sampler: RequestSampler) -> None:
-        """Send the requests of `sampler` at the load's rate, and repeat failed ones, until cancelled."""
+        """Send the requests of `sampler` at the load's rate, until cancelled."""
         rate, max_pending = self.load.rate, min(_MAX_PENDING_REQUESTS, _MAX_PENDING_BYTES // (self.load.size + 1))
-        previous_s = retried_s = time.monotonic()
+        previous_s = time.monotonic()
         fraction = 0.0
         while True:
             await asyncio.sleep(_TICK_S)
@@ -222,126 +201,59 @@ class LoadGenerator:
             stats.delay_s += now_s - previous_s - _TICK_S
             previous_s = now_s
             self.send_requests([sampler.next_request() for _ in range(sent)])
-            if self._retries and now_s - retried_s >= _RETRY_INTERVAL_S:
-                retried_s = now_s
-                self._retry_requests()
 
     def send_requests(self, requests: Sequence[tuple[str | bytes | int, ...]]) -> None:
         """Start sending `requests`, each of which has its key as the second argument."""
         now_s = time.monotonic()
         self._pending_count += len(requests)
         keys = (args[1] if isinstance(args[1], bytes) else str(args[1]).encode() for args in requests)
-        self._dispatch([_PendingRequest(args, key_slot(key), now_s) for args, key in zip(requests, keys, strict=True)])
+        self._send(
+            RequestUnit(key_slot(key), [args], began_s=now_s, retry_until_s=now_s + _REQUEST_TIMEOUT_S)
+            for args, key in zip(requests, keys, strict=True)
+        )
 
-    def _dispatch(self, requests: Iterable[_PendingRequest]) -> None:
-        """Start one pipeline to each node that is thought to serve some of `requests`."""
-        batches: dict[Address | None, list[_PendingRequest]] = {}
-        for request in requests:
-            batches.setdefault(request.ask_target or self._owners[request.slot], []).append(request)
-        for target, batch in batches.items():
-            self._spawn(self._send_batch(target, batch))
+    def _handle_replies(self, unit: RequestUnit, replies: Sequence[Any], sender: Address) -> None:
+        """Count `unit` as served, redirected or failed. Any error but a redirect is retried."""
+        stats = self._intervals[-1]
+        if not isinstance(replies[0], NodeReplyError):
+            self.served_s[sender] = time.monotonic()
+            stats.requests += not unit.has_failed
+            self._finish(unit)
+        elif redirection := parse_redirection(replies[0], sender):
+            self._count(moved=not redirection.is_ask, ask=redirection.is_ask)
+            self._follow_redirect(unit, redirection, sender)
+        else:
+            self._handle_failure(unit, sender)
 
-    async def _send_batch(self, target: Address | None, batch: Sequence[_PendingRequest]) -> None:
-        """Send `batch` as one pipeline to `target`, or to any node if that is None, and handle the replies."""
-        pool = self._connections
-        connection = pool.get_random_connection() if target is None else pool.get_connection(target)
-        pipeline = [args for item in batch for args in ([("ASKING",), item.args] if item.ask_target else [item.args])]
-        try:
-            async with asyncio.timeout(_REQUEST_TIMEOUT_S):  # Unlike the connection's own, this covers the wait for it.
-                replies = iter(await connection.execute_all(pipeline, _REQUEST_TIMEOUT_S))
-        except (NoReplyError, TimeoutError):
-            for request in batch:
-                self._record_failure(request)
-            self._request_slot_map(None)
-            return
-        redirected, now_s = [], time.monotonic()
-        for request in batch:
-            if request.ask_target:
-                request.ask_target = None
-                next(replies)
-            reply = next(replies)
-            if not isinstance(reply, NodeReplyError):
-                self.served_s[connection.address] = now_s
-                self._intervals[-1].requests += not request.has_failed
-                self._finish_request(request)
-            elif (redirection := parse_redirection(reply, connection.address)) is None:
-                self._record_failure(request)
-            elif self._follow_redirect(request, redirection):
-                redirected.append(request)
-        self._dispatch(redirected)
+    def _handle_failure(self, unit: RequestUnit, address: Address) -> None:
+        """Count `unit` as an error unless it has failed before, and retry it."""
+        self._count(errors=not unit.has_failed)
+        super()._handle_failure(unit, address)
 
-    def _finish_request(self, request: _PendingRequest) -> None:
-        """Record the latency of `request`, which was served or is given up."""
+    def _give_up(self, unit: RequestUnit) -> None:
+        """Finish `unit`, and count it as an error if it has only been redirected so far."""
+        self._count(errors=not unit.has_failed)
+        self._finish(unit)
+
+    def _finish(self, unit: RequestUnit) -> None:
+        """Record the latency of `unit`, which was served or is given up."""
         self._pending_count -= 1
-        self._intervals[-1].latencies.append((time.monotonic() - request.began_s) * 1000)
+        self._intervals[-1].latencies.append((time.monotonic() - unit.began_s) * 1000)
 
-    def _record_failure(self, request: _PendingRequest) -> None:
-        """Count `request` as an error unless it has failed before, and retry it later or give it up."""
-        if not request.has_failed:
-            self._intervals[-1].errors += 1
-            self.error_count += 1
-        request.has_failed, request.ask_target = True, None
-        if time.monotonic() - request.began_s < _REQUEST_TIMEOUT_S:
-            self._retries.append(request)
-        else:
-            self._finish_request(request)
-
-    def _retry_requests(self) -> None:
-        """Send the requests that wait for a retry, and look for a new owner of their slots."""
-        requests, self._retries = self._retries, []
-        self._request_slot_map(None)
-        self._dispatch(requests)
-
-    def _follow_redirect(self, request: _PendingRequest, redirection: Redirection) -> bool:
-        """Count and apply a MOVED or ASK error. Return whether to send `request` again at once."""
-        stats, target = self._intervals[-1], redirection.target
-        if not redirection.is_ask:
-            self.moved_count += 1
-            stats.moved += 1
-            self._owners[request.slot] = target
-            self._request_slot_map(target)
-        else:
-            self.ask_count += 1
-            stats.ask += 1
-            request.ask_target = target
-        request.redirects += 1
-        if request.redirects % _REDIRECTS_BEFORE_DELAY:
-            return True
-        if time.monotonic() - request.began_s < _REQUEST_TIMEOUT_S:
-            self._retries.append(request)
-        else:
-            self._record_failure(request)
-        return False
-
-    def _request_slot_map(self, address: Address | None) -> None:
-        """Start refreshing the slot map from the node at `address`, or from any node, unless that was just done."""
-        if self._refresh_task is None or self._refresh_task.done():
-            self._refresh_task = self._spawn(self._refresh_slot_owners(address))
-
-    async def _refresh_slot_owners(self, address: Address | None) -> None:
-        """Update the cached slot map with CLUSTER SLOTS from the node at `address`, or any node. Errors are ignored."""
-        pool = self._connections
-        connection = pool.get_random_connection() if address is None else pool.get_connection(address)
-        try:
-            reply = await connection.execute([("CLUSTER", "SLOTS")], _RETRY_INTERVAL_S)
-        except (NoReplyError, NodeReplyError):
-            reply = []
-        for start, end, (host, port, *_), *_ in reply:
-            name = (host or b"").decode()
-            self.set_slot_owners({(start, end): (connection.address[0] if name in ("", "?") else name, port)})
-        await asyncio.sleep(_RETRY_INTERVAL_S / 2)  # Limits the rate of refreshes.
+    def _count(self, errors: int = 0, moved: int = 0, ask: int = 0) -> None:
+        """Add failed requests and redirects to the current interval and to the totals."""
+        stats = self._intervals[-1]
+        stats.errors, stats.moved, stats.ask = stats.errors + errors, stats.moved + moved, stats.ask + ask
+        self.error_count += errors
+        self.moved_count += moved
+        self.ask_count += ask
 
     def _count_replayed_requests(self, replay: LabReplay, interval: IntervalStats) -> None:
         """Add to `interval` what `replay` has done since the previous call."""
         stats, before = replay.log.stats, self._replayed
         self._replayed = IntervalStats(0.0, stats.served, stats.errors, stats.moved, stats.ask)
         interval.requests += stats.served - before.requests
-        interval.errors += stats.errors - before.errors
-        interval.moved += stats.moved - before.moved
-        interval.ask += stats.ask - before.ask
-        self.error_count += stats.errors - before.errors
-        self.moved_count += stats.moved - before.moved
-        self.ask_count += stats.ask - before.ask
+        self._count(stats.errors - before.errors, stats.moved - before.moved, stats.ask - before.ask)
         interval.latencies += replay.log.take_latencies()
         interval.ticks += 1
         interval.delay_s += stats.lag_s if stats.served > before.requests and stats.lag_s > _MAX_CATCH_UP_S else 0

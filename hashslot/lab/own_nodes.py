@@ -11,13 +11,13 @@ import time
 from collections.abc import Mapping, Sequence
 
 from hashslot.cli.local_cluster import LocalCluster
+from hashslot.cli.node_options import SYNC_SETTINGS, format_arguments
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError
 from hashslot.lab.faults import InjectedFaults, Slowness
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
-from hashslot.testing.options import SYNC_SETTINGS, format_arguments
 
 FULL_COVERAGE = "cluster-require-full-coverage"
 _REQUEST_TIMEOUT_S = 5.0
@@ -123,7 +123,7 @@ class OwnNodes:
     async def start_new_node(self, zone: str) -> tuple[Address, str]:
         """Start a node in `zone` that is not yet a member of the cluster. Return its address and the shell command."""
         command = await self._cluster.send_command("add", zone=zone)
-        address = self._cluster.newest.host, self._cluster.newest.port
+        address = self._cluster.nodes[-1].address
         await self._configure_started_node(address, "")
         return address, f"{command} &"
 
@@ -221,7 +221,7 @@ class OwnNodes:
     def _build_requests(self, node: str) -> list[tuple[str, ...]]:
         """Return the requests that give the node with ID `node` the current settings and its faults."""
         settings = [("CONFIG", "SET", name, value) for name, value in self._get_settings().items()]
-        return [*settings, *self.faults.build_requests(node, self._monitor.sample.nodes)]
+        return [*settings, self.faults.build_cut(node, self._monitor.sample.nodes), *self.faults.build_delays(node)]
 
     async def _update_node(self, address: Address, node: str) -> list[str]:
         """Send the node at `address`, whose ID is `node`, the requests that it lacks. Return them as shell commands.

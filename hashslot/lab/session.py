@@ -68,7 +68,7 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
 
     `echo` prints status messages. `on_frame`, if given, receives every snapshot of the cluster's state and metrics.
 
-    Raises: LocalClusterError if the nodes cannot be started; ClusterNotFoundError if `options.entry` is not a cluster node;
+    Raises: NotStarted if the nodes cannot be started; ClusterNotFoundError if `options.entry` is not a cluster node;
         OSError if the page or the recording cannot be opened.
     """
     async with AsyncExitStack() as exit_stack:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from hashslot.admin.options import with_connection_options
+from hashslot.formats.units import parse_value
 from hashslot.plan import run
 from hashslot.plan.options import DEFAULT_MONITOR_S, DEFAULT_SHARDS, PlanError, format_monitor_warning
 
@@ -29,13 +30,11 @@ def _parse_shards(_context: click.Context, _option: click.Parameter, text: str) 
 
 def _parse_seconds(_context: click.Context, _option: click.Parameter, text: str) -> float:
     """Parse a duration such as "30s" or "2min", or a number of seconds (a click callback)."""
-    from hashslot.simulation.values import ScenarioError, parse_exact_duration_ms
-
     text = text.strip()
-    try:
-        return parse_exact_duration_ms(text + {"m": "in"}.get(text[-1:], "" if text[-1:].isalpha() else "s")) / 1000
-    except ScenarioError:
-        raise click.BadParameter(f"{text!r} is not a duration, such as 30s or 2min") from None
+    duration_ms = parse_value(text + {"m": "in"}.get(text[-1:], "" if text[-1:].isalpha() else "s"))
+    if isinstance(duration_ms, str) or duration_ms < 0:
+        raise click.BadParameter(f"{text!r} is not a duration, such as 30s or 2min")
+    return duration_ms / 1000
 
 
 @click.command()

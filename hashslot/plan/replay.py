@@ -15,19 +15,18 @@ import math
 import os
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate, islice
 from random import Random
 from typing import Any
 
 from hashslot.cli.input_file import STANDARD_INPUT
-from hashslot.client.asynchronous import AsyncConnection, NoReplyError
+from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import Address, NodeReplyError, Request, parse_redirection
+from hashslot.client.replies import Address, parse_redirection
+from hashslot.client.retrying import RetryingClient
 from hashslot.cluster.slots import key_slot
-from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
 from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.records import FunctionRecord
@@ -43,14 +42,12 @@ UNTIMED_RATE = 1000
 _TICK_S = 0.01
 _UNITS_PER_TURN = 100
 """The event loop gets a turn after this many operations."""
-_MAX_BATCH = 500
 _MAX_PENDING = 20_000
 _MAX_PENDING_KEYS = 200
 """Fewer are pending while an RDB file is loaded, because values can be large."""
 _MAX_LAG_S = 1.0
 """A replay that is further behind than this does not catch up, but continues from where it is."""
 _RETRY_INTERVAL_S = 0.1
-_REDIRECTS_BEFORE_DELAY = 5
 _MAX_LATENCIES = 100_000
 _MAX_SHUFFLED_KEYS = 100_000
 _DUMP_OPTIONS = SaveOptions(version=RDB_VERSION_OLDEST_WRITTEN)
@@ -86,17 +83,7 @@ class ReplayStats:
     lag_s: float = 0.0
 
 
-@dataclass(slots=True)
-class _Lane:
-    """The connection to one node, the units that wait for it, and the setup requests that the node has received."""
-
-    connection: AsyncConnection
-    queue: deque[ReplayUnit] = field(default_factory=deque)
-    loaded: set[tuple[bytes, ...]] = field(default_factory=set)
-    is_sending: bool = False
-
-
-class LogReplay:
+class LogReplay(RetryingClient[ReplayUnit]):
     """Sends the requests of a MONITOR log, an AOF or a key list to a cluster. A key list is sent as GETs.
 
     `speed` and `repeat` may be changed while it runs.
@@ -135,20 +122,19 @@ class LogReplay:
         self.stats = ReplayStats()
         self._tags = TagRules(tags)
         self._builder = RequestBuilder(self._tags)
-        self._access, self._timeout_s, self._on_rejected = access or ConnectOptions(), timeout_s, on_rejected
-        self._addresses = list(addresses)
-        self._owners: list[Address | None] = [None] * SLOT_COUNT
-        self._lanes: dict[Address, _Lane] = {}
-        self._retries: list[ReplayUnit] = []
+        self._on_rejected = on_rejected
+        pool = AsyncConnectionPool(access or ConnectOptions(), 2)  # The second is for the slot map.
+        super().__init__(pool, pipelines=1, timeout_s=timeout_s, retry_interval_s=_RETRY_INTERVAL_S)
+        self.set_members(addresses)
         self._pending = 0
-        self._is_map_stale = False
         self._latencies: deque[float] = deque(maxlen=_MAX_LATENCIES)
         self._random = Random(0)
         self._tasks = asyncio.TaskGroup()
 
     def set_members(self, addresses: Collection[Address]) -> None:
         """Ask the nodes at `addresses` for the slot map from now on, in place of those that were given before."""
-        self._addresses = list(addresses) or self._addresses
+        if addresses:  # A connection that is in use stays, because its requests would otherwise be sent twice.
+            self._pool.set_addresses({*addresses, *(address for address, lane in self._lanes.items() if lane.senders)})
 
     def take_latencies(self) -> list[float]:
         """Return the latencies in ms, including retries, of the operations that have ended since the last call."""
@@ -164,7 +150,6 @@ class LogReplay:
         try:
             async with self._tasks:
                 await self._refresh_slot_map()
-                upkeep = self._tasks.create_task(self._retry_periodically())
                 if self._rdb:
                     await self._load_keys(self._rdb)
                 while not self.stats.passes or self.repeat:
@@ -172,12 +157,10 @@ class LogReplay:
                     self.stats.passes += 1
                     await asyncio.sleep(_TICK_S)
                 await self._wait_until_pending(0)
-                upkeep.cancel()
         except* PlanError as errors:
             raise errors.exceptions[0] from None
         finally:
-            for lane in self._lanes.values():
-                lane.connection.close()
+            self._pool.close()
         return self.stats
 
     # Reading ----------------------------------------------------------------------------------------------------------
@@ -190,7 +173,7 @@ class LogReplay:
             elif isinstance(record, StoredKey) and not record.database and record.value is not None:
                 key, ttl_ms = self._tags.rename(record.key), 0 if record.ttl_ms is None else max(1, record.ttl_ms)
                 payload = dump(record.value, _DUMP_OPTIONS)
-                self._submit(ReplayUnit(0, 0, key_slot(key), [(b"RESTORE", key, ttl_ms, payload, b"REPLACE")]))
+                self._submit(ReplayUnit(key_slot(key), [(b"RESTORE", key, ttl_ms, payload, b"REPLACE")]))
             if not number % _UNITS_PER_TURN:
                 await self._wait_until_pending(_MAX_PENDING_KEYS)
         await self._wait_until_pending(0)
@@ -243,49 +226,22 @@ class LogReplay:
         """Start sending `unit`."""
         unit.began_s = time.monotonic()
         self._pending += 1
-        self._enqueue(unit)
+        self._send([unit])
 
-    def _enqueue(self, unit: ReplayUnit, target: Address | None = None) -> None:
-        """Queue `unit` for `target`, or for the owner of its slot. One without a slot goes to the owner of a random one."""
-        slot = self._random.randrange(SLOT_COUNT) if unit.slot is None else unit.slot
-        address = target or self._owners[slot] or self._random.choice(self._addresses)
-        lane = self._lanes.get(address) or self._lanes.setdefault(address, _Lane(AsyncConnection(address, self._access)))
-        lane.queue.append(unit)
-        if not lane.is_sending:
-            lane.is_sending = True
-            self._tasks.create_task(self._drain_lane(lane))
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        """Run `coroutine` as a part of `run`."""
+        self._tasks.create_task(coroutine)
 
-    async def _drain_lane(self, lane: _Lane) -> None:
-        """Send the units of `lane` in pipelines, one at a time, until none is left."""
-        while lane.queue:
-            batch = [lane.queue.popleft() for _ in range(min(len(lane.queue), _MAX_BATCH))]
-            pipeline: list[Request] = []
-            ends = []
-            for unit in batch:
-                pipeline += [request for request in unit.setup if request not in lane.loaded]
-                lane.loaded.update(unit.setup)
-                pipeline += [(b"ASKING",), *unit.requests] if unit.is_asking else unit.requests
-                ends.append(len(pipeline))
-            try:
-                replies = await lane.connection.execute_all(pipeline, self._timeout_s)
-            except NoReplyError:
-                lane.loaded.clear()
-                for unit in [*batch, *lane.queue]:
-                    self._retry_later(unit)
-                lane.queue.clear()
-                continue
-            for unit, end in zip(batch, ends, strict=True):
-                self._handle_replies(unit, replies[end - len(unit.requests) : end], lane)
-        lane.is_sending = False
-
-    def _handle_replies(self, unit: ReplayUnit, replies: Sequence[Any], lane: _Lane) -> None:
-        """Count `unit`, or send it again, depending on the `replies` of the node of `lane`."""
+    def _handle_replies(self, unit: ReplayUnit, replies: Sequence[Any], sender: Address) -> None:
+        """Count `unit`, or send it again, depending on the `replies` of the node at `sender`."""
         meaning, error = classify_replies(unit, replies)
-        address = lane.connection.address
-        if meaning in (REDIRECT, RETRY):
-            assert error is not None
-            lane.loaded.clear()  # A node that is loading, or is a replica, may have refused the setup too.
-            self._follow_redirect(unit, error, address) if meaning == REDIRECT else self._retry_later(unit)
+        if meaning == RETRY:
+            self._handle_failure(unit, sender)
+            return
+        if meaning == REDIRECT and error and (redirection := parse_redirection(error, sender)):
+            self.stats.ask += redirection.is_ask
+            self.stats.moved += not redirection.is_ask
+            self._follow_redirect(unit, redirection, sender)
             return
         if meaning:
             self._reject(unit.line, meaning)
@@ -295,33 +251,13 @@ class LogReplay:
             if error is not None:
                 self.stats.error_replies[str(error).partition(" ")[0]] += 1
         if unit.slot is not None:
-            self.stats.by_node[address] += unit.count
+            self.stats.by_node[sender] += unit.count
         self._finish(unit)
 
-    def _follow_redirect(self, unit: ReplayUnit, error: NodeReplyError, sender: Address) -> None:
-        """Send `unit` to the node that the MOVED or ASK `error` names; later, if the nodes keep redirecting it."""
-        redirection = parse_redirection(error, sender)
-        assert redirection is not None and unit.slot is not None
-        if redirection.is_ask:
-            self.stats.ask += 1
-        else:
-            self.stats.moved += 1
-            self._owners[unit.slot], self._is_map_stale = redirection.target, True
-        unit.redirects, unit.is_asking = unit.redirects + 1, redirection.is_ask
-        if unit.redirects % _REDIRECTS_BEFORE_DELAY:
-            self._enqueue(unit, redirection.target)
-        else:
-            self._retry_later(unit)
-
-    def _retry_later(self, unit: ReplayUnit) -> None:
-        """Keep `unit`, which has failed, for the next round of retries, or give it up after the timeout."""
-        now_s = time.monotonic()
-        unit.failed_s, unit.is_asking, self._is_map_stale = unit.failed_s or now_s, False, True
-        if now_s - unit.failed_s < self._timeout_s:
-            self._retries.append(unit)
-        else:
-            self.stats.errors += unit.count or 1
-            self._finish(unit)
+    def _give_up(self, unit: ReplayUnit) -> None:
+        """Count `unit` as failed."""
+        self.stats.errors += unit.count or 1
+        self._finish(unit)
 
     def _reject(self, line: int, kind: str) -> None:
         """Count the operation on `line` as rejected for the problem `kind`."""
@@ -334,30 +270,6 @@ class LogReplay:
         self._pending -= 1
         if unit.count:
             self._latencies.append((time.monotonic() - unit.began_s) * 1000)
-
-    async def _retry_periodically(self) -> None:
-        """Refresh the slot map when it is stale, and send failed units again, until cancelled."""
-        while True:
-            await asyncio.sleep(_RETRY_INTERVAL_S)
-            if self._is_map_stale:
-                await self._refresh_slot_map()
-            retries, self._retries = self._retries, []
-            for unit in retries:
-                self._enqueue(unit)
-
-    async def _refresh_slot_map(self) -> None:
-        """Ask a random node for the owners of the slots. If it does not answer, the map stays stale."""
-        self._is_map_stale = True
-        address = self._random.choice(sorted({*self._addresses, *filter(None, self._owners)}))
-        connection = AsyncConnection(address, self._access)
-        try:
-            with suppress(NoReplyError, NodeReplyError):
-                for start, end, (host, port, *_), *_ in await connection.execute([("CLUSTER", "SLOTS")], self._timeout_s):
-                    name = (host or b"").decode()
-                    self._owners[start : end + 1] = [(address[0] if name in ("", "?") else name, port)] * (end - start + 1)
-                self._is_map_stale = False
-        finally:
-            connection.close()
 
 
 def _open_file(name: str | os.PathLike[str], expected: tuple[type, ...], problem: str) -> WorkloadSource:

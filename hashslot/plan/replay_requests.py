@@ -10,9 +10,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha1
 from typing import Any
 
-from msgspec import Struct
-
 from hashslot.client.replies import NodeReplyError, Request
+from hashslot.client.retrying import RequestUnit
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.registry import Flag
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation
@@ -42,25 +41,11 @@ end"""
 _MAX_SCRIPTS = 10_000
 
 
-class ReplayUnit(Struct, gc=False):
-    """The `requests` that replay one operation, and the progress of sending them.
+class ReplayUnit(RequestUnit, kw_only=True, gc=False):
+    """The requests that replay the operation on `line` of the log, where it has `count` requests."""
 
-    Attributes:
-        line: The operation's line in the log.
-        count: The number of requests that it has in the log.
-        slot: The slot of its first key, or None if any node can serve it.
-        setup: Requests that a node must have received once before, which load its scripts.
-    """
-
-    line: int
-    count: int
-    slot: int | None
-    requests: list[Request]
-    setup: Sequence[tuple[bytes, ...]] = ()
-    began_s: float = 0.0
-    failed_s: float | None = None
-    redirects: int = 0
-    is_asking: bool = False
+    line: int = 0
+    count: int = 0
 
 
 class RequestBuilder:
@@ -102,7 +87,7 @@ class RequestBuilder:
         elif operation.name == "watch":
             requests.append((b"UNWATCH",))
         slot = key_slot(self._tags.rename(operation.keys[0])) if operation.keys else None
-        return ReplayUnit(operation.request.line, operation.request_count, slot, requests, setup)
+        return ReplayUnit(slot, requests, setup, line=operation.request.line, count=operation.request_count)
 
     def _learn_scripts(self, command: LoggedOperation) -> None:
         """Remember the script or library that `command` loads, if it does."""

@@ -1,8 +1,9 @@
 """Compatibility aliases for the names that moved to `hashslot.testing`."""
 
-from hashslot.testing.launcher_process import NotStarted
-from hashslot.testing.options import format_settings, resolve_replica_count
-from hashslot.testing.processes import Key, NodeHandle
+from hashslot.cli.node_options import resolve_replica_count
+from hashslot.local.messages import NodeHandle, NotStarted
+from hashslot.testing.options import format_settings
+from hashslot.testing.processes import Key
 from hashslot.testing.servers import ManagedServers, Server
 from hashslot.testing.state import DataLoader, InjectedFault
 

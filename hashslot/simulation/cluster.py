@@ -17,6 +17,7 @@ from hashslot.cluster.events import ClusterError
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.topology import TopologyError, plan_zones
+from hashslot.formats.units import parse_value
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.released.scenario_files import with_old_names
 from hashslot.simulation.hosts import SimulatedHost
@@ -26,7 +27,6 @@ from hashslot.simulation.values import (
     ScenarioError,
     parse_duration_ms,
     parse_exact_duration_ms,
-    parse_value,
     resolve_name,
     split_values,
 )

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from math import isfinite
 from typing import Any
 
-ParameterValue = int | float | str
+from hashslot.formats.units import parse_value
 
-_UNITS = {"": 1, "ms": 1, "s": 1000, "min": 60_000, "h": 3_600_000, "%": 0.01}
-_NUMBER = re.compile(r"([+-]?(?:\d[\d_]*)?(?:\.\d+)?(?:e[+-]?\d+)?)\s*(ms|s|min|h|%|)", re.IGNORECASE)
 _DURATIONS = ("node_timeout", "latency", "zone_latency", "disk")
 _COUNTS = ("nodes", "replicas", "zones", "writes", "wait", "sync", "count", "keys", "clients", "parts")
 """The built-in parameters that are durations even without a unit, and those that never are."""
@@ -19,23 +16,6 @@ _COUNTS = ("nodes", "replicas", "zones", "writes", "wait", "sync", "count", "key
 
 class ScenarioError(Exception):
     """A scenario or its parameters are invalid. The message says what is wrong and how to fix it."""
-
-
-def parse_value(given: Any) -> ParameterValue:
-    """Parse `given` as a number with an optional unit, or return it as a string if it is not one.
-
-    Durations become milliseconds ("2s" is 2000) and percentages become fractions ("1%" is 0.01).
-    """
-    if isinstance(given, int | float):
-        return given
-    text = str(given).strip()
-    match = _NUMBER.fullmatch(text)
-    if match is None or not match[1].strip("+-"):
-        return text
-    number = float(match[1]) * _UNITS[match[2].lower()]
-    if not isfinite(number):
-        return text
-    return int(number) if number.is_integer() and "." not in match[1] and match[2] != "%" else round(number, 9)
 
 
 def parse_exact_duration_ms(given: Any, kind: str = "duration") -> float:

@@ -3,22 +3,30 @@
 from __future__ import annotations
 
 import itertools
-from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from hashslot.cli.node_options import SYNC_SETTINGS, resolve_replica_count
 from hashslot.client.replies import NodeReplyError, parse_info_fields
+from hashslot.cluster.admin.observed import NodeEntry
+from hashslot.local.health import (
+    STATUS_REQUESTS,
+    Layout,
+    are_replicas_online,
+    explain_not_serving,
+    get_layout,
+    parse_members,
+    parse_status,
+)
+from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.testing.cluster_clients import ClusterClientFactory, SlotRanges
 from hashslot.testing.endpoints import ClusterEndpoint
-from hashslot.testing.options import SYNC_SETTINGS, Version, resolve_replica_count
-from hashslot.testing.processes import Key, NodeHandle, NodeName
+from hashslot.testing.options import Version
+from hashslot.testing.processes import Key, NodeName
 from hashslot.testing.servers import ManagedServers
 from hashslot.testing.state import DataLoader
-
-_Layout = dict[str, tuple[tuple[tuple[int, int], ...], str]]
-"""For each node ID, its slot ranges and the ID of its primary or ""."""
 
 _POLLS_PER_BROADCAST = 4
 _ANNOUNCEMENT_TIMEOUT_S = 2.0
@@ -86,7 +94,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         )  # fmt: skip
         self._primary_count = nodes // (1 + resolve_replica_count(nodes, replicas))
         self._client_factory = ClusterClientFactory()
-        self._initial_layout: _Layout = {}
+        self._initial_layout: Layout = {}
         self._initial_slots: SlotRanges = []
 
     def get_client(self, **options: Any) -> Any:
@@ -105,7 +113,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
     def _may_fail_command(self, options: Mapping[str, Any]) -> bool:
         """Return whether an ACL or an injected fault may refuse COMMAND for a client with `options`, which must send it."""
         has_user = "username" in options or "credential_provider" in options
-        return has_user or bool(self._request_faults) or self._require_launcher().details["restricts_default_user"]
+        return has_user or bool(self._request_faults) or self._details.restricts_default_user
 
     def _get_initial_primaries(self) -> list[NodeHandle]:
         """Return the nodes that were primaries when the cluster started, whatever their roles are now."""
@@ -171,7 +179,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
             epoch = max(int(parse_info_fields(reply[-1])["cluster_current_epoch"]) for reply in replies)
             if restarted:
                 self._connections.drop(self.nodes[number].address for number in restarted)
-                self._send_launcher_command("renew", only=restarted, epoch=epoch)
+                self._send_to_launcher(LauncherCommand("renew", only=restarted, epoch=epoch))
             self._await_initial_layout(kept)
         except OSError:
             return False
@@ -258,28 +266,11 @@ class Cluster(ClusterEndpoint, ManagedServers):
         view = self._fetch_view(self._reachable_nodes[0])
         return next(member for member in self.nodes if any(low <= slot <= high for low, high in view[member.id].slots))
 
-    def _fetch_view(self, node: NodeHandle) -> dict[str, _NodesLine]:
+    def _fetch_view(self, node: NodeHandle) -> dict[str, NodeEntry]:
         """Return the parsed CLUSTER NODES output of `node`, keyed by node ID."""
-        text = self._execute([node], ["CLUSTER", "NODES"])[0][0]
-        return {line.split()[0]: _NodesLine(line.split()) for line in text.decode().splitlines()}
+        return parse_members(self._execute([node], ["CLUSTER", "NODES"])[0][0].decode())
 
     # Failure injection ------------------------------------------------------------------------------------------------
-
-    def _build_cut_request(self, scope: str) -> list[str]:
-        """Return the REHEARSE CUT with `scope` that keeps a reachable node apart from the paused and partitioned ones."""
-        return ["REHEARSE", "CUT", scope, *(self.nodes[number].id for number in self._paused | self._partitioned)]
-
-    def _cut_links(self, lost: Mapping[NodeHandle, list[str]], *, announces: bool) -> None:
-        """Cut the bus and replication between each node in `lost` and the nodes with those IDs.
-
-        With `announces`, it marks them as failed at once. Otherwise it is left to notice that by itself.
-        """
-        # These come first. Primaries that could still reach each other would remove their replicas from the in-sync sets.
-        for node, ids in lost.items():
-            self._execute([node], ["REHEARSE", "CUT", "CLIENTS", *ids])
-        self._execute(self._reachable_nodes, self._build_cut_request("BUS"))
-        for node, ids in lost.items() if announces else ():
-            self._execute([node], ["REHEARSE", "FAILED", *ids])
 
     def _announce_unreachable(self) -> None:
         """Make the reachable nodes mark exactly the others as failed at once, instead of after the node timeout."""
@@ -328,7 +319,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """
         node = self.node(which)
         view = self._fetch_view(self._reachable_nodes[0]) if self._reachable_nodes else {}
-        primary_id = view.get(node.id, _UNKNOWN_NODE).primary_id or node.id
+        primary_id = (node.id in view and view[node.id].primary) or node.id
         primary = next(member for member in self.nodes if member.id == primary_id)
         candidates = self._find_replicas(primary)
         if not candidates:
@@ -350,14 +341,15 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """Wait until the reachable nodes have reconnected, agree on the topology, are in sync and serve clients."""
         nodes = self._reachable_nodes
         stayed = [node for node in nodes if node not in isolated]
-        self._execute(stayed, self._build_cut_request("BUS"))
+        self._apply_partitions(stayed)
         if self._has_elections and stayed:
             self._demote_replaced_primaries(isolated, stayed[0])
         # Their clients stay blocked until these nodes have learned the current slot owners.
-        self._execute(isolated, self._build_cut_request("CLIENTS"))
+        self._apply_partitions(isolated, clients=True)
         self._announce_unreachable()
         self._wait_for_agreement()
-        self._execute(nodes, ["REHEARSE", "AGREED"], self._build_cut_request("BUS"))
+        self._execute(nodes, ["REHEARSE", "AGREED"])
+        self._apply_partitions(nodes)
         self._wait_until(self._resolve_fenced_primaries, "a synchronous primary has not been confirmed")
         self._wait_for_replicas()
         self._wait_for_in_sync_sets()
@@ -370,7 +362,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """
         view = self._fetch_view(informed)
         for node in isolated:
-            self._execute([node], [*self._build_cut_request("CLIENTS"), *(other.id for other in isolated if other != node)])
+            self._execute([node], [*self._build_cut(node, clients=True), *(other.id for other in isolated if other != node)])
         self._execute([node for node in self._reachable_nodes if node not in isolated], ["REHEARSE", "TELL"])
         replaced = [node for node in isolated if not view[node.id].slots]
         self._wait_until(lambda: not any(map(self._owns_slots, replaced)), "a replaced primary still claims its slots")
@@ -414,7 +406,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
     # Waiting for convergence ------------------------------------------------------------------------------------------
 
-    def _wait_for_agreement(self, expected: _Layout | None = None) -> None:
+    def _wait_for_agreement(self, expected: Layout | None = None) -> None:
         """Wait until all reachable nodes report the same slot owners and roles: the `expected` ones, if given."""
         polls, nodes = itertools.count(1), self._reachable_nodes
 
@@ -432,48 +424,26 @@ class Cluster(ClusterEndpoint, ManagedServers):
         timeout = {"timeout_s": _RENEWAL_TIMEOUT_S} if expected else {}
         self._wait_until(do_views_agree, "the nodes disagree about slot owners or roles", **timeout)
 
-    def _fetch_layout(self, node: NodeHandle) -> _Layout:
+    def _fetch_layout(self, node: NodeHandle) -> Layout:
         """Return the slot owners and roles that `node` knows."""
-        return {node_id: (line.slots, line.primary_id) for node_id, line in self._fetch_view(node).items()}
+        return get_layout(self._fetch_view(node))
 
     def _are_replicas_in_sync(self) -> bool:
         """Return whether both sides count each reachable replica of a reachable primary as online, unless it lags."""
         view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
-        infos = {node.id: info for node, (info,) in zip(nodes, self._execute(nodes, ["INFO", "replication"]), strict=True)}
-        replicas = {
-            node.id: view[node.id].primary_id
-            for node in nodes
-            if view[node.id].primary_id in infos and not self._is_lagging(node)
-        }
-        counts = Counter(replicas.values())
+        infos = {node.id: self._fetch_info(node, "replication") for node in nodes}
+        following = [node.id for node in nodes if not self._is_lagging(node)]
         return all(
-            b"master_link_status:up" in infos[replica_id] and infos[primary_id].count(b"state=online") >= counts[primary_id]
-            for replica_id, primary_id in replicas.items()
+            are_replicas_online(info, [infos[replica] for replica in following if view[replica].primary == primary])
+            for primary, info in infos.items()
         )
 
     def _is_serving(self) -> bool:
-        """Return whether all reachable nodes report `cluster_state:ok`, and no synchronous primary awaits confirmation.
+        """Return whether all reachable nodes serve.
 
         Also returns True if an unreachable node owns slots, because the cluster cannot recover by waiting then.
         """
         view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
         if any(view[member.id].slots for member in self.nodes if member not in nodes):
             return True
-        replies = self._execute(nodes, ["CLUSTER", "INFO"], ["INFO", "replication"])
-        return all(b"cluster_state:ok" in cluster and b"sync_state:pending" not in own for cluster, own in replies)
-
-
-class _NodesLine:
-    """One parsed line of CLUSTER NODES.
-
-    `slots` holds the first and last slot of each range. `primary_id` is "" for a primary.
-    """
-
-    def __init__(self, fields: list[str]) -> None:
-        """Extract the slot ranges and the primary's ID from `fields`, one line of CLUSTER NODES split at spaces."""
-        ranges = [field.partition("-") for field in fields[8:] if not field.startswith("[")]
-        self.slots = tuple((int(low), int(high or low)) for low, _, high in ranges)
-        self.primary_id = fields[3].strip("-")
-
-
-_UNKNOWN_NODE = _NodesLine(["", "", "", "-"])
+        return not any(explain_not_serving("", parse_status(replies)) for replies in self._execute(nodes, *STATUS_REQUESTS))

@@ -5,23 +5,10 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 
+from hashslot.cli.node_options import REPEATABLE_DIRECTIVES
+
 Version = str | float | tuple[int, ...]
 """A Redis version, such as "7.2", 7 or, as fakeredis takes it, (7, 2)."""
-
-SYNC_SETTINGS = {"sync-eligible": "yes"}
-"""What `sync=True` and `hashslot up --sync` stand for."""
-REHEARSE_SETTINGS = {
-    "enable-rehearse-command": "yes",
-    "cluster-replica-no-failover": "yes",
-    "cluster-allow-replica-migration": "no",
-    "repl-diskless-sync-delay": "0",
-}
-"""The settings of test servers, whatever an included file says. A busy machine then triggers no failover or replica
-migration, and a restart does not wait for further replicas.
-"""
-
-REPEATABLE_DIRECTIVES = frozenset(("include", "loadmodule", "rename-command", "user"))
-"""Directives that may be given several times. Their values are stored one per line."""
 
 _HINTS = {
     "ssl": "Did you mean 'tls'?",
@@ -54,16 +41,6 @@ def format_version(version: Version) -> str:
     return ".".join(map(str, version)) if isinstance(version, tuple) else str(version)
 
 
-def format_arguments(settings: Mapping[str, str]) -> list[str]:
-    """Convert `{name: value}` to the command-line arguments `["--name", "value", ...]`."""
-    return [
-        argument
-        for name, text in settings.items()
-        for value in (text.splitlines() if name in REPEATABLE_DIRECTIVES else [text])
-        for argument in (f"--{name}", value)
-    ]
-
-
 def check_setting_names(names: Iterable[str], function: Callable[..., object]) -> None:
     """Check that all `names`, which were passed to the class or factory `function`, are node settings.
 
@@ -81,8 +58,3 @@ def check_setting_names(names: Iterable[str], function: Callable[..., object]) -
         nearest = find_nearest_option(dashed, own).replace("-", "_")
         hint = _HINTS.get(dashed) or (f"Did you mean {nearest!r}?" if nearest else "See docs/api.md and docs/settings.md.")
         raise TypeError(f"{function.__name__}() got an unknown option {name!r}. {hint}")
-
-
-def resolve_replica_count(nodes: int, replicas: int | None) -> int:
-    """Return the number of replicas per primary: `replicas` if given, else 1 with six or more nodes, else 0."""
-    return int(nodes >= 6) if replicas is None else replicas

@@ -7,19 +7,20 @@ import time
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
+from hashslot.cli.node_options import REHEARSE_SETTINGS, format_arguments
 from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.client.replies import Address, Request, parse_info_fields
+from hashslot.lab.faults import InjectedFaults
+from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.node.net.clock import ticks_ns
 from hashslot.testing.endpoints import ClientEndpoint
-from hashslot.testing.launcher_process import LauncherChannel, LauncherProcess, NotStarted
-from hashslot.testing.options import REHEARSE_SETTINGS, format_arguments
+from hashslot.testing.launcher_process import LauncherChannel, LauncherProcess
 
 if TYPE_CHECKING:
     from typing import Self
@@ -31,39 +32,6 @@ _FIRST_PAUSE_S, _PAUSE_S_MAX = 0.003, 0.015
 """The pauses between polls. Shorter ones would take CPU time from the work that is awaited."""
 
 
-@dataclass(frozen=True, slots=True)
-class NodeHandle:
-    """An immutable description of one node of a `Cluster` or `Server`. Also exported as `hashslot.Node`.
-
-    Pass it to methods such as `Cluster.kill`. After a restart, `Cluster.node(handle)` returns a handle with the new
-    PID.
-
-    Attributes:
-        number: The node's index in `nodes`.
-        id: The cluster node ID, as returned by CLUSTER MYID. Not meaningful for a standalone server.
-        host: The address that clients connect to.
-        port: The client port.
-        pid: The process ID, or 0 while the node is killed.
-        zone: The availability zone, such as "zone-1", or "" in a cluster without zones.
-
-    Example:
-        primary = cluster.node("orders")
-        direct = redis.Redis(primary.host, primary.port)
-    """
-
-    number: int
-    id: str
-    host: str
-    port: int
-    pid: int
-    zone: str = ""
-
-    @property
-    def address(self) -> tuple[str, int]:
-        """The `(host, port)` pair."""
-        return self.host, self.port
-
-
 NodeName = NodeHandle | int | Address | Key
 """A node's handle, index, port, `(host, port)`, "host:port" or ID; or else a key, which stands for its primary."""
 
@@ -71,7 +39,7 @@ NodeName = NodeHandle | int | Address | Key
 class NodeProcesses(ClientEndpoint):
     """A set of local node processes. Usable as a context manager, with `with` or `async with`."""
 
-    def __init__(self, plan: Mapping[str, object], settings: Mapping[str, str]) -> None:
+    def __init__(self, plan: Mapping[str, Any], settings: Mapping[str, str]) -> None:
         """Store the `LaunchOptions` fields in `plan` and the nodes' `settings`; nothing runs until `start`."""
         self._plan = plan
         self._settings = {**settings, **{name: value for name, value in REHEARSE_SETTINGS.items() if name not in settings}}
@@ -86,11 +54,8 @@ class NodeProcesses(ClientEndpoint):
         self._needs_full_reset = True
         """Whether this object may have changed a node since the last reset. The nodes report their other clients."""
         self._paused: set[int] = set()
-        self._partitioned: set[int] = set()
-        self._keeping_clients: dict[int, list[str]] = {}
-        """Those of the partitioned nodes that still serve their clients, each with the IDs of the nodes that it has lost."""
-        self._lagging: set[int] = set()
-        self._latencies_ms: dict[int, int] = {}
+        """The numbers of the suspended nodes, all of which are also partitioned."""
+        self._network = InjectedFaults()
 
     # Lifecycle --------------------------------------------------------------------------------------------------------
 
@@ -102,7 +67,7 @@ class NodeProcesses(ClientEndpoint):
         Raises: NotStarted if the nodes cannot be started. The message gives the reason.
         """
         if self._launcher is None:
-            launcher = LauncherProcess(**self._plan, options=format_arguments(self._settings))
+            launcher = LauncherProcess(LaunchOptions(**self._plan, options=format_arguments(self._settings)))
             with suppress(ImportError):
                 import redis  # noqa: F401  Overlaps with node startup, which takes twice as long as this import.
             self.attach(launcher)
@@ -112,10 +77,11 @@ class NodeProcesses(ClientEndpoint):
         """Take control of the nodes of `launcher`. `start` calls this, and so does the control port of `hashslot up`."""
         self._launcher = launcher
         try:
-            self._update_nodes(launcher.start_nodes())
-            self.password = launcher.details["password"]  # It may come from an included file.
-            self._connections.credentials = [CONTROL_USER, launcher.details["secret"]]
-            self._use_tls(launcher.details["tls"], launcher.details["tls_key_password"])
+            self._last_reply = details = launcher.start()
+            self.nodes = details.nodes
+            self.password = details.password  # It may come from an included file.
+            self._connections.credentials = [CONTROL_USER, details.secret]
+            self._use_tls(details.tls, details.tls_key_password)
             self.starts += 1
             self._on_attached()
         except BaseException:
@@ -160,10 +126,6 @@ class NodeProcesses(ClientEndpoint):
         """Stop all nodes and remove their files, in a thread so that the event loop is not blocked."""
         await asyncio.to_thread(self.close)
 
-    def _update_nodes(self, nodes: list[dict[str, Any]]) -> None:
-        """Replace `self.nodes` with `NodeHandle`s built from `nodes`, the ID, host, port and PID of each process."""
-        self.nodes = [NodeHandle(number, **fields) for number, fields in enumerate(nodes)]
-
     def _require_launcher(self) -> LauncherChannel:
         """Return the launcher.
 
@@ -173,26 +135,30 @@ class NodeProcesses(ClientEndpoint):
             raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
         return self._launcher
 
-    def _send_launcher_command(self, do: str, node: int = 0, options: Iterable[str] = (), **more: Any) -> None:
-        """Have the launcher apply `do` (such as "kill" or "start") to the node with index `node`, and update `self.nodes`.
+    @property
+    def _details(self) -> LauncherReply:
+        """The launcher's last reply. Fails as `_require_launcher` does."""
+        self._require_launcher()
+        return self._last_reply
 
-        `options` are additional arguments for a node that is started, and `more` the command's other fields.
-        """
-        self._update_nodes(self._require_launcher().send_command(do, node, options, **more))
+    def _send_to_launcher(self, command: LauncherCommand) -> None:
+        """Have the launcher execute `command`, and update `nodes`."""
+        self._last_reply = self._require_launcher().execute(command)
+        self.nodes = self._last_reply.nodes
 
     def refresh_nodes(self) -> None:
         """Update `nodes`, so that a node that has exited by itself counts as killed."""
-        self._send_launcher_command("status")
+        self._send_to_launcher(LauncherCommand("status"))
 
     def _read_system_ms(self) -> int:
         """Return the real Unix time in ms. It comes from the launcher, because a test may have mocked this process's."""
         self.refresh_nodes()
-        return int(self._require_launcher().details["time_ms"])
+        return self._details.time_ms
 
     @property
     def _directory(self) -> Path:
         """The directory that holds one directory for each node, named after its port."""
-        return Path(self._require_launcher().details["directory"])
+        return Path(self._details.directory)
 
     @property
     def _shared_directory(self) -> RehearseDirectory:
@@ -217,7 +183,7 @@ class NodeProcesses(ClientEndpoint):
     @property
     def _reachable_nodes(self) -> list[NodeHandle]:
         """The nodes that both clients and the other nodes reach: all that are not killed, paused or partitioned."""
-        return [node for node in self._running_nodes if node.number not in self._partitioned]
+        return [node for node in self._running_nodes if not self._network.is_partitioned(node.id)]
 
     @property
     def ports(self) -> list[int]:
@@ -229,12 +195,12 @@ class NodeProcesses(ClientEndpoint):
         if not self.nodes[node.number].pid:
             return "killed"
         faults = {
-            "paused": self._paused,
-            "partitioned": self._partitioned,
-            "lagging": self._lagging,
-            "slow": self._latencies_ms.keys(),
+            "paused": node.number in self._paused,
+            "partitioned": self._network.is_partitioned(node.id),
+            "lagging": node.id in self._network.lagging,
+            "slow": node.id in self._network.slow,
         }
-        return next((state for state, numbers in faults.items() if node.number in numbers), "up")
+        return next((state for state, applies in faults.items() if applies), "up")
 
     def node(self, which: NodeName | None = None) -> NodeHandle:
         """Return an up-to-date handle for a node.
@@ -288,7 +254,7 @@ class NodeProcesses(ClientEndpoint):
 
     def _list_used_nodes(self) -> list[NodeHandle]:
         """Return the nodes that may have changed since the last reset."""
-        may_change_alone = self._require_launcher().details["has_elections"]
+        may_change_alone = self._details.has_elections
         if (
             self._needs_full_reset
             or may_change_alone

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from operator import itemgetter
 
+from hashslot.local.messages import NodeHandle
 from hashslot.node.net.clock import ticks_ns
-from hashslot.testing.processes import NodeHandle, NodeProcesses
+from hashslot.testing.processes import NodeProcesses
 
 _EVENTS_MAX = 30
 _COMMANDS_MAX = 20
@@ -43,7 +44,7 @@ class ReportingServers(NodeProcesses):
     def _clear_history(self) -> None:
         """Leave all that has happened so far out of later reports."""
         self.history, self._event_times_ns, self._saved_requests, self._saved_roles = [], [], set(), {}
-        for path in self._require_launcher().details["logs"]:
+        for path in self._details.logs:
             with suppress(OSError):
                 self._log_starts[path] = os.stat(path).st_size
 
@@ -89,7 +90,7 @@ class ReportingServers(NodeProcesses):
             lines.append(f"Node {node.number} at {node.host}:{node.port} ({self.describe_state(node)}): {role}{zone}")
             lines += [f"  {line}" for line in self._read_new_log_lines(node)]
         text = "\n".join([*lines, *self._list_last_commands()])
-        return text.replace(self._require_launcher().details["secret"], "(redacted)")
+        return text.replace(self._details.secret, "(redacted)")
 
     def _list_last_commands(self) -> list[str]:
         """Return the report's lines with the last commands of all nodes, and the events among them, in order."""
@@ -102,7 +103,7 @@ class ReportingServers(NodeProcesses):
 
     def _read_new_log_lines(self, node: NodeHandle) -> list[str]:
         """Return the last of the lines that `node` has logged since the last reset, or none if it logs elsewhere."""
-        path = self._require_launcher().details["logs"][node.number]
+        path = self._details.logs[node.number]
         try:
             with open(path, "rb") as file:
                 file.seek(max(self._log_starts.get(path, 0), file.seek(0, os.SEEK_END) - _LOG_TAIL_BYTES))

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from hashslot.local.health import are_replicas_online
+from hashslot.local.messages import NodeHandle
 from hashslot.testing.options import Version
-from hashslot.testing.processes import Key, NodeHandle, NodeName
+from hashslot.testing.processes import Key, NodeName
 from hashslot.testing.servers import ManagedServers
 from hashslot.testing.state import DataLoader
 
@@ -143,7 +145,7 @@ class SentinelGroup(ManagedServers):
 
     def _is_lagging(self, node: NodeHandle) -> bool:
         """Return whether `node` lags, or is a replica on the other side of a partition from the primary."""
-        is_cut_off = (node.number in self._partitioned) != (self._primary_number in self._partitioned)
+        is_cut_off = self._network.is_partitioned(node.id) != self._network.is_partitioned(self.primary.id)
         return super()._is_lagging(node) or (is_cut_off and node.number != self._primary_number and self._serves_data(node))
 
     def _describe_role(self, node: NodeHandle) -> str:
@@ -191,7 +193,7 @@ class SentinelGroup(ManagedServers):
         old = self.primary
         self._execute([successor], ["REPLICAOF", "NO", "ONE"])
         self._primary_number = successor.number
-        self._lagging.discard(successor.number)
+        self._network.lagging.discard(successor.id)
         self._epoch += 1
         self._announce_unreachable()
         self._publish("+switch-master", f"{self.service_name} {old.host} {old.port} {successor.host} {successor.port}")
@@ -229,9 +231,8 @@ class SentinelGroup(ManagedServers):
 
     def _are_in_sync(self, replicas: list[NodeHandle]) -> bool:
         """Return whether all `replicas` have their link up, and the primary counts them as online."""
-        online = sum("state=online" in value for value in self._fetch_info(self.primary, "replication").values())
-        links = [self._fetch_info(node, "replication")["master_link_status"] for node in replicas]
-        return online >= len(replicas) and all(link == "up" for link in links)
+        primary, *others = (self._fetch_info(node, "replication") for node in (self.primary, *replicas))
+        return are_replicas_online(primary, others)
 
     # The endpoints ----------------------------------------------------------------------------------------------------
 

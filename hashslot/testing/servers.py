@@ -13,9 +13,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from hashslot.client.replies import NodeReplyError
+from hashslot.client.replies import NodeReplyError, Request
+from hashslot.lab.faults import InjectedFaults, Slowness
+from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.testing.options import Version, check_setting_names, format_settings, format_version
-from hashslot.testing.processes import NodeHandle, NodeName
+from hashslot.testing.processes import NodeName
 from hashslot.testing.state import DataLoader, ResettableServers
 
 _LATENCY_S_MAX = 24 * 3600
@@ -56,8 +58,8 @@ class ManagedServers(ResettableServers):
         super().__init__(plan, formatted, load, follow_time)
         self._final_offsets: dict[int, int] = {}
         """The replication offset at which each primary stopped serving, by node number."""
-        self._sent_network_faults: dict[int, tuple[bool, int]] = {}
-        """Whether each running process has been told to lag, and its latency in ms, by PID."""
+        self._sent_network_faults: dict[int, Sequence[Request]] = {}
+        """The requests for lag and latency that each running process has last received, by PID."""
 
     def _forget_failures(self, restarted: list[NodeHandle]) -> None:
         """Note that all nodes are up, and that none lags or is slow, even if its process has survived the reset."""
@@ -94,7 +96,7 @@ class ManagedServers(ResettableServers):
             self._isolate(nodes, keeps_clients=False, failover=failover)
             for node in nodes:
                 self._save_for_report(node)
-                self._send_launcher_command("stop", node.number)
+                self._send_to_launcher(LauncherCommand("stop", node.number))
                 self._paused.add(node.number)
             self._on_nodes_lost(nodes, failover)
 
@@ -114,8 +116,7 @@ class ManagedServers(ResettableServers):
         self._record("partition", nodes, failover, "" if clients else "but not its clients")
         self._isolate(nodes, keeps_clients=not clients, failover=failover)
         self._on_nodes_lost(nodes, failover)
-        for node in () if clients else nodes:
-            self._execute([node], ["REHEARSE", "CUT", "BUS", *self._keeping_clients[node.number]])
+        self._apply_partitions([] if clients else nodes)
 
     cut_off = partition
 
@@ -141,7 +142,7 @@ class ManagedServers(ResettableServers):
         self._record("lag", [replica for _, replica in pairs])
         for primary, replica in pairs:
             self._catch_up(primary, [replica])
-            self._lagging.add(replica.number)
+            self._network.lagging.add(replica.id)
         self._apply_network_faults()
 
     def slow(self, which: NodeName | float | None = None, seconds: float | None = None) -> None:
@@ -164,25 +165,25 @@ class ManagedServers(ResettableServers):
         nodes = self._select_running_nodes([which])
         self._record("slow", nodes, note=f"by {seconds} s")
         for node in nodes:
-            self._latencies_ms.pop(node.number, None)
-            self._latencies_ms |= {node.number: math.ceil(round(seconds * 1000, 6))} if seconds else {}
+            self._network.slow.pop(node.id, None)
+            self._network.slow |= {node.id: Slowness(math.ceil(round(seconds * 1000, 6)), clients=True)} if seconds else {}
         self._apply_network_faults()
 
     def _apply_network_faults(self) -> None:
         """Send the running nodes their lag and their latency, where these have changed."""
         for node in self._running_nodes:
-            is_lagging, latency_ms = faults = self._is_lagging(node), self._latencies_ms.get(node.number, 0)
-            if faults != self._sent_network_faults.get(node.pid, (False, 0)):
-                self._execute([node], ["REHEARSE", "LAG", int(is_lagging)], ["REHEARSE", "SLOW", latency_ms])
-                self._sent_network_faults[node.pid] = faults
+            requests = self._network.build_delays(node.id, lags=self._is_lagging(node))
+            if requests != self._sent_network_faults.get(node.pid, InjectedFaults().build_delays(node.id)):
+                self._execute([node], *requests)
+                self._sent_network_faults[node.pid] = requests
 
     def _is_lagging(self, node: NodeHandle) -> bool:
         """Return whether `node` must receive nothing from its primary."""
-        return node.number in self._lagging
+        return node.id in self._network.lagging
 
     def _end_lag(self, node: NodeHandle) -> None:
         """Stop `node`, which has just been promoted, from lagging."""
-        self._lagging.discard(node.number)
+        self._network.lagging.discard(node.id)
         self._apply_network_faults()
 
     def checkpoint(self) -> None:
@@ -209,9 +210,9 @@ class ManagedServers(ResettableServers):
         if node not in self._reachable_nodes or self._fetch_info(node, "replication")["role"] != "master":
             raise ValueError(f"{node.host}:{node.port} is not a reachable primary. Pass a key to select its primary.")
         try:
-            ((_, count),) = self._execute([node], self._build_cut_request("CLIENTS"), ["REHEARSE", "ROLLBACK"])
+            ((_, count),) = self._execute([node], self._build_cut(node, clients=True), ["REHEARSE", "ROLLBACK"])
         except NodeReplyError:
-            self._execute([node], self._build_cut_request("BUS"))
+            self._apply_partitions([node])
             raise
         self._record(f"lose the writes to {count} keys on", [node])
         has_replicas = bool(self._find_replicas(node))
@@ -233,7 +234,9 @@ class ManagedServers(ResettableServers):
         """Kill `nodes` once their acknowledged writes are safe, and let the other nodes react."""
         for node in nodes:
             if node.number in self._paused:
-                self._send_launcher_command("continue", node.number)  # It is still partitioned, and has yet to save.
+                self._send_to_launcher(
+                    LauncherCommand("continue", node.number)
+                )  # It is still partitioned, and has yet to save.
                 self._paused.remove(node.number)
         for node in nodes:
             with suppress(ConnectionError, NodeReplyError):  # It has already exited, or a script keeps it busy.
@@ -243,11 +246,10 @@ class ManagedServers(ResettableServers):
                 if node.pid and save:
                     self._wait_until(partial(self._try_save, node), "the node has not saved its data")
         for node in nodes:
-            self._send_launcher_command("kill", node.number)
-            self._partitioned.discard(node.number)
-            self._lagging.discard(node.number)
-            self._keeping_clients.pop(node.number, None)
-            self._latencies_ms.pop(node.number, None)
+            self._send_to_launcher(LauncherCommand("kill", node.number))
+            self._network.reconnect([node.id])
+            self._network.lagging.discard(node.id)
+            self._network.slow.pop(node.id, None)
             self._connections.drop([node.address])
         self._on_nodes_lost(nodes, failover)
 
@@ -267,30 +269,29 @@ class ManagedServers(ResettableServers):
         With `keeps_clients`, the caller lets them serve their clients again. With `failover`, it promotes their replicas.
         """
         self._stop_serving(nodes)
-        self._partitioned.update(node.number for node in nodes)
+        self._network.reconnect([node.id for node in nodes])
         # If they were a majority, they could win elections, and `heal` would discard the writes of the other side.
         separates = self._has_elections and (failover or not keeps_clients)
-        lost = {node: [other.id for other in self.nodes if other not in ([node] if separates else nodes)] for node in nodes}
-        self._cut_links(lost, announces=not keeps_clients)
-        if keeps_clients:
-            self._keeping_clients |= {node.number: ids for node, ids in lost.items()}
-
-    def _cut_links(self, lost: Mapping[NodeHandle, list[str]], *, announces: bool) -> None:
-        """Cut the bus between each node in `lost` and the nodes with those IDs. A standalone server has no bus."""
-        return
+        groups = [[node] for node in nodes] if separates else [nodes]
+        for group in groups:
+            self._network.partition([node.id for node in group], clients=not keeps_clients)
+        # These come first. Primaries that could still reach each other would remove their replicas from the in-sync sets.
+        self._apply_partitions(nodes, clients=True)
+        if self._clustered:
+            self._apply_partitions(self._reachable_nodes)
+            for group in () if keeps_clients else groups:  # Those that serve are left to notice the partition.
+                self._execute(group, ["REHEARSE", "FAILED", *(other.id for other in self.nodes if other not in group)])
 
     @property
     def _has_elections(self) -> bool:
         """Whether the nodes hold elections by themselves: for synchronous replication, or for automatic failover."""
-        return self._clustered and bool(self._require_launcher().details["has_elections"])
+        return self._clustered and self._details.has_elections
 
     def _stop_serving(self, nodes: list[NodeHandle]) -> None:
         """Stop `nodes` from serving clients, and wait until their reachable replicas have all their writes."""
-        serving = [node for node in nodes if node in self._reachable_nodes or node.number in self._keeping_clients]
+        serving = [node for node in nodes if node in self._running_nodes and node.id not in self._network.without_clients]
         for node in serving:
-            lost = self._keeping_clients.pop(node.number, None)
-            cut = self._build_cut_request("CLIENTS") if lost is None else ["REHEARSE", "CUT", "CLIENTS", *lost]
-            self._execute([node], ["CLIENT", "UNPAUSE"], cut)
+            self._execute([node], ["CLIENT", "UNPAUSE"], self._build_cut(node, clients=True))
         for node in serving:
             if self._fetch_info(node, "replication")["role"] == "master":
                 replicas = self._find_replicas(node) if node in self._reachable_nodes else []
@@ -314,9 +315,14 @@ class ManagedServers(ResettableServers):
 
         self._wait_until(has_caught_up, f"the replica {replica.host}:{replica.port} has not caught up")
 
-    def _build_cut_request(self, scope: str) -> list[str]:
-        """Return the REHEARSE CUT for a reachable node that cuts it from its "CLIENTS" too, or only on the "BUS"."""
-        return ["REHEARSE", "CUT", scope]
+    def _apply_partitions(self, nodes: Iterable[NodeHandle], *, clients: bool = False) -> None:
+        """Send each of `nodes` its current partitions. With `clients`, they serve no clients until the next call."""
+        for node in nodes:
+            self._execute([node], self._build_cut(node, clients=clients))
+
+    def _build_cut(self, node: NodeHandle, *, clients: bool) -> Request:
+        """Return the request that `_apply_partitions` sends to `node`. A standalone server has no bus to cut."""
+        return self._network.build_cut(node.id, [member.id for member in self.nodes if self._clustered], clients=clients)
 
     def _find_replicas(self, primary: NodeHandle) -> list[NodeHandle]:
         """Return the reachable replicas of `primary`."""
@@ -337,7 +343,7 @@ class ManagedServers(ResettableServers):
         }
         needed = self._final_offsets.get(primary.number, 0) if complete else 0
         candidates = [replica for replica in offsets if offsets[replica] >= needed]
-        return max(candidates, key=lambda replica: (offsets[replica], replica.number not in self._lagging), default=None)
+        return max(candidates, key=lambda replica: (offsets[replica], replica.id not in self._network.lagging), default=None)
 
     def _on_nodes_lost(self, nodes: list[NodeHandle], failover: bool) -> None:
         """Let the reachable nodes react to the loss of `nodes`, and promote replicas if `failover` is true."""
@@ -378,14 +384,15 @@ class ManagedServers(ResettableServers):
         """
         self.refresh_nodes()
         killed = [node for node in self.nodes if not node.pid]
-        isolated = [node for node in self.nodes if node.pid and node.number in self._paused | self._partitioned]
-        is_delayed = bool(self._lagging or self._latencies_ms or self._keeping_clients)
+        isolated = [node for node in self.nodes if node.pid and self._network.is_partitioned(node.id)]
+        keeps_clients = any(node.id not in self._network.without_clients for node in isolated)
+        is_delayed = bool(self._network.lagging or self._network.slow or keeps_clients)
         if not (killed or isolated or is_delayed):
             return
         self._record("heal", [])
         self._stop_serving(isolated)
-        self._lagging.clear()
-        self._latencies_ms.clear()
+        self._network.lagging.clear()
+        self._network.slow.clear()
         self._apply_network_faults()
         if killed or isolated:
             self._announce_unreachable()
@@ -398,17 +405,16 @@ class ManagedServers(ResettableServers):
         """Start the `killed` nodes, bring back the paused or partitioned ones in `isolated`, and wait until all serve."""
         for node in killed:
             self._connections.drop([node.address])
-            self._send_launcher_command("start", node.number, self._build_restart_options(node))
+            self._send_to_launcher(LauncherCommand("start", node.number, self._build_restart_options(node)))
         for node in isolated:
             if node.number in self._paused:
-                self._send_launcher_command("continue", node.number)
+                self._send_to_launcher(LauncherCommand("continue", node.number))
                 self._send_clock_and_faults(node)
         for node in killed:
             self._wait_until_loaded(node)
             self._restore_volatile_state(node)
-        numbers = {node.number for node in (*killed, *isolated)}
-        self._paused -= numbers
-        self._partitioned -= numbers
+        self._paused -= {node.number for node in (*killed, *isolated)}
+        self._network.reconnect([node.id for node in (*killed, *isolated)])
         self._apply_network_faults()
         self._rejoin(isolated)
         self.checkpoint()
@@ -425,7 +431,7 @@ class ManagedServers(ResettableServers):
 
     def _rejoin(self, isolated: list[NodeHandle]) -> None:
         """Let all reachable nodes serve again. Those in `isolated` have been paused or partitioned until now."""
-        self._execute(isolated, self._build_cut_request("BUS"))
+        self._apply_partitions(isolated)
 
 
 class Server(ManagedServers):

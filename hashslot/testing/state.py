@@ -9,13 +9,14 @@ from contextlib import suppress
 from typing import Any, Literal, get_args
 
 from hashslot.client.replies import NodeReplyError, Request
+from hashslot.lab.faults import InjectedFaults
+from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.engine.adjustable_clock import ClockState
-from hashslot.node.engine.baseline import CATALOG_RESTORED
-from hashslot.node.engine.rehearse_dir import RehearseDirectory
+from hashslot.node.engine.rehearse_dir import CATALOG_RESTORED, RehearseDirectory
 from hashslot.testing.clock import ClockedServers
 from hashslot.testing.endpoints import close_client
-from hashslot.testing.processes import Key, NodeHandle, NodeName
+from hashslot.testing.processes import Key, NodeName
 from hashslot.testing.seeds import NodeChanges, SeedLayer
 
 DataLoader = Callable[[Any], object]
@@ -83,7 +84,7 @@ class ResettableServers(ClockedServers):
         self._layers, self._are_layers_pinned = [], True
         self._clock = self._kept_clock = ClockState()
         self._on_all_started()
-        if not self._require_launcher().details["persistent"]:  # REHEARSE RESET would delete its data.
+        if not self._details.persistent:  # REHEARSE RESET would delete its data.
             self._topology = self._restore_data(self.nodes)
             self._finish_reset()
         self.closing.callback(self._forget_faults)
@@ -101,8 +102,7 @@ class ResettableServers(ClockedServers):
         """Note that all nodes are up, and that the `restarted` ones are as after their first start."""
         self._generation += 1
         self.is_disturbed, self._initial_pids = False, [node.pid for node in self.nodes]
-        for numbers in (self._paused, self._partitioned, self._keeping_clients, self._lagging, self._latencies_ms):
-            numbers.clear()
+        self._paused, self._network = set(), InjectedFaults()
         self._start_recording(restarted)
 
     def _get_initial_primaries(self) -> list[NodeHandle]:
@@ -149,7 +149,7 @@ class ResettableServers(ClockedServers):
         self._connections.close()
         self._clock = self._kept_clock
         self._shared_directory.write_clock(self._clock)
-        self._send_launcher_command("renew")
+        self._send_to_launcher(LauncherCommand("renew"))
         self.starts += 1
         self._on_all_started()
         self._finish_renewal(self.nodes)
@@ -182,8 +182,8 @@ class ResettableServers(ClockedServers):
             cluster.load(lambda client: client.set("stock", 5))
         """
         self.reset()
-        details = self._require_launcher().details
-        login = {"username": CONTROL_USER, "password": details["secret"]} if details["restricts_default_user"] else {}
+        details = self._details
+        login = {"username": CONTROL_USER, "password": details.secret} if details.restricts_default_user else {}
         client = self._get_data_client(**login)
         try:
             fill(client)
@@ -191,7 +191,7 @@ class ResettableServers(ClockedServers):
             close_client(client)
         replies = self._execute(self.nodes, ["REHEARSE", "CHANGES", "NOKEYS"])
         self._execute(self._get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
-        self._send_launcher_command("keep")
+        self._send_to_launcher(LauncherCommand("keep"))
         self._kept_clock = ClockState(frozen_ms=max(1, round(self.time() * 1000)), is_followed=self._clock.is_followed)
         self._generation += 1
         for layer in self._layers:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.options import INTERRUPTED_STATUS, parse_host_argument, parse_setting_options, with_connection_options
-from hashslot.testing.options import SYNC_SETTINGS
+from hashslot.cli.node_options import SYNC_SETTINGS
 from hashslot.verify.fault_names import FAULTS, RELEASED_NAMES
 
 if TYPE_CHECKING:
@@ -61,14 +61,14 @@ def verify(access: ConnectOptions, entry: HostPort | None, as_json: bool, **flag
     """
     import asyncio
 
-    from hashslot.cli.local_cluster import LocalClusterError
+    from hashslot.local.messages import NotStarted
     from hashslot.verify.run import VerifyError
 
     options = _build_options(access, entry, flags)
     try:
         with _display_progress(options.duration_s) as show_progress:
             report = asyncio.run(_run_until_signal(options, show_progress))
-    except (VerifyError, LocalClusterError) as error:
+    except (VerifyError, NotStarted) as error:
         click.echo(f"hashslot verify: {error}", err=True)
         sys.exit(2)
     except KeyboardInterrupt:  # click would exit with 1, which means a violation.

@@ -15,6 +15,9 @@ from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.admin.observed import NodeEntry, NodesReply, parse_nodes_reply
+from hashslot.lab.faults import InjectedFaults
+from hashslot.local.health import STATUS_REQUESTS, is_healthy, parse_status
+from hashslot.local.messages import LauncherAction
 from hashslot.verify.fault_names import FAULTS
 from hashslot.verify.workload import HASH_TAGS, Workload
 
@@ -70,7 +73,7 @@ class FaultRunner:
     async def run(self, names: Sequence[str], stop: asyncio.Event) -> None:
         """Inject the faults `names` in random order, each once per round, until `stop` is set and the last is undone.
 
-        Raises: LocalClusterError if a node cannot be started or signalled.
+        Raises: NotStarted if a node cannot be started or signalled.
         """
         try:
             _, timeout_ms = await self._execute(self._cluster.nodes[0].port, "CONFIG", "GET", "cluster-node-timeout")
@@ -149,7 +152,7 @@ class FaultRunner:
 
     # Steps of a fault -------------------------------------------------------------------------------------------------
 
-    async def _signal(self, command: str, nodes: Sequence[NodeEntry]) -> None:
+    async def _signal(self, command: LauncherAction, nodes: Sequence[NodeEntry]) -> None:
         """Apply the launcher's `command` ("kill", "start", "stop" or "continue") to `nodes`, and log it."""
         if nodes:
             self._log(f"{_SIGNAL_NAMES.get(command, command)} {_format_ports(nodes)}")
@@ -160,14 +163,15 @@ class FaultRunner:
     async def _partition(self, node: NodeEntry, others: Sequence[NodeEntry]) -> AsyncIterator[None]:
         """Cut the cluster bus and replication links between `node` and `others` for the duration of the block."""
         self._log(f"partition {node.port} from {_format_ports(others) or 'no other node'}")
-        await self._try_execute(node.port, "REHEARSE", "CUT", "BUS", *(other.id for other in others))
-        for other in others:
-            await self._try_execute(other.port, "REHEARSE", "CUT", "BUS", node.id)
+        faults, members = InjectedFaults(), {member.id: member.port for member in (node, *others)}
+        faults.partition([node.id], clients=False)
+        for member, port in members.items():
+            await self._try_execute(port, *faults.build_cut(member, members))
         yield
         self._log("heal the partition")
-        for member in (node, *others):
+        for member, port in members.items():
             with suppress(NoReplyError):  # A node that was killed has forgotten the partition.
-                await self._execute(member.port, "REHEARSE", "CUT", "BUS")
+                await self._execute(port, *InjectedFaults().build_cut(member, members))
 
     async def _wait(self, shortest: float, longest: float) -> None:
         """Sleep for a random time between `shortest` and `longest` node timeouts."""
@@ -192,28 +196,17 @@ class FaultRunner:
         """Wait until the cluster is healthy and return its topology, or None after ten node timeouts plus 30 seconds."""
         deadline_s = self._workload.elapsed_s + 10 * self._node_timeout_s + 30
         while self._workload.elapsed_s < deadline_s:
-            with suppress(NoReplyError, NodeReplyError):
-                if view := await self._fetch_view_if_healthy():
+            with suppress(NoReplyError):
+                connections = [self._pool.get_connection(node.address) for node in self._cluster.nodes]
+                statuses = [
+                    parse_status(await each.execute_all(STATUS_REQUESTS, _REQUEST_TIMEOUT_S)) for each in connections
+                ]
+                if is_healthy(statuses):
                     if self.timeline:
                         self._log("the cluster has recovered")
-                    return view
+                    return parse_nodes_reply(statuses[0]["nodes"])
             await asyncio.sleep(_POLL_INTERVAL_S)
         return None
-
-    async def _fetch_view_if_healthy(self) -> NodesReply | None:
-        """Return the topology if all nodes serve, agree on it and have working replication links. Otherwise None.
-
-        Raises: NoReplyError or NodeReplyError if a node does not answer.
-        """
-        views = []
-        for node in self._cluster.nodes:
-            state = await self._execute(node.port, "CLUSTER", "INFO") + await self._execute(node.port, "INFO", "replication")
-            if b"cluster_state:ok" not in state or b"master_link_status:down" in state:
-                return None
-            views.append(parse_nodes_reply((await self._execute(node.port, "CLUSTER", "NODES")).decode()))
-        topologies = {frozenset((node.id, node.primary, node.slots) for node in view.nodes.values()) for view in views}
-        has_failures = any(node.flags & {"fail", "fail?"} for view in views for node in view.nodes.values())
-        return views[0] if len(topologies) == 1 and not has_failures else None
 
     async def _execute(self, port: int, *request: str | int) -> Any:
         """Send `request` to the node at `port` and return its reply.

@@ -50,7 +50,7 @@ class VerifyOptions(Struct, frozen=True):
 async def run_verification(options: VerifyOptions, stop: asyncio.Event, show_progress: ShowProgress) -> VerifyReport:
     """Run the clients for the requested time, or until the caller sets `stop`, and return the checked result.
 
-    Raises: VerifyError if the cluster is unreachable or acknowledges no write. LocalClusterError if the local cluster
+    Raises: VerifyError if the cluster is unreachable or acknowledges no write. NotStarted if the local cluster
         cannot be started or controlled.
     """
     async with AsyncExitStack() as cleanup:
@@ -59,7 +59,7 @@ async def run_verification(options: VerifyOptions, stop: asyncio.Event, show_pro
             show_progress(f"Starting {options.nodes} nodes", 0)
             cleanup.push_async_callback(cluster.close)
             await cluster.start(options.nodes, options.replicas, 0, {"appendonly": "yes", **options.settings})
-            addresses = [(node.host, node.port) for node in cluster.nodes]
+            addresses = [node.address for node in cluster.nodes]
             access = ConnectOptions(password=options.settings.get("requirepass", ""))
         else:
             addresses, access = await _discover_nodes(options.entry, options.access), options.access

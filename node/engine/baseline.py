@@ -10,9 +10,6 @@ from msgspec import Struct, field
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.engine.keyspace import Value
 
-CATALOG_RESTORED = b"catalog"
-"""In the reply to RESET: the index definitions had changed, so another node may have passed them on since its own reset."""
-
 BaselineKey = tuple[int, Value, int | None]
 """(slot, value, TTL in ms or None)"""
 

@@ -21,6 +21,8 @@ from hashslot.node.persistence.files import open_descriptor
 
 DIRECTORY_NAME = "rehearse"
 """Its name in the cluster's directory."""
+CATALOG_RESTORED = b"catalog"
+"""In the reply to RESET: the index definitions had changed, so another node may have passed them on since its own reset."""
 
 
 class RehearseDirectory:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import site
 import sys
@@ -62,3 +63,11 @@ def restart_if_passwords_are_visible() -> None:
     is_installed_script = interpreter_args == [script] and script.endswith("/bin/hashslot") and os.access(script, os.X_OK)
     program = [script] if is_installed_script else [sys.executable, *interpreter_args]
     os.execve(program[0], [*program, *masked], os.environ | variables)
+
+
+def raise_gc_thresholds() -> None:
+    """Raise the garbage collector's thresholds at startup, so that it runs less often.
+
+    Imports create no garbage, and scanning for it takes 5 % of their time.
+    """
+    gc.set_threshold(100_000, 20, 100)

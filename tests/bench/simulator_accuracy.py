@@ -28,10 +28,10 @@ from rich.console import Console
 from rich.table import Table
 
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.units import parse_value
 from hashslot.node.persistence.files import write_atomically
 from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.sweep import run_sweep
-from hashslot.simulation.values import parse_value
 from tests.support.up import UpProcess
 
 NAMESPACE = "HASHSLOT_MEASURED_APART"

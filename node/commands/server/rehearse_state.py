@@ -17,11 +17,12 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.commands.server.rehearse_clock import set_clock
 from hashslot.node.engine.adjustable_clock import ClockState
-from hashslot.node.engine.baseline import CATALOG_RESTORED, BaselineConfig, BaselineData, BaselineKey
+from hashslot.node.engine.baseline import BaselineConfig, BaselineData, BaselineKey
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.keyspace import Database, Value
 from hashslot.node.engine.registry import Args
+from hashslot.node.engine.rehearse_dir import CATALOG_RESTORED
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.persistence.payload import dump, dump_functions
 from hashslot.node.settings.config import BY_NAME, ConfigError

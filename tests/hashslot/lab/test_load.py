@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from hashslot.client import retrying
 from hashslot.client.asynchronous import NoReplyError
 from hashslot.client.replies import Address, NodeReplyError
 from hashslot.cluster.slots import key_slot
@@ -115,7 +116,7 @@ class FakeConnectionPool:
                 raise NoReplyError("no reply")
             return [NodeReplyError(self.error) if address == FIRST else b"OK" for _ in requests]
 
-        return SimpleNamespace(address=address, execute=execute, execute_all=execute_all)
+        return SimpleNamespace(address=address, is_busy=False, execute=execute, execute_all=execute_all)
 
 
 def send_one_by_one(nodes: FakeConnectionPool, keys: str) -> LoadGenerator:
@@ -151,8 +152,11 @@ def run_on_simulated_time(monkeypatch: Any, owners: Any, tick_s: float, duration
     clock, real_sleep = SimpleNamespace(now_s=0.0), asyncio.sleep
 
     async def sleep(delay_s: float) -> None:
+        due_s = clock.now_s + delay_s
         await real_sleep(0)
         clock.now_s += tick_s if delay_s == load_module._TICK_S else 0
+        while clock.now_s < due_s:
+            await real_sleep(0)
 
     async def run() -> dict[str, Any]:
         client = LoadGenerator(FakeConnectionPool(None), LoadSpec(skew=0), random.Random(1))
@@ -164,7 +168,8 @@ def run_on_simulated_time(monkeypatch: Any, owners: Any, tick_s: float, duration
         await client.close()
         return result
 
-    monkeypatch.setattr(load_module, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    for module in (load_module, retrying):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
     monkeypatch.setattr(asyncio, "sleep", sleep)
     return asyncio.run(run())
 

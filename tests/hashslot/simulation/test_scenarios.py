@@ -13,13 +13,14 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner, Result
 
+from hashslot.formats.units import parse_value
 from hashslot.simulation.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.simulation.cli import simulate
 from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.report import Report
 from hashslot.simulation.scenario import READY, Scenario, load_scenario
 from hashslot.simulation.sweep import run_sweep
-from hashslot.simulation.values import ScenarioError, parse_duration_ms, parse_value
+from hashslot.simulation.values import ScenarioError, parse_duration_ms
 from tests.support.tools import ROOT
 
 TOML = """

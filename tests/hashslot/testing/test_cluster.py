@@ -19,6 +19,7 @@ import redis
 from redis.exceptions import MovedError
 
 from hashslot import Cluster, NotStarted, Server
+from hashslot.local.messages import LauncherCommand
 from tests.support.polling import until
 from tests.support.up import is_alive
 
@@ -229,7 +230,7 @@ def test_reset_restores_the_loaded_data(cluster: Cluster, client: Any) -> None:
         cluster.reset()
         client.delete("h", "n")
         cluster._execute(cluster._get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
-        cluster._send_launcher_command("keep")
+        cluster._send_to_launcher(LauncherCommand("keep"))
 
 
 # Other configurations, and shutdown -----------------------------------------------------------------------------------
@@ -324,7 +325,7 @@ def test_works_without_linux_only_features(tmp_path: Path, system: str) -> None:
     assert done.stdout.split() == ["b'1'", "None"], done.stderr
 
 
-WITHOUT_FORK = "import os; del os.fork; from hashslot.testing.__main__ import main; main()"
+WITHOUT_FORK = "import os; del os.fork; from hashslot.local.__main__ import main; main()"
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGKILL")

@@ -6,9 +6,10 @@ import pytest
 import redis
 
 from hashslot import factories
+from hashslot.cli.node_options import format_arguments
 from hashslot.node.runtime.process import read_config
 from hashslot.testing.cluster import Cluster
-from hashslot.testing.options import format_arguments, format_settings
+from hashslot.testing.options import format_settings
 
 
 def test_every_rename_command_line_of_the_fixture_reaches_the_node() -> None:

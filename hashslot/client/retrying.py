@@ -1,0 +1,176 @@
+"""A cluster client that behaves like an application's: it caches the slot map and retries. Performs I/O: sockets.
+
+Requests are queued per node and sent in pipelines, so a dead shard delays only its own share. A write may run twice around
+a failover, which is why `verify` has a client of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from abc import ABC, abstractmethod
+from collections import defaultdict, deque
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Generic, TypeVar
+
+from msgspec import Struct, field
+
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.replies import Address, NodeReplyError, Redirection, Request
+from hashslot.gossip.messages import SLOT_COUNT
+
+_MAX_BATCH = 500
+"""The most units in a pipeline if a node gets one at a time. The others then wait without their timeout running."""
+_REDIRECTS_BEFORE_DELAY = 5
+"""After this many redirects a unit waits for the next retry, because the nodes do not agree on the owner yet."""
+
+
+class RequestUnit(Struct, gc=False):
+    """`requests` that go to one node together, and the progress of sending them. Times are monotonic.
+
+    Attributes:
+        slot: The slot of the first key, or None if any node can serve them.
+        setup: Requests that a node must have received once before, which load scripts.
+        retry_until_s: When the unit is given up. The default is one timeout after its first failure.
+    """
+
+    slot: int | None
+    requests: list[Request]
+    setup: Sequence[tuple[bytes, ...]] = ()
+    began_s: float = 0.0
+    retry_until_s: float | None = None
+    has_failed: bool = False
+    redirects: int = 0
+    ask_target: Address | None = None
+
+
+UnitT = TypeVar("UnitT", bound=RequestUnit)
+
+
+class _Lane(Struct, Generic[UnitT]):
+    """The units that wait for one node, the setup requests that it has received, and the number of tasks that send to it."""
+
+    queue: deque[UnitT] = field(default_factory=deque)
+    loaded: set[tuple[bytes, ...]] = set()
+    senders: int = 0
+
+
+class RetryingClient(ABC, Generic[UnitT]):
+    """Sends units to the owners of their slots. A subclass produces the units, and judges and counts their replies."""
+
+    def __init__(self, pool: AsyncConnectionPool, *, pipelines: int, timeout_s: float, retry_interval_s: float) -> None:
+        """Send over `pool`, with up to `pipelines` in flight to each node. One keeps the requests in order."""
+        self._pool, self._pipelines = pool, pipelines
+        self._timeout_s, self._retry_interval_s = timeout_s, retry_interval_s
+        self._owners: list[Address | None] = [None] * SLOT_COUNT
+        self._lanes: dict[Address, _Lane[UnitT]] = defaultdict(_Lane)
+        self._retries: list[UnitT] = []
+        self._next_refresh_s = 0.0
+
+    @abstractmethod
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> object:
+        """Run `coroutine` as a task that does not outlive this client."""
+
+    @abstractmethod
+    def _handle_replies(self, unit: UnitT, replies: Sequence[Any], sender: Address) -> None:
+        """Finish `unit`, or pass it to `_follow_redirect` or `_handle_failure`, depending on its `replies`."""
+
+    @abstractmethod
+    def _give_up(self, unit: UnitT) -> None:
+        """Finish `unit`, which no node has served in time."""
+
+    def set_slot_owners(self, owners: Mapping[tuple[int, int], Address]) -> None:
+        """Update the cached slot map from `owners`, which maps inclusive slot ranges to node addresses."""
+        for (start, end), address in owners.items():
+            self._owners[start : end + 1] = [address] * (end - start + 1)
+            self._pool.get_connection(address)  # From now on, it may be asked for the map too.
+
+    def _send(self, units: Iterable[UnitT]) -> None:
+        """Queue each of `units` for the owner of its slot. One without a slot goes to the owner of a random one."""
+        for unit in units:
+            slot = random.randrange(SLOT_COUNT) if unit.slot is None else unit.slot
+            address = unit.ask_target or self._owners[slot] or self._pool.get_random_connection().address
+            lane = self._lanes[address]
+            if not lane.queue and lane.senders < self._pipelines:
+                lane.senders += 1
+                self._spawn(self._drain_lane(lane, address))
+            lane.queue.append(unit)
+
+    async def _drain_lane(self, lane: _Lane[UnitT], address: Address) -> None:
+        """Send the units of `lane` to `address` in pipelines, one at a time, until none is left."""
+        while lane.queue:
+            size = len(lane.queue) if self._pipelines > 1 else min(len(lane.queue), _MAX_BATCH)
+            batch = [lane.queue.popleft() for _ in range(size)]
+            pipeline: list[Request] = []
+            ends = []
+            for unit in batch:
+                if unit.setup:
+                    pipeline += [request for request in unit.setup if request not in lane.loaded]
+                    lane.loaded.update(unit.setup)
+                pipeline += [("ASKING",), *unit.requests] if unit.ask_target else unit.requests
+                ends.append(len(pipeline))
+            try:
+                replies = await self._pool.get_connection(address).execute_all(pipeline, self._timeout_s)
+            except NoReplyError:
+                for unit in [*batch, *lane.queue]:
+                    self._handle_failure(unit, address)
+                lane.queue.clear()
+            else:
+                for unit, end in zip(batch, ends, strict=True):
+                    self._handle_replies(unit, replies[end - len(unit.requests) : end], address)
+        lane.senders -= 1
+
+    def _follow_redirect(self, unit: UnitT, redirection: Redirection, sender: Address) -> None:
+        """Send `unit` to the node that `sender` has named; later, if the nodes keep redirecting it."""
+        self._lanes[sender].loaded.clear()  # A replica may have refused the setup too.
+        unit.redirects += 1
+        unit.ask_target = redirection.target if redirection.is_ask else None
+        if not redirection.is_ask and unit.slot is not None:
+            self._owners[unit.slot] = redirection.target
+            self._request_slot_map(redirection.target)
+        if unit.redirects % _REDIRECTS_BEFORE_DELAY:
+            self._send([unit])
+        else:
+            self._retry_later(unit)
+
+    def _handle_failure(self, unit: UnitT, address: Address) -> None:
+        """Retry `unit`, which the node at `address` has not answered or cannot serve at the moment."""
+        self._lanes[address].loaded.clear()
+        unit.has_failed = True
+        self._retry_later(unit)
+
+    def _retry_later(self, unit: UnitT) -> None:
+        """Keep `unit` for the next round of retries or give it up, and look for a new owner of its slot."""
+        now_s = time.monotonic()
+        unit.retry_until_s, unit.ask_target = unit.retry_until_s or now_s + self._timeout_s, None
+        self._request_slot_map()
+        if now_s >= unit.retry_until_s:
+            self._give_up(unit)
+            return
+        if not self._retries:
+            self._spawn(self._send_retries())
+        self._retries.append(unit)
+
+    async def _send_retries(self) -> None:
+        """Wait for the next round of retries, and send all units that have failed by then."""
+        await asyncio.sleep(self._retry_interval_s)
+        retries, self._retries = self._retries, []
+        self._send(retries)
+
+    def _request_slot_map(self, address: Address | None = None) -> None:
+        """Start `_refresh_slot_map`, unless that was just done."""
+        if (now_s := time.monotonic()) >= self._next_refresh_s:
+            self._next_refresh_s = now_s + self._retry_interval_s / 2
+            self._spawn(self._refresh_slot_map(address))
+
+    async def _refresh_slot_map(self, address: Address | None = None) -> None:
+        """Update the slot map with CLUSTER SLOTS from the node at `address`, or from any node. Errors are ignored."""
+        connection = self._pool.get_connection(address or self._pool.get_random_connection().address)
+        if connection.is_busy:  # All its connections are, so it may hang.
+            return
+        with suppress(NoReplyError, NodeReplyError):
+            for start, end, (host, port, *_), *_ in await connection.execute([("CLUSTER", "SLOTS")], self._timeout_s):
+                name = (host or b"").decode()
+                self.set_slot_owners({(start, end): (connection.address[0] if name in ("", "?") else name, port)})

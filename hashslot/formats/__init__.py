@@ -1,0 +1,1 @@
+"""The input and output formats that several tools share."""

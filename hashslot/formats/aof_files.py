@@ -1,0 +1,24 @@
+"""Find the files of an AOF that a user has named. Performs I/O: reads files."""
+
+from pathlib import Path
+
+from hashslot.node.aof.file_format import CorruptAofError
+from hashslot.node.aof.manifest import ManifestError, parse_manifest
+
+
+def list_aof_files(path: Path) -> list[Path]:
+    """Return the data files of the AOF at `path`, which is a manifest, a directory that contains one, or a single file.
+
+    Raises: CorruptAofError if there is not exactly one valid manifest; OSError if it cannot be read.
+    """
+    if path.is_dir():
+        manifests = sorted([*path.glob("*.manifest"), *path.glob("*/*.manifest")])
+        if len(manifests) != 1:
+            raise CorruptAofError(f"the directory contains {'several manifests' if manifests else 'no manifest'}")
+        path = manifests[0]
+    if path.suffix != ".manifest":
+        return [path]
+    try:
+        return [path.parent / entry.name for entry in parse_manifest(path.read_bytes()).data_files]
+    except ManifestError as error:
+        raise CorruptAofError(str(error)) from None

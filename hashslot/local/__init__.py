@@ -1,0 +1,1 @@
+"""Clusters of local processes, for `hashslot up`, the fixtures, the lab and `verify`: launching, faults and health."""

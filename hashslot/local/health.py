@@ -1,0 +1,129 @@
+"""Decides from the nodes' replies whether a local cluster is healthy, and explains why not. No I/O.
+
+A node *serves* if it answers requests for keys. It is *ready* if its replication is established too. A cluster is *healthy*
+if all nodes are ready, agree on the layout, and suspect no failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
+from hashslot.cluster.admin.observed import NodeEntry, parse_nodes_reply
+from hashslot.cluster.slots import SlotRange
+from hashslot.cluster.wait_advice import explain_wait
+from hashslot.gossip.messages import SLOT_COUNT
+
+STATUS_REQUESTS = (("CLUSTER", "INFO"), ("INFO", "replication"), ("INFO", "persistence"), ("CLUSTER", "NODES"))
+StatusFields = dict[str, str]
+"""A result of `parse_status`, or {} for a node that does not respond."""
+Layout = dict[str, tuple[tuple[SlotRange, ...], str | None]]
+"""For each node ID, its slot ranges and the ID of its primary."""
+
+
+def parse_status(replies: Sequence[Any]) -> StatusFields:
+    """Return the fields in a node's `replies` to `STATUS_REQUESTS`.
+
+    The result also has "id", "slots" (the node's own slot ranges) and "nodes" (the text of CLUSTER NODES). If the
+    node replies NOAUTH or NOPERM, the only key is "refusal", with the error text.
+    """
+    for reply in replies:
+        if isinstance(reply, NodeReplyError) and str(reply).startswith(("NOAUTH ", "NOPERM ")):
+            return {"refusal": str(reply)}
+    *sections, nodes = (reply_to_text(reply) if isinstance(reply, bytes) else "" for reply in replies)
+    fields = parse_info_fields("".join(sections))
+    own_line = next((line.split() for line in nodes.splitlines() if "myself" in line), [])
+    return {**fields, "id": "".join(own_line[:1]), "slots": " ".join(own_line[8:]), "nodes": nodes}
+
+
+def parse_members(nodes: str) -> dict[str, NodeEntry]:
+    """Return the lines of the CLUSTER NODES text `nodes`, which is empty for a standalone server, by node ID."""
+    return {entry.id: entry for entry in parse_nodes_reply(nodes).nodes.values()} if nodes else {}
+
+
+def get_layout(members: Mapping[str, NodeEntry]) -> Layout:
+    """Return the slot owners and roles of `members`."""
+    return {node: (entry.slots, entry.primary) for node, entry in members.items()}
+
+
+def explain_not_serving(name: str, status: StatusFields) -> str:
+    """Return why the node `name` does not serve, or "" if it does."""
+    if not status:
+        return f"{name} is not responding yet"
+    if "refusal" in status:
+        remedy = "Set a masteruser and masterauth that may run CLUSTER and INFO"
+        return f"{name} rejected the status query ({status['refusal']}). {remedy}"
+    if status.get("loading") == "1":
+        return f"{name} is loading its data ({status.get('loading_loaded_perc', '?')} %)"
+    if status.get("cluster_state", "ok") != "ok":
+        for owner in _find_failing_members(status):
+            if slots := sum(last - first + 1 for first, last in owner.slots):
+                explanation = "the flag is cleared once that node has been responding for a while"
+                return f"{name} has flagged {owner.host}:{owner.port}, which owns {slots:,} slots, as failed; {explanation}"
+        if missing := SLOT_COUNT - int(status.get("cluster_slots_assigned", SLOT_COUNT)):
+            return f"{missing:,} slots have no owner. Assign them with `hashslot cluster fix {name}`"
+        return _explain_unconfirmed(name, status, "pending", "fenced") or f"{name} has not reached the other nodes yet"
+    return _explain_unconfirmed(name, status, "pending")
+
+
+def explain_not_ready(name: str, status: StatusFields, target: int = 0) -> str:
+    """Return why the node `name` is not ready, or "" if it is.
+
+    `target` is the size of the in-sync sets to wait for, as in `target-sync-replicas`: -1 for all replicas.
+    """
+    if reason := explain_not_serving(name, status):
+        return reason
+    if status.get("role") != "slave":
+        return _explain_unconfirmed(name, status, "fenced", *(["off"] if target and status["slots"] else []))
+    if status.get("master_link_status") != "up":
+        return f"{name} is syncing from {status.get('master_host')}:{status.get('master_port')}"
+    if status.get("sync_state") in ("off", "catching-up") and (target < 0 or int(status["sync_replicas"]) < target):
+        return f"{name} has not joined the in-sync set of its shard"
+    return ""
+
+
+def _explain_unconfirmed(name: str, status: StatusFields, *states: str) -> str:
+    """Return that the primary `name` awaits confirmation if its `sync_state` is one of `states`, and otherwise ""."""
+    state = status.get("sync_state")
+    return f"{name} has not been confirmed as a synchronous primary (sync_state:{state})" if state in states else ""
+
+
+def are_replicas_online(primary: StatusFields, replicas: Sequence[StatusFields]) -> bool:
+    """Return whether all `replicas` have their link up, and `primary` counts them as online. Needs only INFO replication."""
+    online = sum("state=online" in value for value in primary.values())
+    return online >= len(replicas) and all(replica.get("master_link_status") == "up" for replica in replicas)
+
+
+def is_healthy(statuses: Sequence[StatusFields]) -> bool:
+    """Return whether the cluster whose nodes have `statuses` is healthy."""
+    if any(explain_not_ready("", status) or _find_failing_members(status) for status in statuses):
+        return False
+    first, *others = (get_layout(parse_members(status["nodes"])) for status in statuses)
+    return all(layout == first for layout in others)
+
+
+def _find_failing_members(status: StatusFields) -> list[NodeEntry]:
+    """Return the members that the node with `status` has flagged as FAIL or PFAIL."""
+    return [entry for entry in parse_members(status["nodes"]).values() if entry.flags & {"fail", "fail?"}]
+
+
+def explain_waiting_shard(statuses: Mapping[str, StatusFields]) -> str:
+    """Return for which nodes the first synchronous shard in `statuses` that waits does so, and the remedy. Or ""."""
+    for name, status in statuses.items():
+        addresses = {node: f"{entry.host}:{entry.port}" for node, entry in parse_members(status["nodes"]).items()}
+        awaited = [addresses.get(node, node) for node in status.get("sync_waiting_for", "").split()]
+        if awaited and (explanation := explain_wait(status["sync_state"], awaited)):
+            return f"{name} {explanation[0]}: {explanation[1]}"
+    return ""
+
+
+def find_stranded_shards(statuses: Mapping[str, StatusFields]) -> dict[str, str]:
+    """Return the fenced primaries in `statuses` that no node can replace, each with its shard's node with the most data."""
+    stranded = {}
+    for name, status in statuses.items():
+        if status.get("sync_state") == "fenced" and status.get("sync_waiting_for") == "":
+            replicas = {node for node, entry in parse_members(status["nodes"]).items() if entry.primary == status["id"]}
+            shard = [name, *(other for other in statuses if statuses[other]["id"] in replicas)]
+            stranded[name] = max(shard, key=lambda node: int(statuses[node].get("master_repl_offset", 0)))
+    return stranded

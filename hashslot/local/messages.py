@@ -1,0 +1,119 @@
+"""The messages between a launcher and the program that controls it. No I/O.
+
+Each is one line of JSON, and each request is answered with a `LauncherReply` or with {"error": "..."}:
+
+    {"nodes": 6, "replicas": 1, "options": ["--maxclients", "100"]}     the first request: `LaunchOptions`
+    {"do": "kill", "node": 0}                                           every later one: `LauncherCommand`
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+from msgspec import Struct, field, to_builtins
+
+LauncherAction = Literal["add", "kill", "start", "stop", "continue", "status", "keep", "renew"]
+
+
+class NotStarted(Exception):
+    """The servers could not be started, or are not running. The message gives the reason and a remedy."""
+
+
+class LaunchOptions(Struct, omit_defaults=True):
+    """The options of `hashslot up`. None means not specified. `options` are command-line options for every node."""
+
+    nodes: int | None = None
+    replicas: int | None = None
+    port: int | None = None
+    bind: str | None = None
+    directory: Path | None = None
+    tls: bool | None = None
+    """Use TLS for all connections, with generated certificates."""
+    zones: int | None = None
+    """The number of availability zones over which the nodes of each shard are spread."""
+    restart: bool = False
+    with_parent: bool = False
+    """Stop when the process that started the launcher exits."""
+    accept_data_loss: bool = False
+    """Make a synchronous shard serve the data that it has, if none of its nodes is known to have all."""
+    clustered: bool = True
+    """If False, each node is a standalone server."""
+    options: list[str] = field(default_factory=list)
+    sentinels: int = 0
+    """How many of the first nodes are Sentinel endpoints. They have `sentinel_settings` instead of `options`."""
+    sentinel_settings: dict[str, str] = field(default_factory=dict)
+
+
+class LauncherCommand(Struct, frozen=True):
+    """A request to apply `do` to the node with index `node`, or to the cluster.
+
+    The actions are "add" (in the availability `zone`), "kill", "start" (with the additional arguments `options`), "stop"
+    (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep" (copy every node's RDB file to kept.rdb) and
+    "renew" (restart all nodes from those copies; or, without waiting, `only` some, above the cluster's current `epoch`).
+    """
+
+    do: LauncherAction
+    node: int = 0
+    options: Sequence[str] = ()
+    zone: str = ""
+    only: Sequence[int] = ()
+    epoch: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class NodeHandle:
+    """An immutable description of one node of a `Cluster` or `Server`. Also exported as `hashslot.Node`.
+
+    Pass it to methods such as `Cluster.kill`. After a restart, `Cluster.node(handle)` returns a handle with the new
+    PID.
+
+    Attributes:
+        number: The node's index in `nodes`.
+        id: The cluster node ID, as returned by CLUSTER MYID. Not meaningful for a standalone server.
+        host: The address that clients connect to.
+        port: The client port.
+        pid: The process ID, or 0 while the node is killed.
+        zone: The availability zone, such as "zone-1", or "" in a cluster without zones.
+
+    Example:
+        primary = cluster.node("orders")
+        direct = redis.Redis(primary.host, primary.port)
+    """
+
+    number: int
+    id: str
+    host: str
+    port: int
+    pid: int
+    zone: str = ""
+
+    @property
+    def address(self) -> tuple[str, int]:
+        """The `(host, port)` pair."""
+        return self.host, self.port
+
+
+class LauncherReply(Struct, frozen=True):
+    """The cluster after a request, and how to connect to it. `command` is the command line of an added or started node."""
+
+    nodes: list[NodeHandle]
+    logs: list[str]
+    directory: str
+    persistent: bool
+    tls: dict[str, str]
+    tls_key_password: str
+    password: str
+    secret: str
+    restricts_default_user: bool
+    has_elections: bool
+    time_ms: int
+    command: str
+
+
+def encode_message(message: object) -> str:
+    """Return `message` as JSON. Unlike msgspec, `json` can encode a password or path that is not valid UTF-8."""
+    return json.dumps(to_builtins(message))

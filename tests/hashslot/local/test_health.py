@@ -1,0 +1,45 @@
+"""What makes a node ready and a cluster healthy."""
+
+import pytest
+
+from hashslot.local.health import explain_not_ready, is_healthy, parse_status
+
+A, B = "a" * 40, "b" * 40
+NODES = f"{A} 127.0.0.1:1@2 master - 0 0 1 connected 0-16383\n{B} 127.0.0.1:3@4 slave {A} 0 0 1 connected\n"
+
+
+def build_status(role, info=""):
+    nodes = NODES.replace(role, f"myself,{role}")
+    return parse_status([b"cluster_state:ok\r\n", f"role:{role}\r\n{info}".encode(), b"loading:0\r\n", nodes.encode()])
+
+
+PRIMARY, REPLICA = build_status("master"), build_status("slave", "master_link_status:up\r\n")
+SUSPICIOUS = REPLICA | {"nodes": REPLICA["nodes"].replace("master", "master,fail?")}
+
+
+@pytest.mark.parametrize(
+    ("status", "reason"),
+    [
+        ({}, "not responding"),
+        (PRIMARY | {"loading": "1"}, "loading"),
+        (PRIMARY | {"sync_state": "pending"}, "not been confirmed"),
+        (PRIMARY | {"sync_state": "fenced"}, "not been confirmed"),
+        (PRIMARY | {"cluster_state": "fail", "cluster_slots_assigned": "16380"}, "4 slots have no owner"),
+        (SUSPICIOUS | {"cluster_state": "fail"}, "127.0.0.1:1, which owns 16,384 slots"),
+        (REPLICA | {"master_link_status": "down"}, "syncing"),
+    ],
+)
+def test_node_that_is_not_ready_is_explained_and_makes_the_cluster_unhealthy(status, reason):
+    assert reason in explain_not_ready("node", status)
+    assert not is_healthy([PRIMARY, status])
+
+
+def test_replica_outside_the_in_sync_set_is_awaited_only_until_the_set_is_full():
+    status = REPLICA | {"sync_state": "catching-up", "sync_replicas": "1"}
+    assert [target for target in (-1, 0, 1, 2) if explain_not_ready("node", status, target)] == [-1, 2]
+
+
+def test_ready_nodes_are_healthy_only_if_they_agree_and_suspect_no_failure():
+    assert is_healthy([PRIMARY, REPLICA])
+    assert not is_healthy([PRIMARY, SUSPICIOUS])
+    assert not is_healthy([PRIMARY, REPLICA | {"nodes": REPLICA["nodes"].replace("0-16383", "1-16383")}])

@@ -1,0 +1,40 @@
+"""The launcher's channel, through its asyncio wrapper and its released names."""
+
+import asyncio
+import os
+from contextlib import closing
+
+import pytest
+
+from hashslot.cli.local_cluster import LocalCluster
+from hashslot.directed import NotStarted, Process
+
+
+@pytest.mark.skipif(os.name != "posix", reason="needs SIGSTOP")
+def test_cancelled_command_does_not_leave_its_reply_for_the_next():
+    async def run():
+        cluster = LocalCluster()
+        try:
+            _, port = await cluster.start(1, 0, 0, {})
+            status = asyncio.create_task(cluster.send_command("status"))
+            await asyncio.sleep(0)
+            status.cancel()
+            await cluster.send_command("kill", port)
+            assert cluster.nodes[0].pid == 0
+            await cluster.send_command("start", port)
+            assert await cluster.send_command("stop", port) == f"kill -STOP {cluster.nodes[0].pid}"
+        finally:
+            await cluster.close()
+        with pytest.raises(ProcessLookupError):
+            os.kill(cluster.nodes[0].pid, 0)
+
+    asyncio.run(run())
+
+
+def test_released_client_returns_dicts_even_with_a_password_that_is_not_utf_8():
+    with closing(Process(nodes=1, options=["--requirepass", "\udcff"])) as launcher:
+        (node,) = launcher.nodes()
+        assert node.keys() == {"id", "host", "port", "pid", "zone"} and launcher.details["password"] == "\udcff"
+        with pytest.raises(NotStarted, match="Unknown control command"):
+            launcher.order("explode")
+        assert launcher.order("kill") == [node | {"pid": 0}]
