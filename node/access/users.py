@@ -81,7 +81,7 @@ class Users:
     """The node's ACL users. Clients refer to their user by name."""
 
     def __init__(self, core: NodeCore, pubsub: PubSub, describe_client: Callable[[Client], str]) -> None:
-        """Create the ACL users of `node` from `requirepass` and the `user` directives of its configuration.
+        """Create the ACL users of a node from `requirepass` and the `user` directives of its configuration.
 
         Later changes of `requirepass` update the `default` user. The ACL file is read separately, by `load`.
         """

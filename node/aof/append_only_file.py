@@ -23,15 +23,19 @@ from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
 from hashslot.node.aof.writer import AofWriter, IncrementFile
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.gate import ReplyGate
 from hashslot.node.engine.reply_tracker import UNLIMITED
-from hashslot.node.persistence.rdb_loader import LoadError
+from hashslot.node.persistence.errors import LoadError
+from hashslot.node.persistence.rdb_saver import RdbSaver
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_written_aof_storage
+from hashslot.node.replication.state import Replication
 from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.stats.latency import LatencyMonitor
 
 if TYPE_CHECKING:
     from hashslot.node.replication.compatibility import CommandGroup
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -55,14 +59,16 @@ def _encode_select(database: int) -> bytes:
 class AppendOnlyFile:
     """The AOF of one node. `write_error` is the error reply for writes while the AOF cannot be written, otherwise ""."""
 
-    def __init__(self, node: Node) -> None:
-        """Set up the AOF of `node`, disabled and with no file open, and watch `appendonly` and the fsync settings.
+    def __init__(
+        self, core: NodeCore, latency: LatencyMonitor, replication: Replication, rdb_saver: RdbSaver, reply_gate: ReplyGate
+    ) -> None:
+        """Set up the AOF of a node, disabled and with no file open, and watch `appendonly` and the fsync settings.
 
         `start` or CONFIG SET appendonly enables it.
         """
-        self._node = node
-        self.directory = AofDirectory(node.config)
-        self.writer = AofWriter(node.io, self._on_writer_changed, lambda event, ms: node.latency.record(event, ms))
+        self._core, self._replication, self._rdb_saver, self._reply_gate = core, replication, rdb_saver, reply_gate
+        self.directory = AofDirectory(core.config)
+        self.writer = AofWriter(core.io, self._on_writer_changed, latency.record)
         self.writer.on_progress = self._report_progress
         self.is_enabled = False
         """Whether the stream is being appended, or will be as soon as an incremental file exists."""
@@ -92,8 +98,8 @@ class AppendOnlyFile:
         """The replication ID and offset that a reader of the file expects next."""
         self._last_timestamp_s = 0
         for name in ("appendfsync", "no-appendfsync-on-rewrite"):
-            node.config.on_change(name, self._update_fsync_policy)
-        node.config.on_change("appendonly", self._on_appendonly_changed)
+            core.config.on_change(name, self._update_fsync_policy)
+        core.config.on_change("appendonly", self._on_appendonly_changed)
 
     # Recording the replication stream (`StreamRecorder`) --------------------------------------------------------------
 
@@ -104,7 +110,7 @@ class AppendOnlyFile:
         are queued for a failing disk, they are dropped, and appending stays off until a rewrite starts a new AOF.
         """
         if self._can_record():
-            replication = self._node.replication
+            replication = self._replication
             start_offset = replication.offset - len(data)
             if self._next_position != (replication.id, start_offset):
                 self.writer.append(self._position_annotation(start_offset), replication.offset)
@@ -114,7 +120,7 @@ class AppendOnlyFile:
         """Append the commands of `group` to the AOF as a transaction, in place of the stream's unrecorded bytes."""
         if not self._can_record():
             return
-        replication, parts, selected = self._node.replication, [_MULTI], -1
+        replication, parts, selected = self._replication, [_MULTI], -1
         for database, args in group:
             if database != selected:
                 selected = database
@@ -132,10 +138,10 @@ class AppendOnlyFile:
 
     def _append(self, data: bytes) -> None:
         """Write `data`, which brings the file up to the current replication offset, after a timestamp if one is due."""
-        replication, tail = self._node.replication, self.writer
+        replication, tail = self._replication, self.writer
         offset = replication.offset
-        if self._node.config.aof_timestamp_enabled and self._node.now_ms // 1000 != self._last_timestamp_s:
-            self._last_timestamp_s = self._node.now_ms // 1000
+        if self._core.config.aof_timestamp_enabled and self._core.now_ms // 1000 != self._last_timestamp_s:
+            self._last_timestamp_s = self._core.now_ms // 1000
             tail.append(b"%b%d\r\n" % (_TIMESTAMP_PREFIX, self._last_timestamp_s), offset)
         self._next_position = replication.id, offset
         tail.append(data, offset)
@@ -148,7 +154,7 @@ class AppendOnlyFile:
         After a disk error, or while a promoted replica's files lack its data, the wait may be long. Clients then wait only
         for their own writes.
         """
-        replication, offset = self._node.replication, self.safe_offset
+        replication, offset = self._replication, self.safe_offset
         if self.lacks_synced_data and not replication.is_replica:
             offset = 0
         may_wait_long = bool(self.writer.error) or self.lacks_synced_data
@@ -176,14 +182,14 @@ class AppendOnlyFile:
         """The name of what these files guarantee after a restart (`persistence/storage.py`)."""
         if not self._is_complete:
             return INCOMPLETE_STORAGE if self.lacks_synced_data else NO_STORAGE
-        config = self._node.config
+        config = self._core.config
         is_always = config.appendfsync == "always" and not config.no_appendfsync_on_rewrite
         return FSYNCED_AOF if is_always and self.writer.synced >= self._last_lazy_position else get_written_aof_storage()
 
     def _report_storage(self) -> None:
         """Tell the cluster what these files guarantee now. Call this before acknowledging writes with less."""
-        if self._node.replication.synchronous is not None and not self._node.shutdown.is_exiting:
-            self._node.replication.synchronous.set_storage(self.storage)
+        if self._replication.synchronous is not None and not self._core.flags.is_exiting:
+            self._replication.synchronous.set_storage(self.storage)
 
     def on_promoted(self) -> None:
         """Hold the replies to writes while the files lack the dataset, because this node has become a primary."""
@@ -228,9 +234,9 @@ class AppendOnlyFile:
 
         A restarted node reads these lines to find where to resume replication.
         """
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         return ReplicationPosition(
-            self._node.replication.id, offset, cluster.data_shard_name if cluster is not None else ""
+            self._replication.id, offset, cluster.data_shard_name if cluster is not None else ""
         ).format_annotation()
 
     # Enabling and disabling -------------------------------------------------------------------------------------------
@@ -240,7 +246,7 @@ class AppendOnlyFile:
 
         Raises: OSError if they cannot be created or opened.
         """
-        directory, node = self.directory, self._node
+        directory = self.directory
         if directory.manifest.base is None and not directory.manifest.increments:
             self._create_first_base()
         increments = directory.manifest.increments
@@ -248,7 +254,7 @@ class AppendOnlyFile:
         directory.remove_history(directory.manifest)
         directory.manifest = directory.manifest.without_history()
         self._enable()
-        self.writer.start(increment, node.replication.offset)
+        self.writer.start(increment, self._replication.offset)
         self._append_preamble()
         self._is_complete = self.writer.gates_replies = True
         self._measure_size()
@@ -258,34 +264,34 @@ class AppendOnlyFile:
 
         If data was loaded from an RDB file, hard-link that file instead where possible, and schedule a rewrite.
         """
-        node, directory = self._node, self.directory
+        core, directory = self._core, self.directory
         base = directory.allocate_base()
-        if not any(map(len, node.databases)) and not node.libraries.list_sources():
-            write_base_blocking(node, directory)
+        if not any(map(len, core.databases)) and not self._replication.dataset.list_libraries():
+            write_base_blocking(self._replication.dataset, directory)
             return
         try:
             directory.ensure_exists()
             directory.file_path(base).unlink(missing_ok=True)
-            os.link(node.rdb_saver.path, directory.file_path(base))
+            os.link(self._rdb_saver.path, directory.file_path(base))
         except OSError:  # Not every file system supports hard links.
-            write_base_blocking(node, directory)
+            write_base_blocking(self._replication.dataset, directory)
             return
         directory.replace_with_base(base)
         self.rewrite_scheduled = True
-        log.log(NOTICE, "Using %s as the base of the append-only file", node.rdb_saver.path)
+        log.log(NOTICE, "Using %s as the base of the append-only file", self._rdb_saver.path)
 
     def _enable(self) -> None:
         """Mark the AOF as enabled, and register it to receive every write from the replication stream."""
         self.is_enabled = self._is_recording = True
         self._update_fsync_policy()
-        self._node.replication.set_recorder(self)
+        self._replication.set_recorder(self)
 
     def _append_preamble(self) -> None:
         """Append SELECT and an `#AT` comment line, so that a loader knows the database and the replication position.
 
         Written at the start of each incremental file, and after each restart.
         """
-        replication = self._node.replication
+        replication = self._replication
         offset = replication.offset
         self._next_position = replication.id, offset
         self.writer.append(_encode_select(replication.stream_database) + self._position_annotation(offset), offset)
@@ -296,20 +302,20 @@ class AppendOnlyFile:
 
         Returns None, or an error message if the change is refused because the dataset is still loading.
         """
-        if self._node.flags.mask & SlowPathFlags.LOADING:
+        if self._core.flags.mask & SlowPathFlags.LOADING:
             return "the dataset is still being loaded"
         if enable and not self.is_enabled:
             self._abort_rewrite()
-            self._node.replication.flush()
+            self._replication.flush()
             self._enable()
             self._is_recording = False
-            if self._node.rdb_saver.can_save:
+            if self._rdb_saver.can_save:
                 self._start_rewrite()
         elif not enable and self.is_enabled:
-            self._node.replication.flush()
+            self._replication.flush()
             self._abort_rewrite()
             self.is_enabled = self._is_recording = False
-            self._node.replication.set_recorder(None)
+            self._replication.set_recorder(None)
             if self._is_complete and not self.writer.error:
                 self.writer.switch_file(None)
             else:
@@ -327,16 +333,16 @@ class AppendOnlyFile:
 
         Raises: OSError if the disk fails.
         """
-        if not self.is_enabled or not self._node.rdb_saver.can_save:
+        if not self.is_enabled or not self._rdb_saver.can_save:
             return
-        self._node.replication.flush()
+        self._replication.flush()
         rewrite, self.current_rewrite = self.current_rewrite, None
         if rewrite is not None:
             rewrite.abort()
         if self._is_complete and not self.writer.needs_new_base:
             self.writer.flush_blocking()
         else:
-            write_base_blocking(self._node, self.directory)
+            write_base_blocking(self._replication.dataset, self.directory)
             self.writer.gates_replies = self.lacks_synced_data = False
             self._report_progress()
 
@@ -350,7 +356,7 @@ class AppendOnlyFile:
             return
         if not self._is_complete or self.writer.needs_new_base:
             raise LoadError("The append-only file is incomplete until its rewrite has finished")
-        self._node.replication.flush()
+        self._replication.flush()
         self.writer.flush_blocking()
         self._on_writer_changed()
 
@@ -361,8 +367,8 @@ class AppendOnlyFile:
 
         Also serves as a CONFIG SET listener, and always returns None, which accepts the change.
         """
-        config = self._node.config
-        busy = self.current_rewrite is not None or self._node.rdb_saver.in_progress
+        config = self._core.config
+        busy = self.current_rewrite is not None or self._rdb_saver.in_progress
         if self.writer.policy != "always":
             self._last_lazy_position = self.writer.appended
         self._report_storage()
@@ -374,13 +380,13 @@ class AppendOnlyFile:
 
     def _on_writer_changed(self) -> None:
         """Update the MISCONF error and the fsynced offset (WAITAOF) after the writer has synced, failed or recovered."""
-        node, error = self._node, self.writer.error if self.is_enabled else ""
+        core, error = self._core, self.writer.error if self.is_enabled else ""
         if self.lacks_synced_data and self.consecutive_failures:
             error = error or "the rewrite after a full sync has failed"
         self.write_error = f"MISCONF Errors writing to the AOF file: {error}" if error else ""
-        node.flags.set(SlowPathFlags.AOF_FAILED, bool(error))
+        core.flags.set(SlowPathFlags.AOF_FAILED, bool(error))
         if self._is_complete:
-            node.reply_gate.on_fsync(self.writer.synced_offset)
+            self._reply_gate.on_fsync(self.writer.synced_offset)
         self._report_progress()
 
     # Rewriting ----------------------------------------------------------------------------------------------------
@@ -392,7 +398,7 @@ class AppendOnlyFile:
         """
         if self.current_rewrite is not None:
             raise CommandError("ERR Background append only file rewriting already in progress")
-        if self.is_enabled and not self._node.rdb_saver.can_save:
+        if self.is_enabled and not self._rdb_saver.can_save:
             self.rewrite_scheduled = True
             return "Background append only file rewriting scheduled"
         self._start_rewrite()
@@ -402,12 +408,13 @@ class AppendOnlyFile:
         """Start a background AOF rewrite, which replaces the AOF's files with a snapshot of the data, and return at once."""
         self.rewrite_scheduled = False
         self.rewrites += 1
-        self._last_attempt_ms = self._node.now_ms
+        self._last_attempt_ms = self._core.now_ms
         from_scratch = not self._is_complete or bool(self.writer.error)
         self.directory.ensure_manifest_read()
         self.current_rewrite = AofRewrite(
-            self._node,
+            self._core,
             self.directory,
+            replication=self._replication,
             from_scratch=from_scratch,
             needs_increment=self.is_enabled,
             on_increment_ready=self._switch_increment,
@@ -435,8 +442,8 @@ class AppendOnlyFile:
         rewrite, self.current_rewrite = self.current_rewrite, None
         assert rewrite is not None
         self.last_rewrite_ok = not error
-        self.last_rewrite_duration_s = (self._node.now_ms - rewrite.started_ms) // 1000
-        self._last_attempt_ms = self._node.now_ms
+        self.last_rewrite_duration_s = (self._core.now_ms - rewrite.started_ms) // 1000
+        self._last_attempt_ms = self._core.now_ms
         self._update_fsync_policy()
         if error:
             self.consecutive_failures += 1
@@ -452,7 +459,7 @@ class AppendOnlyFile:
         manifest, directory = self.directory.manifest, self.directory
         self._measure_size()
         directory.manifest = manifest.without_history()
-        self._node.io.run_in_thread(lambda: directory.remove_history(manifest), lambda: None)
+        self._core.io.run_in_thread(lambda: directory.remove_history(manifest), lambda: None)
         log.log(NOTICE, "Background AOF rewrite finished successfully")
 
     def _abort_rewrite(self) -> None:
@@ -492,7 +499,7 @@ class AppendOnlyFile:
         self.writer.tick(monotonic_ms)
         if (
             self.current_rewrite is None
-            and not self._node.flags.mask & (SlowPathFlags.LOADING | SlowPathFlags.BUSY)
+            and not self._core.flags.mask & (SlowPathFlags.LOADING | SlowPathFlags.BUSY)
             and self._is_rewrite_due(now_ms)
         ):
             self._start_rewrite()
@@ -505,14 +512,14 @@ class AppendOnlyFile:
         the delay after a failed rewrite.
         """
         needs_base = not self._is_complete or self.writer.needs_new_base
-        if not self._node.rdb_saver.can_save:
+        if not self._rdb_saver.can_save:
             return False
         backoff_ms = _RETRY_MS if needs_base else min(_RETRY_MS << min(self.consecutive_failures, 20), _RETRY_MAX_MS)
         if self.consecutive_failures and now_ms - self._last_attempt_ms < backoff_ms:
             return False
         if self.rewrite_scheduled or needs_base:
             return True
-        config = self._node.config
+        config = self._core.config
         percentage, min_size = config.auto_aof_rewrite_percentage, config.auto_aof_rewrite_min_size
         size, base_size = self.size, self.base_size or 1
         if not percentage or size <= min_size or (size - base_size) * 100 < base_size * percentage:

@@ -17,9 +17,8 @@ import re
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
-from hashslot.cluster.catalog import Catalog
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import (
     CorruptAofError,
@@ -30,26 +29,22 @@ from hashslot.node.aof.file_format import (
     parse_position,
 )
 from hashslot.node.aof.manifest import ManifestError
+from hashslot.node.clients.transactions import TransactionManager
+from hashslot.node.dataset.contents import RecordLoader
 from hashslot.node.engine.client import Client
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.engine.scheduler import BUDGET_NS
-from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.errors import LoadError, RdbError
 from hashslot.node.persistence.files import truncate_with_backup
+from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
-from hashslot.node.persistence.rdb_loader import (
-    CHUNK_BYTES,
-    USED_MEMORY,
-    LoadError,
-    LoadProgressLogger,
-    loading_info_fields,
-)
-from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord
+from hashslot.node.persistence.rdb_loader import CHUNK_BYTES, LoadProgressLogger, loading_info_fields
 from hashslot.node.replication.renames import restore_propagated_name
+from hashslot.node.replication.state import Replication
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.runtime.logs import NOTICE
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+from hashslot.node.stats.meters import RequestMeters
 
 log = logging.getLogger("hashslot")
 
@@ -72,12 +67,22 @@ class _UnknownCommandError(CorruptAofError):
 class AofLoader:
     """Loads an AOF into a node's databases. `on_done` is called once, with the error or None."""
 
-    def __init__(self, node: Node, directory: AofDirectory, on_done: Callable[[LoadError | None], None]) -> None:
-        """Set up the loading of the AOF in `directory` into `node`; `prepare` and `start` run it.
+    def __init__(
+        self,
+        core: NodeCore,
+        directory: AofDirectory,
+        on_done: Callable[[LoadError | None], None],
+        replication: Replication,
+        loading: LoadState,
+        meters: RequestMeters,
+        watches: TransactionManager,
+    ) -> None:
+        """Set up the loading of the AOF in `directory` into a node; `prepare` and `start` run it.
 
         `on_done` is called once, with the error or None.
         """
-        self._node = node
+        self._core, self._replication, self._loading, self._meters = core, replication, loading, meters
+        self._watches = watches
         self._directory = directory
         self._on_done = on_done
         self._error: LoadError | None = None
@@ -85,8 +90,7 @@ class AofLoader:
         """Files that are not fully read yet. The first is the current one."""
         self._file: BinaryIO | None = None
         self._rdb: RdbReader | None = None
-        self._library_sources: list[bytes] = []
-        self._catalog = Catalog()
+        self._records = RecordLoader(replication.dataset)
         self._parser = StreamParser()
         self._file_offset = self._valid_offset = 0
         """Offsets in the current file: after the last request, and after the last request outside a transaction."""
@@ -101,11 +105,9 @@ class AofLoader:
         self._is_replay = False
         """Whether the node is already running, so that its replication state and its subscribers must be left alone."""
         self._failed_commands = 0
-        self.started_ms = node.now_ms
-        self._progress_logger = LoadProgressLogger(node)
+        self.started_ms = core.now_ms
+        self._progress_logger = LoadProgressLogger(core)
         self.size = self.bytes_read = 0
-        self._used_memory = b""
-        """The `used-mem` field of the base."""
 
     # The same interface as `RdbLoader` --------------------------------------------------------------------------------
 
@@ -115,7 +117,6 @@ class AofLoader:
         Also estimates the AOF's replication offset, which a cluster node must know before other nodes ask for it.
         Errors are reported by `start`.
         """
-        node = self._node
         try:
             manifest = self._directory.open_for_loading()
             if manifest is None or not manifest.data_files:
@@ -127,7 +128,7 @@ class AofLoader:
             self._error = LoadError(f"The manifest {self._directory.manifest_path} cannot be parsed, {error}")
         except OSError as error:
             self._error = LoadError(f"The append-only file cannot be read: {error.filename}: {error.strerror}")
-        node.loading.begin(self)
+        self._loading.begin(self)
         log.log(NOTICE, "Loading the append-only file from %s, %d bytes", self._directory.path, self.size)
         return True
 
@@ -139,14 +140,14 @@ class AofLoader:
         if self._error is not None:
             self._clean_up_and_report(self._error)
             return
-        client = self._client = self._node.new_client()
+        client = self._client = self._replication.hooks.new_client()
         client.mark_as_primary()
-        self._node.meters.set_suspended(True)
-        self._node.io.scheduler.start(self._load_slice, is_urgent=True)
+        self._meters.set_suspended(True)
+        self._core.io.scheduler.start(self._load_slice, is_urgent=True)
 
     def info(self, now_ms: int) -> dict[str, object]:
         """Return the fields of INFO persistence that exist only while loading."""
-        return loading_info_fields(self.started_ms, now_ms, self.size, self.bytes_read, self._used_memory)
+        return loading_info_fields(self.started_ms, now_ms, self.size, self.bytes_read, self._records.aux_fields)
 
     # Loading into a running node --------------------------------------------------------------------------------------
 
@@ -155,8 +156,8 @@ class AofLoader:
 
         Raises: LoadError if they cannot be read to their end.
         """
-        node, self._paths, self._is_replay = self._node, paths, True
-        client = self._client = node.new_client()
+        self._paths, self._is_replay = paths, True
+        client = self._client = self._replication.hooks.new_client()
         client.mark_as_primary()
         try:
             while self._load_next():
@@ -165,7 +166,7 @@ class AofLoader:
             raise self._make_load_error(error) from None
         finally:
             self._release_resources()
-            node.expiry.update_next_field_expiry()
+            self._replication.dataset.expiry.update_next_field_expiry()
 
     # Replication position ---------------------------------------------------------------------------------------------
 
@@ -181,27 +182,27 @@ class AofLoader:
             if found is not None:
                 position, annotation_end = found
                 offset = position.offset + path.stat().st_size - annotation_end
-                self._node.replication.restore_offset(offset)
-                if self._node.cluster is not None:
-                    self._node.cluster.on_data_loaded(position.shard, offset)
+                self._replication.restore_offset(offset)
+                if self._core.cluster is not None:
+                    self._core.cluster.on_data_loaded(position.shard, offset)
                 return
 
     def _restore_replication_state(self) -> None:
         """Resume replication at the position where the AOF ends, so that a partial resync is possible."""
-        node, client = self._node, self._client
+        core, client = self._core, self._client
         position, bytes_since_position = self._valid_position
         assert client is not None
-        node.replication.set_offset_meaningful(position is not None or not any(map(len, node.databases)))
+        self._replication.set_offset_meaningful(position is not None or not any(map(len, core.databases)))
         if position is None:
-            node.replication.restore_offset(0)
+            self._replication.restore_offset(0)
             return
         offset = position.offset + bytes_since_position
-        is_replica = node.replication.is_replica or (node.cluster is not None and node.cluster.myself.is_replica)
+        is_replica = self._replication.is_replica or (core.cluster is not None and core.cluster.myself.is_replica)
         written_ms = int(self._paths[-1].stat().st_mtime * 1000)
-        age_ms = max(0, node.now_ms - written_ms)
-        node.replication.restore_position(position.replid, offset, client.database.index, age_ms, as_replica=is_replica)
-        if node.cluster is not None:
-            node.cluster.on_data_loaded(position.shard, offset)
+        age_ms = max(0, core.now_ms - written_ms)
+        self._replication.restore_position(position.replid, offset, client.database.index, age_ms, as_replica=is_replica)
+        if core.cluster is not None:
+            core.cluster.on_data_loaded(position.shard, offset)
 
     # Time slices ------------------------------------------------------------------------------------------------------
 
@@ -255,9 +256,9 @@ class AofLoader:
         self._file_offset = self._valid_offset = 0
         self._is_foreign = True
         if self._file.read(5) in _RDB_MAGIC:
-            self._rdb = RdbReader(relaxed=self._node.config.rdb_version_check == "relaxed")
-            self._rdb.bulk_loader = make_native_key_loader(self._node.databases)
-            self._library_sources = []
+            self._rdb = RdbReader(relaxed=self._core.config.rdb_version_check == "relaxed")
+            self._rdb.bulk_loader = make_native_key_loader(self._core.databases)
+            self._records = RecordLoader(self._replication.dataset)
         self._file.seek(0)
 
     @property
@@ -279,35 +280,17 @@ class AofLoader:
         Expired keys are kept, because a later command may remove their expiry time.
         """
         chunk = self._read_chunk(CHUNK_BYTES)
-        databases = self._node.databases
         for record in reader.feed(chunk):
-            if type(record) is KeyRecord:
-                if record.db >= len(databases):
-                    raise CorruptAofError(f"it uses database {record.db}, but `databases` is {len(databases)}")
-                self._node.key_access.store_loaded_key(databases[record.db], record)
-            elif type(record) is FunctionRecord:
-                self._library_sources.append(record.code)
-            elif type(record) is AuxField and record.name == USED_MEMORY:
-                self._used_memory = record.value
-            else:
-                self._catalog = self._node.catalog_loader.read(record) or self._catalog
+            self._records.add(record)
         if not chunk:
             reader.close()
         if reader.finished:
-            self._load_functions()
-            self._node.catalog_loader.restore(self._catalog)
+            self._records.install_libraries()
+            self._records.install_catalog()
             self._rdb = None
             self._file_offset = self._valid_offset = reader.offset
             if reader.leftover:
                 self._parser.feed(reader.leftover)
-
-    def _load_functions(self) -> None:
-        """Install the function libraries found in the RDB data. Raises CorruptAofError if one cannot be loaded."""
-        libraries = self._node.libraries
-        try:
-            libraries.replace_all(libraries.compile_all(self._library_sources))
-        except CommandError as error:
-            raise CorruptAofError(f"a function library cannot be loaded ({error.text})") from None
 
     # Requests -----------------------------------------------------------------------------------------------------
 
@@ -316,7 +299,7 @@ class AofLoader:
 
         Returns False if the buffer holds no complete command, so that more of the file must be read.
         """
-        client, parser, native_apply = self._client, self._parser, self._node.replication.native_apply
+        client, parser, native_apply = self._client, self._parser, self._replication.native_apply
         assert client is not None
         if native_apply is not None and client.transaction is None and not self._is_replay:
             raw = parser.consume_with(partial(native_apply, client))
@@ -357,18 +340,18 @@ class AofLoader:
 
         Raises: CorruptAofError for an unknown command or a failed SELECT.
         """
-        node = self._node
+        core = self._core
         name = args[0].decode("utf-8", "backslashreplace")
-        if node.commands.has_renames:
-            args = restore_propagated_name(node.commands, args, is_foreign=self._is_foreign)
-        if node.commands.find(args[0]) is None:
+        if core.commands.has_renames:
+            args = restore_propagated_name(core.commands, args, is_foreign=self._is_foreign)
+        if core.commands.find(args[0]) is None:
             raise _UnknownCommandError(f"the command {name[:64]!r} is unknown")
         if self._is_replay and args[0].lower() in _MESSAGES:
             return
         if args[0].lower() == b"cluster" and len(args) > 1 and args[1].lower() == b"setslot":
             return  # nodes.conf has the slots' current state. An old SETSLOT would take back a slot that has moved on.
         try:
-            node.executor.execute(client, args)
+            self._replication.hooks.execute(client, args)
         except CommandError as error:
             if args[0].lower() == b"select":
                 raise CorruptAofError(f"{b' '.join(args).decode()}: {error.text}") from None
@@ -409,7 +392,7 @@ class AofLoader:
         Raises: CorruptAofError if more data follows the incomplete request, or `aof-load-truncated` is no.
         """
         assert self._file is not None and self._client is not None
-        path, size, commands = self._paths[0], os.fstat(self._file.fileno()).st_size, self._node.commands
+        path, size, commands = self._paths[0], os.fstat(self._file.fileno()).st_size, self._core.commands
         if self._valid_offset >= size:
             return
         self._file_offset = self._valid_offset
@@ -422,9 +405,9 @@ class AofLoader:
                 self._file, lambda name: commands.find(name) or commands.find_by_full_name(name)
             ):
                 raise _MalformedAofError("this request is corrupt, and more requests follow it")
-            if not self._node.config.aof_load_truncated:
+            if not self._core.config.aof_load_truncated:
                 raise CorruptAofError("the file ends in the middle of a request (aof-load-truncated is no)")
-        self._node.watches.end(self._client)
+        self._watches.end(self._client)
         os.truncate(path, self._valid_offset)
         log.warning(
             "%s ended in the middle of a request; truncated its last %d bytes, from offset %d", path,
@@ -438,7 +421,7 @@ class AofLoader:
         """
         assert self._file is not None and self._client is not None
         path, tail_bytes = self._paths[0], os.fstat(self._file.fileno()).st_size - self._valid_offset
-        size_limit = self._node.config.aof_load_corrupt_tail_max_size
+        size_limit = self._core.config.aof_load_corrupt_tail_max_size
         self._file.seek(0)
         if _CONVERTED_START.match(self._file.read(32)):
             raise LoadError(
@@ -449,7 +432,7 @@ class AofLoader:
             raise CorruptAofError(reason)
         if tail_bytes >= size_limit:
             raise CorruptAofError(f"{reason} (its last {tail_bytes} bytes are not below aof-load-corrupt-tail-max-size)")
-        self._node.watches.end(self._client)
+        self._watches.end(self._client)
         backup = truncate_with_backup(path, self._valid_offset)
         log.warning(
             "%s is corrupt at offset %d: %s. Moved its last %d bytes to %s (aof-load-corrupt-tail-max-size)", path,
@@ -479,10 +462,10 @@ class AofLoader:
         """Finish a successful AOF load: log it, zero the count of unsaved changes, leave the loading state and call
         `on_done`.
         """
-        node = self._node
-        node.expiry.update_next_field_expiry()
-        node.rdb_saver.reset_changes()
-        elapsed_s = (node.io.clock_ms() - self.started_ms) / 1000
+        core = self._core
+        self._replication.dataset.expiry.update_next_field_expiry()
+        self._replication.rdb_saver.reset_changes()
+        elapsed_s = (core.io.clock_ms() - self.started_ms) / 1000
         log.log(NOTICE, "DB loaded from append only file: %.3f seconds", elapsed_s)
         self._clean_up_and_report(None)
 
@@ -491,13 +474,13 @@ class AofLoader:
 
         If `error` is None, the node also leaves the loading state and resets its command statistics.
         """
-        node = self._node
+        core = self._core
         self._release_resources()
-        node.meters.set_suspended(False)
+        self._meters.set_suspended(False)
         if error is None:
-            node.loading.end()
-            node.stats.keyspace_hits = node.stats.keyspace_misses = 0
-            node.commands.reset_stats()
+            self._loading.end()
+            core.stats.keyspace_hits = core.stats.keyspace_misses = 0
+            core.commands.reset_stats()
         self._on_done(error)
 
     def _release_resources(self) -> None:
@@ -506,4 +489,4 @@ class AofLoader:
             self._file.close()
             self._file = None
         if self._client is not None:
-            self._node.remove_client(self._client)
+            self._replication.hooks.remove_client(self._client)

@@ -6,8 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.aof.loader import AofLoader
-from hashslot.node.persistence.rdb_loader import LoadError
+from hashslot.node.persistence.errors import LoadError
 
 if TYPE_CHECKING:
     from hashslot.node.aof.append_only_file import AppendOnlyFile
@@ -28,13 +27,13 @@ def reload_aof(node: Node, aof: AppendOnlyFile, drop_keys: Callable[[], object])
         raise LoadError(f"There is no append-only file in {aof.directory.path}")
     drop_keys()
     node.blocking.serve_ready_keys()  # Blocked clients must not consume what the history only holds for a while.
-    node.libraries.replace_all(node.libraries.compile_all(()))
+    node.dataset.load_libraries(())
     node.search.install(Catalog())
     could_save = node.rdb_saver.can_save
     node.rdb_saver.allow_saving(False)
     try:
         with node.replication.mute(), node.observers.mute(), node.context.save_selection():
-            AofLoader(node, aof.directory, lambda error: None).replay_blocking(paths)
+            node.create_aof_loader(lambda error: None).replay_blocking(paths)
     finally:
         node.rdb_saver.allow_saving(could_save)
         node.search.rebuild()

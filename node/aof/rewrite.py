@@ -14,34 +14,33 @@ the base.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.manifest import BASE, ManifestEntry
 from hashslot.node.aof.writer import IncrementFile
+from hashslot.node.dataset.contents import Dataset
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN
 from hashslot.node.persistence.rdb import build_aux_fields
-from hashslot.node.persistence.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE, create_file_snapshot, write_rdb_blocking
+from hashslot.node.persistence.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE, write_rdb_blocking
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.persistence.snapshot_file import SnapshotFile
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
-
+from hashslot.node.replication.state import Replication
+from hashslot.node.runtime.version import REDIS_VERSION
 
 _SLICES_PER_WRITE = 32
 """Snapshot slices, of about 24 KB each, that are handed to a thread at a time."""
 
 
-def create_base_snapshot(node: Node) -> IncrementalSnapshot:
-    """Return a new incremental snapshot of the data of `node`, which produces the RDB contents of an AOF base file.
+def create_base_snapshot(dataset: Dataset) -> IncrementalSnapshot:
+    """Return a new incremental snapshot of `dataset`, which produces the RDB contents of an AOF base file.
 
     It uses an RDB version that Redis 7.0 can read, unless hash fields have expiry times. A stream that uses XNACK or
     IDMP has a newer type all the same, because the older one would lose that state.
     """
-    aux = build_aux_fields(node.replication.server_version, node.now_ms // 1000, node.memory.used, True)
-    return create_file_snapshot(node, aux, RDB_VERSION_OLDEST_WRITTEN)
+    aux = build_aux_fields(REDIS_VERSION, dataset.core.now_ms // 1000, dataset.memory.used, True)
+    return dataset.create_file_snapshot(aux, RDB_VERSION_OLDEST_WRITTEN)
 
 
 class AofRewrite:
@@ -53,25 +52,27 @@ class AofRewrite:
 
     def __init__(
         self,
-        node: Node,
+        core: NodeCore,
         directory: AofDirectory,
         *,
         from_scratch: bool,
         needs_increment: bool,
         on_increment_ready: Callable[[IncrementFile, int], None],
         on_done: Callable[[str], None],
+        replication: Replication,
     ) -> None:
-        """Set up one rewrite of the AOF of `node` in `directory`; `start` runs it.
+        """Set up one rewrite of the AOF of a node in `directory`; `start` runs it.
 
         With `needs_increment`, the rewrite first creates an incremental file for the writes that arrive meanwhile, and
         calls `on_increment_ready(file, replication_offset)`. `from_scratch` means that there is no valid AOF yet, so
         the manifest lists that file only once the new base file is complete. `on_done` is called once, with the error
         message or "".
         """
+        self._replication = replication
         self.from_scratch = from_scratch
         self.succeeded = False
-        self.started_ms = node.now_ms
-        self._node = node
+        self.started_ms = core.now_ms
+        self._core = core
         self._directory = directory
         self._on_increment_ready = on_increment_ready
         self._on_done = on_done
@@ -91,7 +92,7 @@ class AofRewrite:
             self._thread_busy = True
             self._run_in_thread(self._create_increment, self._start_snapshot)
         else:
-            self._node.io.call_later(0, self._start_snapshot)
+            self._core.io.call_later(0, self._start_snapshot)
 
     def abort(self) -> None:
         """Abandon the rewrite without calling `on_done`. Files that the manifest already lists are kept."""
@@ -112,7 +113,7 @@ class AofRewrite:
             except OSError as error:
                 self._error = f"{error.strerror or error}"
 
-        self._node.io.run_in_thread(attempt, then)
+        self._core.io.run_in_thread(attempt, then)
 
     # Steps ------------------------------------------------------------------------------------------------------------
 
@@ -137,16 +138,16 @@ class AofRewrite:
             self._thread_busy = False
             self._finish()
             return
-        if self._node.flags.mask & SlowPathFlags.BUSY:
+        if self._core.flags.mask & SlowPathFlags.BUSY:
             # The script's writes so far would be in the base, and again in the incremental file when it ends.
-            self._node.io.call_later(0, self._start_snapshot)
+            self._core.io.call_later(0, self._start_snapshot)
             return
         self._thread_busy = False
-        node, directory = self._node, self._directory
+        core, directory = self._core, self._directory
         directory.manifest = self._manifest
-        node.replication.flush()
+        self._replication.flush()
         if self._increment is not None:
-            self._on_increment_ready(self._increment, node.replication.offset)
+            self._on_increment_ready(self._increment, self._replication.offset)
         self._base = directory.allocate_base()
         try:
             directory.ensure_exists()
@@ -155,8 +156,8 @@ class AofRewrite:
             self._error = f"{error.strerror}"
             self._finish()
             return
-        self._snapshot = create_base_snapshot(node)
-        node.io.scheduler.start(self._snapshot_slice)
+        self._snapshot = create_base_snapshot(self._replication.dataset)
+        core.io.scheduler.start(self._snapshot_slice)
 
     def _snapshot_slice(self) -> int | None:
         """Encode the next batch of keys for the new AOF base file. A `Job`.
@@ -200,7 +201,7 @@ class AofRewrite:
             self._finish()
         else:
             self._thread_busy = False
-            self._node.io.scheduler.start(self._snapshot_slice)
+            self._core.io.scheduler.start(self._snapshot_slice)
 
     def _commit_base(self) -> None:
         """Fsync and rename the finished base, then write the manifest that lists it. Runs in a thread."""
@@ -240,8 +241,8 @@ class AofRewrite:
             self._directory.unused.update(self._increments)
 
 
-def write_base_blocking(node: Node, directory: AofDirectory) -> None:
-    """Write the dataset of `node` to a new AOF base file in `directory`, and list only that file as data in the manifest.
+def write_base_blocking(dataset: Dataset, directory: AofDirectory) -> None:
+    """Write `dataset` to a new AOF base file in `directory`, and list only that file as data in the manifest.
 
     Blocks until done.
 
@@ -249,5 +250,5 @@ def write_base_blocking(node: Node, directory: AofDirectory) -> None:
     """
     directory.ensure_exists()
     base = directory.allocate_base()
-    write_rdb_blocking(directory.file_path(base), lambda: create_base_snapshot(node))
+    write_rdb_blocking(directory.file_path(base), lambda: create_base_snapshot(dataset))
     directory.replace_with_base(base)

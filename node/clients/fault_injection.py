@@ -124,7 +124,7 @@ class FaultInjector:
         blocking: BlockedClients,
         expiry: ActiveExpiry,
     ) -> None:
-        """Create the state of the REHEARSE test command for `node`: no faults and no partition."""
+        """Create the state of the REHEARSE test command for a node: no faults and no partition."""
         self._core, self.directory, self.clock, self._executor = core, directory, clock, executor
         self._blocking, self._expiry = blocking, expiry
         config = core.config

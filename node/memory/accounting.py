@@ -15,14 +15,14 @@ import builtins
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from hashslot.node.aof.append_only_file import AppendOnlyFile
+from msgspec import Struct
+
 from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.size_ledger import SizeLedger
 from hashslot.node.memory.clients import estimate_client_memory
-from hashslot.node.replication.state import Replication
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
 _UNSETTLED_MAX = 256
@@ -31,6 +31,14 @@ _BYTES_PER_OPEN_DOCUMENT = 256 * 1024
 
 Python's allocator rarely returns the space of their many small values, and the text of closed documents cannot reuse it.
 """
+
+
+class StreamBuffers(Struct, frozen=True):
+    """The bytes in the replication backlog, in the unsent payloads of full syncs, and in the AOF's queue."""
+
+    backlog: int
+    payloads: int
+    aof: int
 
 
 class Accounting(Protocol):
@@ -74,8 +82,7 @@ class LedgerAccounting:
         databases: Sequence[Database],
         clients: Mapping[int, Client],
         io: NodeIO,
-        replication: Replication,
-        aof: AppendOnlyFile,
+        measure_stream: Callable[[], StreamBuffers],
         on_change: Callable[[], None],
         count_index_bytes: Callable[[], int],
     ) -> None:
@@ -84,7 +91,7 @@ class LedgerAccounting:
         `on_change` is called when a key changes while no change is unmeasured. `count_index_bytes` returns the size of the
         search indexes.
         """
-        self._databases, self._clients, self._io, self._replication, self._aof = databases, clients, io, replication, aof
+        self._databases, self._clients, self._io, self._measure_stream = databases, clients, io, measure_stream
         self._on_change, self._unsettled, self._count_index_bytes = on_change, 0, count_index_bytes
         for database in databases:
             database.walkers.append(self)
@@ -100,9 +107,9 @@ class LedgerAccounting:
 
     def count_buffers(self) -> int:
         """Return the bytes of the buffers for clients, replicas and the AOF."""
-        backlog = self._replication.backlog
+        stream = self._measure_stream()
         clients = sum(map(estimate_client_memory, self._clients.values()))
-        return clients + (0 if backlog is None else backlog.length) + self._aof.writer.queued
+        return clients + stream.backlog + stream.aof
 
     def recheck_documents(self) -> None:
         """Take into account that JSON documents have been closed."""

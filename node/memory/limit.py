@@ -8,23 +8,26 @@ sets that flag after every write, because it knows a value's new size only once 
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable, Collection
 from operator import attrgetter
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from hashslot.node.engine.client import SlowPathFlags, list_busy_clients
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.keyspace import Database, Walker
 from hashslot.node.engine.lazy_free import LazyFreeQueue, is_slow_to_free
-from hashslot.node.memory.accounting import Accounting
+from hashslot.node.engine.registry import Args
+from hashslot.node.memory.accounting import Accounting, StreamBuffers
 from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.eviction import EvictionPolicy, EvictionSampler
+from hashslot.node.memory.key_access import KeyAccessTracker
 from hashslot.node.memory.release import MemoryReleaser
 from hashslot.node.memory.sizes import estimate_key_size
 from hashslot.node.memory.transfers import TransferMemory
 from hashslot.node.memory.working import WorkingMemory
+from hashslot.node.search.state import SearchState
+from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.types.json import OPEN_DOCUMENTS
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -82,10 +85,23 @@ def compute_eviction_budget_ns(tenacity: int) -> int:
 class MemoryLimiter:
     """Tracks the node's memory use, and evicts keys to keep it below `maxmemory`."""
 
-    def __init__(self, node: Node, accounting: Accounting, sampler: EvictionSampler) -> None:
+    def __init__(
+        self,
+        core: NodeCore,
+        accounting: Accounting,
+        sampler: EvictionSampler,
+        key_access: KeyAccessTracker,
+        search: SearchState,
+        latency: LatencyMonitor,
+        paused_slots: Collection[int],
+        measure_stream: Callable[[], StreamBuffers],
+        propagate: Callable[[Database, Args], None],
+    ) -> None:
         """Start measuring the node's memory use, and subscribe to `maxmemory` and the other eviction settings."""
-        self._node, self.accounting, self._sampler = node, accounting, sampler
-        self._releaser = MemoryReleaser(accounting, node.io)
+        self._key_access, self._search, self._latency, self._paused_slots = key_access, search, latency, paused_slots
+        self._measure_stream, self._propagate = measure_stream, propagate
+        self._core, self.accounting, self._sampler = core, accounting, sampler
+        self._releaser = MemoryReleaser(accounting, core.io)
         self.lazy_free = LazyFreeQueue()
         """The deleted values that have yet to be freed. The server works through them between requests."""
         self.native: NativeEviction | None = None
@@ -94,7 +110,7 @@ class MemoryLimiter:
         """Whether the last attempt to free memory found nothing to evict."""
         self.next_check_at_bytes = NO_LIMIT
         """The value of `Stats.net_input_bytes` at which `check_limits` is due."""
-        self.working = WorkingMemory(node.config, node.io, node.clients, self._on_accounts_changed)
+        self.working = WorkingMemory(core.config, core.io, core.clients, self._on_accounts_changed)
         self.transfers = TransferMemory(self._on_accounts_changed)
         self._synced_uncounted_bytes = 0
         self._exempt_buffer_bytes = 0
@@ -114,9 +130,12 @@ class MemoryLimiter:
             "maxmemory-policy", "maxmemory-samples", "maxmemory-eviction-tenacity", "lazyfree-lazy-eviction",
             "replica-ignore-maxmemory", "import-mode",
         ):  # fmt: skip
-            node.config.on_change(name, self._on_setting_changed)
-        node.config.on_change("maxmemory", self._on_maxmemory_changed)
-        node.config.on_change("maxmemory-clients", lambda _: self.schedule_next_check())
+            core.config.on_change(name, self._on_setting_changed)
+        core.config.on_change("maxmemory", self._on_maxmemory_changed)
+        core.config.on_change("maxmemory-clients", lambda _: self.schedule_next_check())
+
+    def start(self) -> None:
+        """Take the first measurement, once the node has created all its subsystems."""
         self.measure()
         self.schedule_next_check()
 
@@ -140,7 +159,7 @@ class MemoryLimiter:
 
     def _on_accounts_changed(self) -> None:
         """Keep the native engine from evicting keys for the memory of queries and transfers."""
-        if self._node.config.maxmemory and self.uncounted_bytes != self._synced_uncounted_bytes:
+        if self._core.config.maxmemory and self.uncounted_bytes != self._synced_uncounted_bytes:
             self._sync_native_limit()
 
     @property
@@ -150,47 +169,46 @@ class MemoryLimiter:
 
     def measure(self, *, with_buffers: bool = True) -> None:
         """Update the peak and, if `with_buffers`, recount the buffers, which takes time for each client."""
-        node = self._node
+        core = self._core
         self._buffer_bytes = self._exempt_buffer_bytes = 0
         if with_buffers:
             self._buffer_bytes = self.accounting.count_buffers()
-            waiting = sum([client.output_bytes for client in list_busy_clients(node.clients.values()) if client.is_replica])
-            replicas = node.replication.primary_side.replicas.values()
-            payloads = sum([replica.client.output_bytes for replica in replicas if not replica.streaming])
-            self._exempt_buffer_bytes = max(payloads, waiting - node.config.repl_backlog_size) + node.aof.writer.queued
+            waiting = sum([client.output_bytes for client in list_busy_clients(core.clients.values()) if client.is_replica])
+            stream = self._measure_stream()
+            self._exempt_buffer_bytes = max(stream.payloads, waiting - core.config.repl_backlog_size) + stream.aof
             # A last step may overshoot the limit. Far more than that is the output of other commands.
             self._exempt_buffer_bytes += min(self.working.count_output(), 2 * self.working.limit)
-        if self._pending_free_bytes and not node.io.is_freeing() and not self._is_flushed_data_in_use():
+        if self._pending_free_bytes and not core.io.is_freeing() and not self._is_flushed_data_in_use():
             self._pending_free_bytes = 0
         self._measure_overhead()
         if (used := self.used) > self._peak:
-            self._peak, self.peak_ms = used, node.now_ms
+            self._peak, self.peak_ms = used, core.now_ms
 
     def _count_all_but_backlog(self) -> int:
         """Return the part of `used` that is not in a buffer, an account or the replication backlog."""
-        backlog, held = self._node.replication.backlog, self.working.held_bytes + self.transfers.count_bytes()
-        return self.used - self._buffer_bytes - held - (0 if backlog is None else backlog.length)
+        held = self.working.held_bytes + self.transfers.count_bytes()
+        return self.used - self._buffer_bytes - held - self._measure_stream().backlog
 
     def _measure_overhead(self) -> None:
         """Record the memory that the node uses without any data, if it has none now."""
         is_freeing = self.lazy_free or self._pending_free_bytes
-        if self.accounting.counts_garbage and not is_freeing and not any(map(_DATA, self._node.databases)):
+        if self.accounting.counts_garbage and not is_freeing and not any(map(_DATA, self._core.databases)):
             self._overhead_bytes = self._count_all_but_backlog()
 
     def on_data_changed(self) -> None:
         """On the Python engine, make the next request check the limit, if there is one."""
         if self.limit != NO_LIMIT:
-            self._node.flags.set(SlowPathFlags.OUT_OF_MEMORY, True)
+            self._core.flags.set(SlowPathFlags.OUT_OF_MEMORY, True)
 
     def drop_database(self, database: Database) -> None:
         """Remove all keys of `database`. They are freed incrementally, but count as freed immediately."""
         count = len(database)
-        others = sum([len(other) for other in self._node.databases if other is not database])
+        others = sum([len(other) for other in self._core.databases if other is not database])
         dropped = database.clear()
         if count:
-            self._node.io.free_later(dropped)
-            self._node.stats.lazyfreed_objects += count
-            if self.accounting.counts_garbage and self._node.io.is_freeing():
+            self._core.io.free_later(dropped)
+            self._core.stats.lazyfreed_objects += count
+            if self.accounting.counts_garbage and self._core.io.is_freeing():
                 self._readers_of_flushed += [(database, walker) for walker in database.walkers]
                 data = self._count_all_but_backlog() - self._overhead_bytes
                 self._pending_free_bytes += max(0, data) * count // (count + others)
@@ -221,14 +239,14 @@ class MemoryLimiter:
     @property
     def limit(self) -> int:
         """`maxmemory` in bytes, or `NO_LIMIT` if it is unset or this is a replica that ignores it."""
-        config = self._node.config
-        is_ignored = self._node.flags.mask & _REPLICA and config.replica_ignore_maxmemory
+        config = self._core.config
+        is_ignored = self._core.flags.mask & _REPLICA and config.replica_ignore_maxmemory
         return config.maxmemory if config.maxmemory and not is_ignored else NO_LIMIT
 
     @property
     def _policy(self) -> EvictionPolicy:
         """The eviction policy in effect. In `import-mode` nothing is evicted."""
-        config = self._node.config
+        config = self._core.config
         return EvictionPolicy.from_name("noeviction" if config.import_mode else config.maxmemory_policy)
 
     def tick(self) -> None:
@@ -242,7 +260,7 @@ class MemoryLimiter:
         if self._compute_excess() > 0 or self._check_exhausted():
             self.on_limit_exceeded()
             self._schedule_eviction()
-        elif self._node.flags.mask & _OUT_OF_MEMORY or self.is_full:
+        elif self._core.flags.mask & _OUT_OF_MEMORY or self.is_full:
             self._clear_out_of_memory()
 
     def _check_exhausted(self) -> bool:
@@ -264,13 +282,13 @@ class MemoryLimiter:
         Also passes the current limit to the native engine.
         """
         self._sync_native_limit()
-        client_limit, limited = get_client_memory_limit(self._node.core), self.limit != NO_LIMIT
+        client_limit, limited = get_client_memory_limit(self._core), self.limit != NO_LIMIT
         self.next_check_at_bytes = (
-            self._node.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or client_limit else NO_LIMIT
+            self._core.stats.net_input_bytes + _CHECK_INTERVAL_BYTES if limited or client_limit else NO_LIMIT
         )
         if self.native is not None:
             # The allocator counts the AOF buffer, so its exemption must keep up while the disk is slow.
-            must_check = client_limit or (limited and self._node.config.appendonly)
+            must_check = client_limit or (limited and self._core.config.appendonly)
             self.native.check_after_bytes = _CHECK_INTERVAL_BYTES if must_check else NO_LIMIT
             self.native.client_bytes_max = client_limit or NO_LIMIT
 
@@ -279,8 +297,8 @@ class MemoryLimiter:
 
         Called between the periodic checks, after a large amount of client traffic.
         """
-        if get_client_memory_limit(self._node.core):
-            self._node.io.enforce_client_limits()
+        if get_client_memory_limit(self._core):
+            self._core.io.enforce_client_limits()
         self.measure()
         self.schedule_next_check()
         if self._compute_excess() > 0:
@@ -292,9 +310,9 @@ class MemoryLimiter:
         Otherwise set the node's OUT_OF_MEMORY flag. Each request then evicts keys first, and a command that needs
         memory fails with OOM if none can be evicted. Nothing is evicted in the middle of a transaction.
         """
-        natively = self._sole_database is not None and not self.is_full and self._node.context.may_block
+        natively = self._sole_database is not None and not self.is_full and self._core.context.may_block
         if self._check_exhausted() or (self.limit != NO_LIMIT and not (natively and self.evict_if_needed())):
-            self._node.flags.set(SlowPathFlags.OUT_OF_MEMORY, True)
+            self._core.flags.set(SlowPathFlags.OUT_OF_MEMORY, True)
 
     @property
     def is_eviction_due(self) -> bool:
@@ -313,9 +331,9 @@ class MemoryLimiter:
         """
         if self.native is None:
             return
-        node, limit = self._node, self.limit
-        config, self._synced_uncounted_bytes = node.config, self.uncounted_bytes
-        non_empty = [database for database in node.databases if len(database.data)] if limit != NO_LIMIT else []
+        core, limit = self._core, self.limit
+        config, self._synced_uncounted_bytes = core.config, self.uncounted_bytes
+        non_empty = [database for database in core.databases if len(database.data)] if limit != NO_LIMIT else []
         self._sole_database = non_empty[0] if len(non_empty) == 1 and self._can_evict() else None
         data_max = limit + self.uncounted_bytes - self._buffer_bytes
         heap_max = data_max + self.accounting.baseline + self._pending_free_bytes if data_max >= _USED_MIN else 0
@@ -359,12 +377,12 @@ class MemoryLimiter:
         by `maxmemory-eviction-tenacity`. If the previous call ran out of time, this one evicts only down to the level
         that it reached, so that only the first of many requests in an event-loop iteration pays.
         """
-        node = self._node
-        began_ns = node.io.ticks_ns()
+        core = self._core
+        began_ns = core.io.ticks_ns()
         if len(OPEN_DOCUMENTS) > _OPEN_DOCUMENTS_KEPT and self.accounting.has_too_many_documents(self.limit):
             self._release_without_evicting(_OPEN_DOCUMENTS_KEPT)
-        succeeded = self._evict(compute_eviction_budget_ns(node.config.maxmemory_eviction_tenacity), self._tolerated_excess)
-        node.latency.record("eviction-cycle", (node.io.ticks_ns() - began_ns) // 1_000_000)
+        succeeded = self._evict(compute_eviction_budget_ns(core.config.maxmemory_eviction_tenacity), self._tolerated_excess)
+        self._latency.record("eviction-cycle", (core.io.ticks_ns() - began_ns) // 1_000_000)
         return succeeded
 
     def _evict(self, ns_max: int, allowed_excess: int) -> bool:
@@ -372,7 +390,7 @@ class MemoryLimiter:
 
         Any remaining excess is evicted in the background. Return False if more must be freed but no key can be evicted.
         """
-        node, count = self._node, 0
+        core, count = self._core, 0
         if self._check_exhausted():
             self.is_full = True
             return False
@@ -380,7 +398,7 @@ class MemoryLimiter:
         if excess <= 0 or not self._can_evict():
             self._clear_out_of_memory()
             return True
-        policy, until_ns = self._policy, node.io.ticks_ns() + ns_max
+        policy, until_ns = self._policy, core.io.ticks_ns() + ns_max
         if OPEN_DOCUMENTS and not self.lazy_free and not self._has_evictable_keys(policy):
             # A write that is admitted now could never be evicted, so closing documents must finish first. Every request
             # does this, so it takes about as long as the previous request took to open them.
@@ -398,7 +416,7 @@ class MemoryLimiter:
                     self._start_exceeded_timer()
                     return False
             count += 1
-            if (is_slow_step or count % _KEYS_PER_CLOCK_CHECK == 0) and node.io.ticks_ns() > until_ns:
+            if (is_slow_step or count % _KEYS_PER_CLOCK_CHECK == 0) and core.io.ticks_ns() > until_ns:
                 break
             excess = self._compute_excess()
         self._tolerated_excess = max(0, self._compute_excess())
@@ -412,7 +430,7 @@ class MemoryLimiter:
 
     def _has_evictable_keys(self, policy: EvictionPolicy) -> bool:
         """Return whether `policy` allows any existing key to be evicted."""
-        databases = self._node.databases
+        databases = self._core.databases
         return bool(policy.native_code) and (not policy.volatile_only or any(database.expires for database in databases))
 
     def _release_without_evicting(self, documents_kept: int) -> bool:
@@ -426,7 +444,7 @@ class MemoryLimiter:
             OPEN_DOCUMENTS.close_oldest()
             self.accounting.recheck_documents()
         else:
-            return self._node.search.release_memory()
+            return self._search.release_memory()
         return True
 
     def _try_before_refusing(self) -> bool:
@@ -442,13 +460,13 @@ class MemoryLimiter:
 
         They may not while writes are paused, a long script runs, data is loading, or a migration is handing over slots.
         """
-        node = self._node
-        return not node.flags.mask & _EVICTION_BARRED and not node.migrations.paused_slots
+        core = self._core
+        return not core.flags.mask & _EVICTION_BARRED and not self._paused_slots
 
     def _evict_one(self, policy: EvictionPolicy) -> bool:
         """Evict the one key that `policy` ranks first among all databases. Return False if none was found."""
         best: tuple[int, bytes, Database] | None = None
-        databases = self._node.databases
+        databases = self._core.databases
         self._first_database = (self._first_database + 1) % len(databases)
         self._sampler.begin_round()
         for database in databases[self._first_database :] + databases[: self._first_database]:
@@ -465,27 +483,27 @@ class MemoryLimiter:
 
     def _evict_key(self, database: Database, key: bytes) -> None:
         """Delete `key` as evicted: propagate the deletion and notify observers."""
-        node = self._node
-        context, slot = node.context, database.get_slot(key)
+        core = self._core
+        context, slot = core.context, database.get_slot(key)
         is_lazy = self.accounting.counts_garbage and is_slow_to_free(database.data.get_object(slot, key))
         size = estimate_key_size(database, key) if is_lazy else 0
         with context.save_selection():
             context.select_for_server(database, slot)
             context.discard(key)
-            if size and node.io.is_freeing():
+            if size and core.io.is_freeing():
                 self._pending_free_bytes += size
-            node.key_access.forget(database, key)
-            node.stats.evicted_keys += 1
-            if not node.flags.mask & _REPLICA:
-                node.propagator.propagate(database, [b"UNLINK" if node.config.lazyfree_lazy_eviction else b"DEL", key])
-            node.observers.notify(database, "evicted", key)
+            self._key_access.forget(database, key)
+            core.stats.evicted_keys += 1
+            if not core.flags.mask & _REPLICA:
+                self._propagate(database, [b"UNLINK" if core.config.lazyfree_lazy_eviction else b"DEL", key])
+            core.observers.notify(database, "evicted", key)
         if size:
             self._sync_native_limit()
 
     def _schedule_eviction(self) -> None:
         """Evict keys in the background, unless the policy is `noeviction`."""
         if self._policy.native_code:
-            self._node.io.scheduler.start(self._continue_eviction)
+            self._core.io.scheduler.start(self._continue_eviction)
 
     def _continue_eviction(self) -> None:
         """Evict keys for half a millisecond if `maxmemory` is still exceeded, and schedule more if that is not enough."""
@@ -500,21 +518,21 @@ class MemoryLimiter:
         Also stops counting the time spent above `maxmemory`, which INFO reports.
         """
         self.is_full, self._tolerated_excess = False, 0
-        if self._node.flags.mask & _OUT_OF_MEMORY:
-            self._node.flags.set(SlowPathFlags.OUT_OF_MEMORY, False)
+        if self._core.flags.mask & _OUT_OF_MEMORY:
+            self._core.flags.set(SlowPathFlags.OUT_OF_MEMORY, False)
             self._sync_native_limit()
         if self._exceeded_since_ns:
-            self._exceeded_ns += self._node.io.ticks_ns() - self._exceeded_since_ns
+            self._exceeded_ns += self._core.io.ticks_ns() - self._exceeded_since_ns
             self._exceeded_since_ns = 0
 
     def _start_exceeded_timer(self) -> None:
         """Note the time at which memory use began to exceed `maxmemory`, for INFO, unless it is already noted."""
         if not self._exceeded_since_ns:
-            self._exceeded_since_ns = self._node.io.ticks_ns()
+            self._exceeded_since_ns = self._core.io.ticks_ns()
 
     def get_exceeded_times_ms(self) -> tuple[int, int]:
         """Return the ms spent above `maxmemory` in total and in the current period (0 if not above it now), for INFO."""
-        current = self._node.io.ticks_ns() - self._exceeded_since_ns if self._exceeded_since_ns else 0
+        current = self._core.io.ticks_ns() - self._exceeded_since_ns if self._exceeded_since_ns else 0
         return (self._exceeded_ns + current) // 1_000_000, current // 1_000_000
 
     def reset_stats(self) -> None:

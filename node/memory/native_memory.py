@@ -13,6 +13,7 @@ from hashslot.node.engine.native import core
 from hashslot.node.memory.eviction import EvictionPolicy
 from hashslot.node.memory.key_access import INITIAL_FREQUENCY, MS_PER_MINUTE, is_lrm_policy
 from hashslot.node.settings.config import Config
+from hashslot.node.text.numbers import LLONG_MAX
 
 _INPUT_MAX = 1 << 19
 """The engine keeps longer input in a Python object, which its allocator has already counted."""
@@ -31,7 +32,7 @@ class AllocatorAccounting:
         """Start counting Python's allocations."""
         self._clients = clients
         core.count_python_allocations(_tracemalloc.is_tracing())
-        self.baseline = core.allocated_bytes()
+        self.baseline = LLONG_MAX  # The first count lowers it.
 
     def count_data(self) -> int:
         """Return the bytes of the keys and values, and of everything else that Python holds for the node."""

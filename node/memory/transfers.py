@@ -34,10 +34,6 @@ class TransferMemory(AccountGroup):
         super().__init__(on_change)
         self._freed: deque[int] = deque()
 
-    def create_snapshot(self, *args: Any, **options: Any) -> IncrementalSnapshot:
-        """Start an `IncrementalSnapshot` with these arguments, whose memory is exempt."""
-        return ExemptSnapshot(self, *args, **options)
-
     def exempt_output(self, data: bytes) -> bytes:
         """Return a copy of `data` that is exempt for as long as it exists, whichever queue holds it."""
         if IS_ESTIMATED or not data:

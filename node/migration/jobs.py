@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from hashslot.cluster import in_sync_set, migration, write_confirmation
 from hashslot.cluster.migration import (
@@ -28,11 +28,16 @@ from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId, random_id
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import SyncStage
+from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.expiry import ActiveExpiry
 from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.registry import Args, Command
+from hashslot.node.memory.limit import MemoryLimiter
 from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
 from hashslot.node.migration.send_queue import SendQueue
@@ -40,10 +45,9 @@ from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.slot_cleaner import SlotCleaner
 from hashslot.node.migration.value_chunks import PartialValues
 from hashslot.node.migration.value_encoder import TargetFeatures
+from hashslot.node.replication.propagator import Propagator
+from hashslot.node.replication.state import Replication
 from hashslot.node.runtime.logs import NOTICE
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -93,22 +97,35 @@ class SlotMigrations:
     `paused_slots` maps each slot whose writes must wait to the number of reasons for the pause.
     """
 
-    def __init__(self, node: Node) -> None:
-        """Create the manager of the atomic slot migrations of `node`, with no jobs.
+    def __init__(
+        self,
+        core: NodeCore,
+        cleaner: SlotCleaner,
+        paused_slots: dict[int, int],
+        propagator: Propagator,
+        replication: Replication,
+        aof: AppendOnlyFile,
+        memory: MemoryLimiter,
+        expiry: ActiveExpiry,
+        blocking: BlockedClients,
+        announce_catalog: Callable[[list[NodeId]], None],
+    ) -> None:
+        """Create the manager of the atomic slot migrations of a node, with no jobs.
 
         The network layer sets `network` and `clock_ms` later.
         """
-        self._node = node
+        self._core, self._propagator, self._replication, self._aof = core, propagator, replication, aof
+        self._memory, self._expiry, self._blocking, self._announce_catalog = memory, expiry, blocking, announce_catalog
         self.jobs: list[MigrationJob] = []
-        self.paused_slots: dict[int, int] = {}
+        self.paused_slots = paused_slots
         self.slow_path_slots = bytearray(SLOT_COUNT)
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
-        self.cleaner = SlotCleaner(node)
-        self.partial_values = PartialValues(lambda dropped: node.io.free_later(dropped), self._exempt_payload_bytes)
-        self._payload_account: MemoryAccount | None = None
-        self.tasks = ImportTasks(node.config, node.cluster, node.random, self)
+        self.cleaner = cleaner
+        self.partial_values = PartialValues(lambda dropped: core.io.free_later(dropped), self._exempt_payload_bytes)
+        self._payload_account = MemoryAccount(memory.transfers)
+        self.tasks = ImportTasks(core.config, core.cluster, core.random, self)
         self.network: MigrationNetwork | None = None
-        self.clock_ms: Callable[[], int] = lambda: node.now_ms
+        self.clock_ms: Callable[[], int] = lambda: core.now_ms
         """The monotonic clock on which all job times are based."""
         self.import_bytes = self.export_bytes = 0
         """Total bytes transferred over migration connections (INFO stats)."""
@@ -123,10 +140,8 @@ class SlotMigrations:
 
     def _exempt_payload_bytes(self, change: int) -> None:
         """Exempt `change` more bytes of partly received payloads from `maxmemory`, or fewer if it is negative."""
-        transfers = self._node.memory.transfers
-        account = self._payload_account = self._payload_account or MemoryAccount(transfers)
-        account.resize(account.size + change)
-        transfers.on_change()
+        self._payload_account.resize(self._payload_account.size + change)
+        self._memory.transfers.on_change()
 
     # Queries ----------------------------------------------------------------------------------------------------------
 
@@ -157,21 +172,21 @@ class SlotMigrations:
 
     def accepts_chunks(self) -> bool:
         """Return whether an import may use RESTORE-CHUNK: every connected replica has announced that command."""
-        return all(replica.capabilities.value_chunks for replica in self._node.replication.primary_side.replicas.values())
+        return all(replica.capabilities.value_chunks for replica in self._replication.primary_side.replicas.values())
 
     def to_unix_ms(self, at_ms: int) -> int:
         """Convert a time on the jobs' monotonic clock to Unix milliseconds."""
-        return self._node.now_ms - (self.clock_ms() - at_ms)
+        return self._core.now_ms - (self.clock_ms() - at_ms)
 
     # Starting jobs ----------------------------------------------------------------------------------------------------
 
     def start_export(self, target: NodeId, ranges: Sequence[SlotRange]) -> ExportJob:
         """Start migrating `ranges`, all of which this node owns, to `target`. Return the new job."""
-        node, cluster = self._node, self._node.cluster
+        core, cluster = self._core, self._core.cluster
         assert cluster is not None
-        config = node.config
+        config = core.config
         job = ExportJob(
-            random_id(node.random),
+            random_id(core.random),
             cluster.myself.id,
             target,
             ranges,
@@ -184,7 +199,7 @@ class SlotMigrations:
         if self.network is None:
             self.step(job, migration.JobFailure("Unable to connect to target node: this node has no network"))
         else:
-            node.catalog_keeper.announce([target])
+            self._announce_catalog([target])
             self.network.connect_to_target(job)
         return job
 
@@ -193,13 +208,13 @@ class SlotMigrations:
 
         Until the jobs learn who owns the slots, a source pauses writes to them, and a target hides their keys.
         """
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         if cluster is None:
             return
         for grant in cluster.slotmap.accepted_grants.values():
             import_job = ImportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms(), cluster.myself.config_epoch)
             self._add_job(import_job)
-            self._node.databases[0].hidden.update(import_job.slots)
+            self._core.databases[0].hidden.update(import_job.slots)
             log.log(
                 NOTICE,
                 "Slot migration %s was accepted just before the restart; asking its source who owns the slots.",
@@ -208,7 +223,7 @@ class SlotMigrations:
         for grant in cluster.slotmap.mirrored_imports.values():
             mirror = ImportJob.from_saved_mirror(grant, cluster.shard_primary(cluster.myself).id, self.clock_ms())
             self._add_job(mirror)
-            self._node.databases[0].hidden.update(mirror.slots)
+            self._core.databases[0].hidden.update(mirror.slots)
         for grant in cluster.slotmap.grants.values():
             job = ExportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms())
             self._add_job(job)
@@ -226,7 +241,7 @@ class SlotMigrations:
         imported keys stay invisible to clients until the import ends. If `client` is this node's primary, nothing is
         deleted, and the job only mirrors the primary's import.
         """
-        node, cluster = self._node, self._node.cluster
+        core, cluster = self._core, self._core.cluster
         assert cluster is not None
         tracking = client.is_primary
         if tracking and any(job.name == name and job.stage not in FINAL_STAGES for job in self.jobs):
@@ -238,12 +253,12 @@ class SlotMigrations:
             target,
             ranges,
             self.clock_ms(),
-            timeout_ms=node.config.repl_timeout * 1000,
+            timeout_ms=core.config.repl_timeout * 1000,
             tracking=tracking,
         )
         self._add_job(job)
         log.log(NOTICE, "New slot import job created: %s.", job.display_name)
-        database = node.databases[0]
+        database = core.databases[0]
         if not tracking:
             self.cleaner.finish_slots(job.slots)
             self.cleaner.clean_slots(slot for slot in job.slots if database.slots[slot])  # Stray keys in unowned slots.
@@ -251,8 +266,8 @@ class SlotMigrations:
             self._attach_source_client(client, job)
             self.tasks.on_job_started(job)
         database.hidden.update(job.slots)
-        if tracking and not node.flags.mask & SlowPathFlags.LOADING:
-            node.io.apply_effects(cluster.operations.mirror_import(job.grant, node.io.monotonic_ms()))
+        if tracking and not core.flags.mask & SlowPathFlags.LOADING:
+            core.io.apply_effects(cluster.operations.mirror_import(job.grant, core.io.monotonic_ms()))
 
     def _attach_source_client(self, client: Client, job: ImportJob) -> None:
         """Make `client` the connection on which the import `job` receives its data.
@@ -272,7 +287,7 @@ class SlotMigrations:
                 log.warning("Slot migration %s: a command failed: %s", job.display_name, value.text)
                 reason = "Failed to process command during slot migration. Check logs for more information"
                 self.step(job, migration.JobFailure(reason))
-            elif not self._node.memory.evict_if_needed() and any(self._node.databases[0].slots[slot] for slot in job.slots):
+            elif not self._memory.evict_if_needed() and any(self._core.databases[0].slots[slot] for slot in job.slots):
                 self.step(job, migration.JobFailure("Ran out of memory (OOM) during slot import"))
             return b""
 
@@ -287,7 +302,7 @@ class SlotMigrations:
 
     def _trim_log(self) -> None:
         """Forget the oldest finished jobs beyond `cluster-slot-migration-log-max-len`."""
-        limit = self._node.config.cluster_slot_migration_log_max_len
+        limit = self._core.config.cluster_slot_migration_log_max_len
         excess = len(self.jobs) - limit
         for job in reversed(self.jobs[:]):
             if excess > 0 and job.stage in FINAL_STAGES:
@@ -322,20 +337,20 @@ class SlotMigrations:
         A replica that is starting a full sync thus learns to hide the imported keys from clients, and can continue a
         key-by-key migration after a failover. Does nothing on a replica.
         """
-        node = self._node
-        if node.cluster is None or node.flags.mask & SlowPathFlags.REPLICA:
+        core = self._core
+        if core.cluster is None or core.flags.mask & SlowPathFlags.REPLICA:
             return
-        if all(replica.capabilities.setslot for replica in node.replication.primary_side.replicas.values()):
-            slotmap = node.cluster.slotmap
+        if all(replica.capabilities.setslot for replica in self._replication.primary_side.replicas.values()):
+            slotmap = core.cluster.slotmap
             for state, peers in ((b"MIGRATING", slotmap.migrating), (b"IMPORTING", slotmap.importing)):
                 for slot, peer in peers.items():
-                    node.propagator.propagate(
-                        node.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, state, peer.encode()]
+                    self._propagator.propagate(
+                        core.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, state, peer.encode()]
                     )
         for job in reversed(self.active_jobs(ImportJob)):
             slots = [b"%d" % slot for slot_range in job.ranges for slot in slot_range]
             args = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
-            node.propagator.propagate(node.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
+            self._propagator.propagate(core.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
 
     def on_full_sync(self) -> None:
         """After a full sync, mark as failed the jobs with which this replica mirrored its primary's slot imports.
@@ -343,9 +358,9 @@ class SlotMigrations:
         Open slots are closed too. The primary announces again the imports that still run and the slots that are still open.
         """
         self.partial_values.clear()
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         if cluster is not None and (cluster.slotmap.migrating or cluster.slotmap.importing):
-            self._node.io.apply_effects(cluster.operations.close_open_slots(self._node.io.monotonic_ms()))
+            self._core.io.apply_effects(cluster.operations.close_open_slots(self._core.io.monotonic_ms()))
         for job in self.active_jobs(ImportJob):
             assert isinstance(job, ImportJob)
             self.on_primary_finished_import(job, Stage.FAILED, "Full resynchronization occurred")
@@ -385,8 +400,8 @@ class SlotMigrations:
         If slots that this node owns or imports again still hold old keys awaiting background deletion, delete those
         keys now. Call this whenever slots, roles or node states may have changed.
         """
-        cluster = self._node.cluster
-        if cluster is None or self._node.flags.mask & SlowPathFlags.LOADING:
+        cluster = self._core.cluster
+        if cluster is None or self._core.flags.mask & SlowPathFlags.LOADING:
             return
         if self.cleaner:
             local_slots = cluster.slotmap.bits(cluster.myself.id) | slots_to_bits(cluster.slotmap.importing)
@@ -402,12 +417,12 @@ class SlotMigrations:
         times a second.
         """
         if self.partial_values:
-            self.partial_values.discard_deleted(self._node.databases[0])
+            self.partial_values.discard_deleted(self._core.databases[0])
         if not self.jobs:
             return
         now_ms = self.clock_ms()
         for client_id, job in self._imports_by_client.items():
-            seen_ms = self._node.clients[client_id].last_seen_ms
+            seen_ms = self._core.clients[client_id].last_seen_ms
             if self._client_seen_ms.get(client_id) != seen_ms:
                 self._client_seen_ms[client_id] = seen_ms
                 job.record_activity(now_ms)
@@ -439,16 +454,16 @@ class SlotMigrations:
 
         Remembers the time of the job's first such ping, because only answers to pings sent since then count.
         """
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         assert cluster is not None
-        now_ms = self._node.io.monotonic_ms()
+        now_ms = self._core.io.monotonic_ms()
         self._polled_ms.setdefault(job, now_ms)
-        self._node.io.apply_effects(cluster.operations.ping_primaries(now_ms))
+        self._core.io.apply_effects(cluster.operations.ping_primaries(now_ms))
 
     def _send_message(self, job: MigrationJob, message: SyncSlotsMessage) -> None:
         """Send a CLUSTER SYNCSLOTS message to the other side of `job`."""
         if isinstance(job, ExportJob):
-            replication = self._node.replication
+            replication = self._replication
             if message is SyncSlotsMessage.PAUSED and replication.held_replies.is_synchronous:
                 # A source that gives away its last slots becomes a replica, which would drop uncommitted replies.
                 replication.held_replies.call_when_released(replication.offset, lambda _: self._send_to_target(job, message))
@@ -457,7 +472,7 @@ class SlotMigrations:
             return
         for client_id, import_job in self._imports_by_client.items():
             if import_job is job:
-                self._node.clients[client_id].send(encode_syncslots(message))
+                self._core.clients[client_id].send(encode_syncslots(message))
 
     def _send_to_target(self, job: ExportJob, message: SyncSlotsMessage) -> None:
         """Send a CLUSTER SYNCSLOTS message to the target of `job`, unless the connection has been closed."""
@@ -477,14 +492,14 @@ class SlotMigrations:
         `write` sends bytes on that connection, `unsent` returns how many are still buffered, and `close` closes it. The
         handshake fills in `target` before the snapshot starts.
         """
-        node = self._node
-        queue = SendQueue(node.io, MemoryAccount(node.memory.transfers), write, unsent, close)
-        self._senders[job] = ExportSender(node.config, node.commands, node.databases[0], node.io, self, job, queue, target)
+        core = self._core
+        queue = SendQueue(core.io, MemoryAccount(self._memory.transfers), write, unsent, close)
+        self._senders[job] = ExportSender(core.config, core.commands, core.databases[0], core.io, self, job, queue, target)
 
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:
         """Carry out an action that the export `job` requested, such as sending the snapshot or pausing writes."""
         sender = self._senders.get(job)
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         assert cluster is not None
         if effect is JobAction.SNAPSHOT and sender is not None:
             self._update_slow_path_slots(job.slots)
@@ -494,15 +509,15 @@ class SlotMigrations:
         elif effect is JobAction.PAUSE:
             self.set_writes_paused(job.slots, True)
         elif effect is JobAction.GRANT:
-            self._node.io.apply_effects(cluster.operations.grant_slots(job.grant, self._node.io.monotonic_ms()))
+            self._core.io.apply_effects(cluster.operations.grant_slots(job.grant, self._core.io.monotonic_ms()))
         elif effect is JobAction.RESUME:
-            self._node.io.apply_effects(cluster.operations.revoke_grant(job.name, self._node.io.monotonic_ms()))
+            self._core.io.apply_effects(cluster.operations.revoke_grant(job.name, self._core.io.monotonic_ms()))
             self.set_writes_paused(job.slots, False)
         elif effect is JobAction.QUERY_TARGET and self.network is not None:
             self.network.query_peer(job)
         elif effect is JobAction.RECLAIM:
             self._polled_ms.pop(job, None)
-            self._node.io.apply_effects(cluster.operations.reclaim_slots(self._node.io.monotonic_ms()))
+            self._core.io.apply_effects(cluster.operations.reclaim_slots(self._core.io.monotonic_ms()))
         elif effect is JobAction.DISCONNECT and sender is not None:
             del self._senders[job]
             sender.close()
@@ -527,22 +542,22 @@ class SlotMigrations:
         elif effect is JobAction.DISCONNECT:
             for client_id in [client_id for client_id, import_job in self._imports_by_client.items() if import_job is job]:
                 del self._imports_by_client[client_id]
-                if (client := self._node.clients.get(client_id)) is not None:
+                if (client := self._core.clients.get(client_id)) is not None:
                     client.close()
         elif effect is JobAction.END:
-            cluster = self._node.cluster
+            cluster = self._core.cluster
             assert cluster is not None
-            self._node.io.apply_effects(cluster.operations.revoke_grant(job.name, self._node.io.monotonic_ms()))
+            self._core.io.apply_effects(cluster.operations.revoke_grant(job.name, self._core.io.monotonic_ms()))
             self._unhide_slots(job)
             self._propagate_finish(job)
             self._on_job_ended(job)
 
     def _remove_imported_keys(self, job: ImportJob) -> None:
         """Delete the keys of the failed import `job`, except in slots that this node has received by other means."""
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         assert cluster is not None
         slots = bits_to_slots(job.bits & ~cluster.slotmap.bits(cluster.myself.id))
-        self._node.databases[0].hidden.update(slots)
+        self._core.databases[0].hidden.update(slots)
         self.cleaner.clean_slots(slots, lambda: self.step(job, migration.KeysRemoved()))
 
     def _on_job_ended(self, job: MigrationJob) -> None:
@@ -552,7 +567,7 @@ class SlotMigrations:
         """
         self._reserved_epochs.pop(job, None)
         self._polled_ms.pop(job, None)
-        self._node.replication.waits.cancel(job)
+        self._replication.waits.cancel(job)
         self.tasks.on_job_ended(job)
 
     def _wait_for_replicas(self, job: ImportJob) -> None:
@@ -560,7 +575,7 @@ class SlotMigrations:
 
         That way the data survives a power loss or failover after this node has taken the slots. The job has the timeout.
         """
-        replication, aof = self._node.replication, self._node.aof
+        replication, aof = self._replication, self._aof
         replication.flush()
         offset = replication.offset  # The answer to a GETACK does not include that command itself.
         replication.request_acks()
@@ -580,14 +595,14 @@ class SlotMigrations:
         In a synchronous shard only the in-sync set could, and the committed offset accounts for that. Never true while
         this node refuses writes for lack of replicas.
         """
-        node, cluster = self._node, self._node.cluster
+        core, cluster = self._core, self._core.cluster
         assert cluster is not None
-        if node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
+        if core.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
             return False
-        if node.replication.held_replies.is_synchronous:
+        if self._replication.held_replies.is_synchronous:
             return cluster.sync.stage is SyncStage.ACTIVE
-        candidates = write_confirmation.failover_candidates(cluster, node.io.monotonic_ms())
-        online = node.replication.primary_side.online_replicas
+        candidates = write_confirmation.failover_candidates(cluster, core.io.monotonic_ms())
+        online = self._replication.primary_side.online_replicas
         behind = {replica.address for replica in online if replica.acked_offset < offset}
         is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
         return len(online) - len(behind) >= len(candidates) and not is_candidate_behind
@@ -597,20 +612,20 @@ class SlotMigrations:
 
         This node's current epoch is raised above the chosen one, so that any later failover overrides the claim.
         """
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         assert cluster is not None
         self._polled_ms.pop(job, None)
-        self._reserved_epochs[job], effects = cluster.operations.reserve_epoch(self._node.io.monotonic_ms())
-        self._node.io.apply_effects(effects)
+        self._reserved_epochs[job], effects = cluster.operations.reserve_epoch(self._core.io.monotonic_ms())
+        self._core.io.apply_effects(effects)
 
     def _claim_slots(self, job: ImportJob) -> None:
         """Take ownership of the imported slots, and make their keys visible."""
-        cluster = self._node.cluster
+        cluster = self._core.cluster
         assert cluster is not None
         self._unhide_slots(job)
         self._polled_ms.pop(job, None)
-        self._node.io.apply_effects(
-            cluster.operations.take_slots(job.grant, self._reserved_epochs[job], self._node.io.monotonic_ms())
+        self._core.io.apply_effects(
+            cluster.operations.take_slots(job.grant, self._reserved_epochs[job], self._core.io.monotonic_ms())
         )
 
     def _unhide_slots(self, job: ImportJob) -> None:
@@ -619,24 +634,24 @@ class SlotMigrations:
         Slots that another job is importing, or whose keys are being deleted, stay invisible.
         """
         still_importing = {slot for other in self.active_jobs(ImportJob) if other is not job for slot in other.slots}
-        self._node.databases[0].unhide_slots(
+        self._core.databases[0].unhide_slots(
             slot for slot in job.slots if slot not in still_importing and slot not in self.cleaner
         )
-        self._node.expiry.update_next_field_expiry()
+        self._expiry.update_next_field_expiry()
 
     def _propagate_finish(self, job: ImportJob) -> None:
         """Notify the replicas that the import `job` has ended (CLUSTER SYNCSLOTS FINISH).
 
         Success is not reported at the takeover: until a majority knows the claim, a promoted replica needs its job.
         """
-        node = self._node
-        if node.flags.mask & SlowPathFlags.REPLICA:
+        core = self._core
+        if core.flags.mask & SlowPathFlags.REPLICA:
             return
         state = b"success" if job.stage is Stage.SUCCESS else b"failed"
         message = [b"MESSAGE", job.message.encode()] if job.message else []
         head = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name.encode()]
-        node.propagator.propagate(node.databases[0], head + message)
-        node.replication.flush()
+        self._propagator.propagate(core.databases[0], head + message)
+        self._replication.flush()
 
     # Pausing writes ---------------------------------------------------------------------------------------------------
 
@@ -656,16 +671,16 @@ class SlotMigrations:
         self._update_slow_path_slots(slots)
         if not paused and self._has_postponed_clients:
             self._has_postponed_clients = False
-            self._node.io.resume_clients()
-            self._node.blocking.retry_all()
+            self._core.io.resume_clients()
+            self._blocking.retry_all()
 
     def _update_slow_path_slots(self, slots: Iterable[int]) -> None:
         """Update which of `slots` the native engine must leave to Python: those being exported or with writes paused."""
         exporting = set[int]().union(*[job.slots for job in self._senders])
         for slot in slots:
             self.slow_path_slots[slot] = slot in exporting or slot in self.paused_slots
-        self._node.flags.set(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots))
-        self._node.propagator.set_forwarder(self._forward_write if self._senders else None)
+        self._core.flags.set(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots))
+        self._propagator.set_forwarder(self._forward_write if self._senders else None)
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
         """Return whether the request of `client` must wait because it may write to a slot that a migration has paused.
@@ -675,7 +690,7 @@ class SlotMigrations:
         """
         if not self.paused_slots or client.is_primary or client.is_replica:
             return False
-        slot_of = self._node.databases[0].get_slot
+        slot_of = self._core.databases[0].get_slot
         postponed = may_modify_migrating_key(client, command, args, lambda key: slot_of(key) in self.paused_slots)
         postponed = postponed or self._may_read_stale_key(client, command, args)
         self._has_postponed_clients |= postponed
@@ -683,7 +698,7 @@ class SlotMigrations:
 
     def _may_read_stale_key(self, client: Client, command: Command, args: Args) -> bool:
         """Return whether the request names a key in a paused slot whose reads must wait as well."""
-        cluster, slot_of = self._node.cluster, self._node.databases[0].get_slot
+        cluster, slot_of = self._core.cluster, self._core.databases[0].get_slot
         if cluster is None or not in_sync_set.is_synchronous(cluster):
             return False
         requests = list_commands_to_run(client, command, args)

@@ -293,7 +293,7 @@ class KeyMigrator:
     def __init__(
         self, core: NodeCore, propagator: Propagator, replication: Replication, rdb_saver: RdbSaver, blocking: BlockedClients
     ) -> None:
-        """Create the tracker of the MIGRATE commands in progress on `node`, and of the keys that they are sending."""
+        """Create the tracker of the MIGRATE commands in progress on a node, and of the keys that they are sending."""
         self._propagator, self._replication, self._rdb_saver, self._blocking = propagator, replication, rdb_saver, blocking
         self.core = core
         self.cached_sockets = 0

@@ -9,13 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from hashslot.cluster.slotmap import slots_to_bits
+from hashslot.node.clients.tracking import ClientTracking
+from hashslot.node.clients.transactions import TransactionManager
 from hashslot.node.engine.client import SlowPathFlags
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+from hashslot.node.engine.core import NodeCore
+from hashslot.node.replication.propagator import Propagator
+from hashslot.node.replication.state import Replication
+from hashslot.node.search.state import SearchState
 
 _REPLICA = int(SlowPathFlags.REPLICA)
 _KEYS_PER_SLICE = 512
@@ -25,9 +27,18 @@ _KEYS_PER_COMMAND = 128
 class SlotCleaner:
     """The slots that are being emptied."""
 
-    def __init__(self, node: Node) -> None:
-        """Create an idle cleaner, which deletes in the background the keys of slots that `node` does not own."""
-        self._node = node
+    def __init__(
+        self,
+        core: NodeCore,
+        propagator: Propagator,
+        replication: Replication,
+        watches: TransactionManager,
+        tracking: ClientTracking,
+        search: SearchState,
+    ) -> None:
+        """Create an idle cleaner, which deletes in the background the keys of slots that a node does not own."""
+        self._core, self._propagator, self._replication, self._watches = core, propagator, replication, watches
+        self._tracking, self._search = tracking, search
         self._slots: dict[int, None] = {}
         self._callbacks: list[tuple[set[int], Callable[[], None]]] = []
 
@@ -49,13 +60,13 @@ class SlotCleaner:
 
         The first keys may be deleted, and `on_done` called, before this returns.
         """
-        keys = self._node.databases[0].slots
+        keys = self._core.databases[0].slots
         nonempty = [slot for slot in slots if keys[slot]]
-        self._node.databases[0].hidden.update(nonempty)
+        self._core.databases[0].hidden.update(nonempty)
         self._slots.update(dict.fromkeys(nonempty))
         if on_done is not None:
             self._callbacks.append((set(nonempty), on_done))
-        self._node.io.scheduler.start_now(self._delete_slice)
+        self._core.io.scheduler.start_now(self._delete_slice)
 
     def finish_slots(self, slots: Iterable[int]) -> None:
         """Finish the background deletion of `slots` now, by deleting all their remaining keys.
@@ -72,15 +83,15 @@ class SlotCleaner:
 
         If this node has become a replica, abandon the deletion instead, because its primary will delete the keys.
         """
-        if self._node.flags.mask & _REPLICA:
+        if self._core.flags.mask & _REPLICA:
             # Only its primary may change a replica's data, and the primary cleans the same slots.
-            self._node.databases[0].hidden.difference_update(self._slots)
+            self._core.databases[0].hidden.difference_update(self._slots)
             self._slots.clear()
         budget = _KEYS_PER_SLICE
         while self._slots and budget > 0:
             budget -= self._delete_keys(next(iter(self._slots)), budget)
         self._run_due_callbacks()
-        self._node.replication.flush()
+        self._replication.flush()
         return 1 if self._slots else None
 
     def _delete_keys(self, slot: int, count: int) -> int:
@@ -88,8 +99,8 @@ class SlotCleaner:
 
         Return the work done, for the caller's budget: the number of keys deleted, plus 4 for the call itself.
         """
-        node = self._node
-        database, context = node.databases[0], node.context
+        core = self._core
+        database, context = core.databases[0], core.context
         with context.save_selection():
             context.select_for_server(database, slot)
             keys = list(islice(context.keys, count))
@@ -97,10 +108,10 @@ class SlotCleaner:
                 batch = keys[start : start + _KEYS_PER_COMMAND]
                 for key in batch:
                     context.discard(key)
-                node.propagator.propagate(database, [b"UNLINK", *batch])
-            node.watches.touch_migrated_keys(keys)
-            node.search.note_deleted(keys)
-            node.tracking.invalidate_migrated_keys(keys)
+                self._propagator.propagate(database, [b"UNLINK", *batch])
+            self._watches.touch_migrated_keys(keys)
+            self._search.note_deleted(keys)
+            self._tracking.invalidate_migrated_keys(keys)
         if not database.slots[slot]:
             del self._slots[slot]
             database.hidden.discard(slot)

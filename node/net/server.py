@@ -46,7 +46,8 @@ from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.sockets import Listener, is_loopback, is_output_sent, raise_open_files_limit
 from hashslot.node.net.supervision import notify_ready, notify_stopping
 from hashslot.node.net.transports import TransportFactory
-from hashslot.node.persistence.rdb_loader import LoadError, RdbLoader
+from hashslot.node.persistence.errors import LoadError
+from hashslot.node.persistence.rdb_loader import RdbLoader
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage, get_written_aof_storage
 from hashslot.node.runtime.logs import NOTICE
@@ -151,10 +152,10 @@ class NodeServer:
         """Return the loader for the dataset: the AOF if it is enabled and exists, otherwise the RDB file."""
         node = self.node
         if self.config.appendonly:
-            replay = AofLoader(node, node.aof.directory, self._on_data_loaded)
+            replay = node.create_aof_loader(self._on_data_loaded)
             if replay.prepare():
                 return replay
-        loading = RdbLoader(node, node.rdb_saver.path, self._on_data_loaded)
+        loading = node.create_rdb_loader(node.rdb_saver.path, self._on_data_loaded)
         loading.prepare()
         return loading
 

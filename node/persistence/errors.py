@@ -42,3 +42,7 @@ class NeedMoreData(Exception):
         """Signal that the RDB input ran out: parsing can continue once the buffer is at least `need` bytes long."""
         super().__init__(need)
         self.need = need
+
+
+class LoadError(Exception):
+    """The data cannot be loaded. The message names the file, the offset and the reason."""

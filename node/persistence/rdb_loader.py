@@ -9,12 +9,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.dataset.contents import Dataset, RecordLoader
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.scheduler import BUDGET_NS
-from hashslot.node.persistence.errors import RdbError
+from hashslot.node.persistence.errors import LoadError, RdbError
+from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
 from hashslot.node.persistence.rdb_saver import SHARD_AUX_FIELD
 from hashslot.node.persistence.records import (
@@ -29,16 +31,13 @@ from hashslot.node.persistence.records import (
     SlotImport,
     SlotInfo,
 )
+from hashslot.node.replication.state import Replication
 from hashslot.node.runtime.logs import NOTICE
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
 _FIRST_BYTES = 1024
 """Bytes read before the node starts serving. Any keys in them are parsed in Python."""
-USED_MEMORY = b"used-mem"
 CHUNK_BYTES = 16 * 1024
 _BULK_CHUNK_BYTES = 64 * 1024
 """The size of the chunks while the native engine loads all of their keys."""
@@ -46,15 +45,11 @@ _PROGRESS_INTERVAL_MS = 2000
 _METADATA_RECORDS = (RdbHeader, AuxField, FunctionRecord, ModuleAux, ResizeDb, SelectDb, SlotImport, SlotInfo)
 
 
-class LoadError(Exception):
-    """The data cannot be loaded. The message names the file, the offset and the reason."""
-
-
 def loading_info_fields(
-    started_ms: int, now_ms: int, total_bytes: int, bytes_read: int, used_memory: bytes
+    started_ms: int, now_ms: int, total_bytes: int, bytes_read: int, aux_fields: dict[bytes, bytes]
 ) -> dict[str, object]:
     """Return the `loading_*` fields of INFO persistence. `used_memory` is the file's `used-mem` aux field."""
-    elapsed_s = max(0, now_ms - started_ms) / 1000
+    elapsed_s, used_memory = max(0, now_ms - started_ms) / 1000, aux_fields.get(b"used-mem", b"")
     fraction = bytes_read / total_bytes if total_bytes else 0.0
     return {
         "loading_start_time": started_ms // 1000,
@@ -69,73 +64,76 @@ def loading_info_fields(
 class LoadProgressLogger:
     """Logs the progress of a long load."""
 
-    def __init__(self, node: Node) -> None:
-        """Create a logger that reports the progress of loading `node`'s data, at most every two seconds."""
-        self._node = node
-        self._last_logged_ms = node.now_ms
+    def __init__(self, core: NodeCore) -> None:
+        """Create a logger that reports the progress of loading a node's data, at most every two seconds."""
+        self._core = core
+        self._last_logged_ms = core.now_ms
 
     def log_progress(self, bytes_read: int, total_bytes: int) -> None:
         """Log the progress if two seconds have passed since the last message."""
-        now_ms = self._node.io.clock_ms()
+        now_ms = self._core.io.clock_ms()
         if now_ms - self._last_logged_ms >= _PROGRESS_INTERVAL_MS:
             self._last_logged_ms = now_ms
-            percent, keys = 100 * bytes_read / max(total_bytes, 1), sum(map(len, self._node.databases))
+            percent, keys = 100 * bytes_read / max(total_bytes, 1), sum(map(len, self._core.databases))
             log.log(NOTICE, "Loading: %.0f %% of %d MB, %d keys", percent, total_bytes >> 20, keys)
 
 
-def load_rdb_blocking(node: Node, path: Path, *, merge: bool = False, verify: bool = True) -> Catalog | None:
+def load_rdb_blocking(dataset: Dataset, path: Path, *, merge: bool = False, verify: bool = True) -> Catalog | None:
     """Add the keys of the RDB file at `path` to the existing data, blocking until done. `merge` overwrites existing keys.
 
     Unless `verify` is set, the checksum is ignored. Returns the file's catalog of search indexes, if it has one.
 
     Raises: LoadError if the file cannot be read to its end, or has an existing key and `merge` is off.
     """
-    reader, databases = RdbReader(), node.databases
-    reader.verifies_checksum, catalog = verify, None
+    reader, records, now_ms = RdbReader(), RecordLoader(dataset), dataset.core.now_ms
+    reader.verifies_checksum = verify
     try:
         with path.open("rb") as file:
             while chunk := file.read(CHUNK_BYTES):
                 for record in reader.feed(chunk):
-                    catalog = node.catalog_loader.read(record) or catalog
-                    if type(record) is not KeyRecord or (record.expire_ms is not None and record.expire_ms <= node.now_ms):
-                        continue
-                    if record.db >= len(databases):
-                        raise LoadError(f"{path} uses database {record.db}, but `databases` is {len(databases)}")
-                    database = databases[record.db]
-                    if record.key in database.get_mapping(record.key) and not merge:
-                        raise LoadError(f"{path} has the key {record.key[:128]!r}, which already exists")
-                    node.key_access.store_loaded_key(database, record)
+                    if type(record) is KeyRecord:
+                        if record.expire_ms is not None and record.expire_ms <= now_ms:
+                            continue
+                        if record.key in records.get_database(record).get_mapping(record.key) and not merge:
+                            raise LoadError(f"{path} has the key {record.key[:128]!r}, which already exists")
+                    records.add(record)
         reader.close()
     except (OSError, RdbError) as error:
         raise LoadError(f"{path} cannot be loaded: {error}") from error
     finally:
-        node.expiry.update_next_field_expiry()
-        node.search.rebuild()
-    return catalog
+        dataset.expiry.update_next_field_expiry()
+        dataset.search.rebuild()
+    return records.catalog
 
 
 class RdbLoader:
     """Loads an RDB file into a node's databases in time slices. `on_done` is called once, with the error or None."""
 
-    def __init__(self, node: Node, path: Path, on_done: Callable[[LoadError | None], None]) -> None:
-        """Create a loader that reads the RDB file at `path` into `node` in time slices; call `prepare`, then `start`.
+    def __init__(
+        self,
+        core: NodeCore,
+        replication: Replication,
+        loading: LoadState,
+        path: Path,
+        on_done: Callable[[LoadError | None], None],
+    ) -> None:
+        """Create a loader that reads the RDB file at `path` into a node in time slices; call `prepare`, then `start`.
 
         `on_done` is called once, with the error or with None on success.
         """
-        self._node = node
+        self._core, self._replication, self._loading = core, replication, loading
         self._path = path
         self._on_done = on_done
         self._file: BinaryIO | None = None
         self._error: LoadError | None = None
-        self._reader = RdbReader(relaxed=node.config.rdb_version_check == "relaxed")
+        self._reader = RdbReader(relaxed=core.config.rdb_version_check == "relaxed")
         self._keys_started = False
         self._chunk_bytes = CHUNK_BYTES
-        self._aux_fields: dict[bytes, bytes] = {}
-        self._library_sources: list[bytes] = []
-        self._catalog = Catalog()
+        self._records = RecordLoader(replication.dataset)
+        self._aux_fields = self._records.aux_fields
         self._is_replica = False
-        self.started_ms = node.now_ms
-        self._progress_logger = LoadProgressLogger(node)
+        self.started_ms = core.now_ms
+        self._progress_logger = LoadProgressLogger(core)
         self.size = 0
         """The size of the file in bytes."""
         self.bytes_read = 0
@@ -158,9 +156,9 @@ class RdbLoader:
         except OSError as error:
             self._error = LoadError(f"Fatal error: can't open the RDB file {self._path} for reading: {error.strerror}")
             return
-        node = self._node
-        node.loading.begin(self)
-        self._is_replica = node.replication.is_replica or (node.cluster is not None and node.cluster.myself.is_replica)
+        core = self._core
+        self._loading.begin(self)
+        self._is_replica = self._replication.is_replica or (core.cluster is not None and core.cluster.myself.is_replica)
         log.log(NOTICE, "Loading RDB from %s, %d bytes", self._path, self.size)
         try:
             size = _FIRST_BYTES
@@ -177,13 +175,11 @@ class RdbLoader:
         if self._error is not None or self._file is None:
             self._clean_up_and_report(self._error)
         else:
-            self._node.io.scheduler.start(self._load_slice, is_urgent=True)
+            self._core.io.scheduler.start(self._load_slice, is_urgent=True)
 
     def info(self, now_ms: int) -> dict[str, object]:
         """Return the fields of INFO persistence that exist only while loading."""
-        return loading_info_fields(
-            self.started_ms, now_ms, self.size, self.bytes_read, self._aux_fields.get(USED_MEMORY, b"")
-        )
+        return loading_info_fields(self.started_ms, now_ms, self.size, self.bytes_read, self._aux_fields)
 
     def _load_slice(self) -> int | None:
         """Load keys from the RDB file for one turn of the scheduler. A `Job`.
@@ -224,37 +220,30 @@ class RdbLoader:
 
         Raises: LoadError for a duplicate key or a database that does not exist.
         """
-        databases = self._node.databases
         for record in records:
             if type(record) is not KeyRecord:
-                self._catalog = self._node.catalog_loader.read(record) or self._catalog
-                if type(record) is AuxField:
-                    self._aux_fields[record.name] = record.value
-                elif type(record) is FunctionRecord:
-                    self._library_sources.append(record.code)
-                elif not self._keys_started and type(record) not in _METADATA_RECORDS:
+                self._records.add(record)
+                if not self._keys_started and type(record) not in _METADATA_RECORDS:
                     self._before_first_key()
                 continue
             if not self._keys_started:
                 self._before_first_key()
-            if record.db >= len(databases):
-                raise LoadError(f"it uses database {record.db}, but `databases` is {len(databases)}")
-            database = databases[record.db]
-            if record.expire_ms is not None and record.expire_ms <= self._node.now_ms and self._drops_expired:
+            database = self._records.get_database(record)
+            if record.expire_ms is not None and record.expire_ms <= self._core.now_ms and self._drops_expired:
                 self.expired += 1
-                if self._node.replication.is_feeding:
-                    self._node.replication.feed(record.db, [b"DEL", record.key])
+                if self._replication.is_feeding:
+                    self._replication.feed(record.db, [b"DEL", record.key])
                 continue
             keys = database.get_mapping(record.key)
             if record.key in keys:
                 raise LoadError(f"it has the key {record.key[:128]!r} twice")
-            self._node.key_access.store_loaded_key(database, record)
+            self._records.add(record)
             self.keys += 1
 
     @property
     def _drops_expired(self) -> bool:
         """Whether expired keys are left out. A replica waits for its primary's DEL, and a mocked clock may go back."""
-        return not (self._is_replica or self._node.expiry.is_lazy)
+        return not (self._is_replica or self._replication.dataset.expiry.is_lazy)
 
     def _count_native_keys(self, keys: int) -> None:
         """Add `keys`, the number of keys that the native engine has just loaded, to the total of loaded keys."""
@@ -267,58 +256,45 @@ class RdbLoader:
         the keys.
         """
         self._keys_started = True
-        now_ms = self._node.now_ms if self._drops_expired else None
-        self._reader.bulk_loader = make_native_key_loader(self._node.databases, self._count_native_keys, now_ms)
-        self._load_functions()
+        now_ms = self._core.now_ms if self._drops_expired else None
+        self._reader.bulk_loader = make_native_key_loader(self._core.databases, self._count_native_keys, now_ms)
+        self._records.install_libraries()
         replid = self._aux_fields.get(b"repl-id", b"")
         offset = self._aux_fields.get(b"repl-offset", b"")
-        database = self._aux_fields.get(b"repl-stream-db", b"0")
-        node = self._node
-        replication = node.replication
+        core = self._core
+        replication = self._replication
         if len(replid) == 40 and replid.isalnum() and offset.isdigit():
-            db_index = int(database) if database.isdigit() else 0
+            db_index = self._records.stream_database
             ctime = self._aux_fields.get(b"ctime", b"")
-            age_ms = max(0, node.now_ms - int(ctime) * 1000) if ctime.isdigit() else 0
+            age_ms = max(0, core.now_ms - int(ctime) * 1000) if ctime.isdigit() else 0
             replication.restore_position(replid.decode(), int(offset), db_index, age_ms, as_replica=self._is_replica)
-            if node.cluster is not None and SHARD_AUX_FIELD in self._aux_fields:
-                node.cluster.on_data_loaded(self._aux_fields[SHARD_AUX_FIELD].decode("latin-1"), int(offset))
+            if core.cluster is not None and SHARD_AUX_FIELD in self._aux_fields:
+                core.cluster.on_data_loaded(self._aux_fields[SHARD_AUX_FIELD].decode("latin-1"), int(offset))
         elif offset.isdigit():
             replication.restore_offset(int(offset))
         self.saved_offset = replication.offset
-
-    def _load_functions(self) -> None:
-        """Install the file's function libraries together, since they may conflict. Raises LoadError if one fails."""
-        libraries = self._node.libraries
-        try:
-            libraries.replace_all(libraries.compile_all(self._library_sources))
-        except CommandError as error:
-            raise LoadError(f"a function library cannot be loaded ({error.text})") from None
 
     def _complete_load(self) -> None:
         """Update the node's state and log the totals after the whole file has been loaded, and report success."""
         if self._reader.empty_keys:
             log.log(NOTICE, "%d empty keys in the RDB file were skipped", self._reader.empty_keys)
-        node = self._node
-        node.expiry.update_next_field_expiry()
-        node.catalog_loader.restore(self._catalog)
-        node.rdb_saver.record_load(self.keys, self.expired)
-        node.replication.set_offset_meaningful(not self.keys or self._aux_fields.get(b"repl-offset", b"").isdigit())
-        node.replication.flush()
-        elapsed_s = (node.io.clock_ms() - self.started_ms) / 1000
+        core = self._core
+        self._replication.dataset.expiry.update_next_field_expiry()
+        self._records.install_catalog()
+        self._replication.rdb_saver.record_load(self.keys, self.expired)
+        self._replication.set_offset_meaningful(not self.keys or self._aux_fields.get(b"repl-offset", b"").isdigit())
+        self._replication.flush()
+        elapsed_s = (core.io.clock_ms() - self.started_ms) / 1000
         log.log(NOTICE, "Done loading RDB, keys loaded: %d, keys expired: %d.", self.keys, self.expired)
         log.log(NOTICE, "DB loaded from disk: %.3f seconds", elapsed_s)
         self._clean_up_and_report(None)
 
     def _make_load_error(self, error: Exception) -> LoadError:
         """Convert `error` into a LoadError that names the file, the offset and the remedy."""
-        if isinstance(error, RdbError):
-            where = f"at offset {error.offset}: " if error.offset is not None else ""
-            reason = error.reason
-        else:
-            where = f"at offset {self._reader.offset}: "
-            reason = str(error)
-        text = f"The RDB file {self._path} cannot be loaded, {where}{reason}. It was not changed; move it away to start"
-        return LoadError(text + " without it.")
+        offset = error.offset if isinstance(error, RdbError) and error.offset is not None else self._reader.offset
+        reason = error.reason if isinstance(error, RdbError) else str(error)
+        text = f"The RDB file {self._path} cannot be loaded, at offset {offset}: {reason}. It was not changed; move it away"
+        return LoadError(text + " to start without it.")
 
     def _clean_up_and_report(self, error: LoadError | None) -> None:
         """End loading: close the RDB file, and call the `on_done` callback with `error`, which is None on success.
@@ -329,5 +305,5 @@ class RdbLoader:
             self._file.close()
             self._file = None
         if error is None:
-            self._node.loading.end()
+            self._loading.end()
         self._on_done(error)

@@ -9,27 +9,16 @@ that restarts together with its primary (`cluster/restarts.py`); other servers i
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.persistence.catalog import build_catalog_fields
-from hashslot.node.persistence.options import (
-    RDB_VERSION,
-    RDB_VERSION_FIELD_EXPIRY,
-    EncodingLimits,
-    SaveOptions,
-)
-from hashslot.node.persistence.rdb import build_aux_fields
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.runtime.logs import NOTICE
-
-if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -58,9 +47,12 @@ class _BackgroundSave(Struct, eq=False):
 class RdbSaver:
     """Saves one node's data, and keeps the statistics for INFO persistence. Times are in Unix milliseconds."""
 
-    def __init__(self, node: Node, now_ms: int) -> None:
-        """Create the object that runs `node`'s SAVE, BGSAVE and automatic saves, and keeps their statistics."""
-        self._node = node
+    def __init__(self, core: NodeCore, now_ms: int, create_snapshot: Callable[[bool], IncrementalSnapshot]) -> None:
+        """Create the object that runs a node's SAVE, BGSAVE and automatic saves, and keeps their statistics.
+
+        `create_snapshot(resumable)` starts a snapshot, which has the replication position if `resumable`.
+        """
+        self._core, self._create_snapshot = core, create_snapshot
         self.unsaved_changes = 0
         """The number of changes since the last save (INFO rdb_changes_since_last_save)."""
         self.last_save_ms, self.last_ok = now_ms, True
@@ -81,12 +73,12 @@ class RdbSaver:
         self._save: _BackgroundSave | None = None
         self._last_attempt_ms = 0
         for name in ("stop-writes-on-bgsave-error", "save"):
-            node.config.on_change(name, self._on_setting_changed)
+            core.config.on_change(name, self._on_setting_changed)
 
     @property
     def path(self) -> Path:
         """The path of the RDB file, whether or not it exists."""
-        return Path(self._node.config.dir) / self._node.config.dbfilename
+        return Path(self._core.config.dir) / self._core.config.dbfilename
 
     @property
     def in_progress(self) -> bool:
@@ -101,7 +93,7 @@ class RdbSaver:
     @property
     def has_save_points(self) -> bool:
         """Whether save points and a file name are configured, so that the node saves by itself."""
-        return bool(self._node.config.save) and bool(self._node.config.dbfilename)
+        return bool(self._core.config.save) and bool(self._core.config.dbfilename)
 
     def progress(self, now_ms: int) -> tuple[int, int, int]:
         """Return (elapsed seconds, keys written, total keys) for the running save, or (-1, 0, 0) if there is none."""
@@ -139,11 +131,11 @@ class RdbSaver:
         Raises: OSError on failure, leaving the old file intact.
         """
         self.abort_background_save()
-        node = self._node
-        started_ms = node.now_ms
+        core = self._core
+        started_ms = core.now_ms
         self.saves += 1
         try:
-            write_rdb_blocking(self.path, lambda: self._create_snapshot(resumable=resumable))
+            write_rdb_blocking(self.path, lambda: self._create_snapshot(resumable))
         except BaseException:
             self._record_result(False, started_ms)
             raise
@@ -154,11 +146,11 @@ class RdbSaver:
     def start_background_save(self) -> None:
         """Start a background save in the next event-loop iteration, aborting any that is running."""
         self.abort_background_save()
-        save = self._save = _BackgroundSave(self._node.now_ms)
+        save = self._save = _BackgroundSave(self._core.now_ms)
         self.saves += 1
-        self._last_attempt_ms = self._node.now_ms
+        self._last_attempt_ms = self._core.now_ms
         log.log(NOTICE, "Background saving started")
-        self._node.io.scheduler.start(lambda: self._run_slice(save))
+        self._core.io.scheduler.start(lambda: self._run_slice(save))
 
     def abort_background_save(self) -> None:
         """Abort the running background save, if any. The existing RDB file is kept."""
@@ -207,7 +199,7 @@ class RdbSaver:
         if save.file is None:
             save.file = SnapshotFile(self.path)
         if save.snapshot is None:
-            save.snapshot = self._create_snapshot()
+            save.snapshot = self._create_snapshot(True)
             save.dirty = self.unsaved_changes
         if not save.snapshot.finished:
             if save.file.unwritten_bytes > _UNWRITTEN_MAX:
@@ -218,34 +210,18 @@ class RdbSaver:
             return 0
         return None if save.file.is_committed() else _DISK_POLL_MS
 
-    def _create_snapshot(self, *, resumable: bool = True) -> IncrementalSnapshot:
-        """Start and return an incremental snapshot of the whole dataset for the RDB file.
-
-        Its header records the replication offset, the replication ID if `resumable`, and a cluster node's shard.
-        """
-        node = self._node
-        replication = node.replication
-        replication.flush()
-        position = replication.position() if resumable else None
-        aux = build_aux_fields(replication.server_version, node.now_ms // 1000, node.memory.used, False, position)
-        if position is None and replication.offset and replication.offset_is_meaningful:
-            aux.append((b"repl-offset", replication.offset))  # No history, but the offset continues from here.
-        if node.cluster is not None and replication.offset:
-            aux.append((SHARD_AUX_FIELD, node.cluster.data_shard_name.encode()))
-        return create_file_snapshot(node, aux, RDB_VERSION)
-
     def _record_result(self, ok: bool, started_ms: int) -> None:
         """Record for INFO and LASTSAVE that the save begun at `started_ms` has succeeded (`ok`) or failed.
 
         Also start or stop refusing writes, according to `stop-writes-on-bgsave-error`.
         """
-        node = self._node
+        core = self._core
         self.last_ok = ok
-        self.last_duration_s = (node.now_ms - started_ms) // 1000
-        self._last_attempt_ms = node.now_ms
+        self.last_duration_s = (core.now_ms - started_ms) // 1000
+        self._last_attempt_ms = core.now_ms
         if ok:
             self.consecutive_failures = 0
-            self.last_save_ms = node.now_ms
+            self.last_save_ms = core.now_ms
         self.update_write_refusal()
 
     def reset_stats(self) -> None:
@@ -256,13 +232,13 @@ class RdbSaver:
 
     def tick(self, now_ms: int) -> None:
         """Start a background save if a save point has been reached. Called ten times a second."""
-        node = self._node
+        core = self._core
         if self._save is not None or not self.can_save or not self.has_save_points:
             return
         if not self.last_ok and now_ms - self._last_attempt_ms <= _RETRY_MS:
             return
         since_ms = now_ms - self.last_save_ms
-        for seconds, changes in node.config.save:
+        for seconds, changes in core.config.save:
             if self.unsaved_changes >= changes and since_ms > seconds * 1000:
                 log.log(NOTICE, "%d changes in %d seconds. Saving...", changes, seconds)
                 self.start_background_save()
@@ -296,31 +272,9 @@ class RdbSaver:
 
     def update_write_refusal(self) -> None:
         """Recompute whether writes are refused because the last save failed (stop-writes-on-bgsave-error)."""
-        config = self._node.config
+        config = self._core.config
         failed = config.stop_writes_on_bgsave_error and bool(config.save) and not self.last_ok
-        self._node.flags.set(SlowPathFlags.SAVE_FAILED, failed)
-
-
-def create_file_snapshot(node: Node, aux: Iterable[tuple[bytes, bytes | int]], version: int) -> IncrementalSnapshot:
-    """Start and return an incremental snapshot of `node`'s whole dataset, for an RDB file or an AOF base.
-
-    `aux` are the (name, value) fields of the RDB header. `version` is the RDB version to write, unless hash fields have
-    expiry times, which need a newer one.
-    """
-    config = node.config
-    if any(database.next_field_expiry_ms is not None for database in node.databases):
-        version = RDB_VERSION_FIELD_EXPIRY
-    limits = EncodingLimits(config.hash_max_listpack_entries, config.hash_max_listpack_value)
-    options = SaveOptions(limits=limits, compress=config.rdbcompression, version=version)
-    aux = [*aux, *build_catalog_fields(node.search.catalog)]
-    library_sources, free, eviction_info = (
-        node.libraries.list_sources(),
-        node.io.free_later,
-        node.key_access.rdb_access_encoder,
-    )
-    return node.memory.transfers.create_snapshot(
-        node.databases, options, aux, functions=library_sources, free=free, eviction_info=eviction_info
-    )
+        self._core.flags.set(SlowPathFlags.SAVE_FAILED, failed)
 
 
 def write_rdb_blocking(path: Path, create_snapshot: Callable[[], IncrementalSnapshot]) -> None:

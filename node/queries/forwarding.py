@@ -18,7 +18,7 @@ CURSOR_NOT_FOUND = "Cursor not found"
 
 
 def get_node_tag(shard: LocalShard) -> int:
-    """Return the number below `TAG_LIMIT` that names `node` in its cluster, or 0 if it is standalone."""
+    """Return the number below `TAG_LIMIT` that names this node in its cluster, or 0 if it is standalone."""
     return 0 if shard.core.cluster is None else _compute_tag(shard.core.cluster.myself.id)
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
 from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.persistence.catalog import build_catalog_fields
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.persistence.errors import UnsupportedValueError
 from hashslot.node.persistence.options import (
     EncodingLimits,
@@ -25,12 +25,12 @@ from hashslot.node.replication.compatibility import FeatureLevel
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
 from hashslot.node.replication.full_sync import CONGESTED_BYTES, FullSync
 from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.runtime.version import REDIS_VERSION
 
 if TYPE_CHECKING:
     from hashslot.node.engine.client import Client
     from hashslot.node.engine.registry import Args
     from hashslot.node.replication.state import Replication
-    from hashslot.node.runtime.node import Node
     from hashslot.node.settings.compound_types import BufferLimit
 
 log = logging.getLogger("hashslot")
@@ -47,12 +47,12 @@ _LINGER_MS = 1000
 class PrimarySide:
     """The replicas of this node, by client ID."""
 
-    def __init__(self, node: Node, replication: Replication) -> None:
-        """Create the object that serves `node`'s replicas: it answers their sync requests and sends them the stream."""
-        self._node = node
+    def __init__(self, core: NodeCore, replication: Replication) -> None:
+        """Create the object that serves a node's replicas: it answers their sync requests and sends them the stream."""
+        self._core = core
         self._replication = replication
         self.replicas: dict[int, ConnectedReplica] = {}
-        self.last_seen_ms = node.io.monotonic_ms()
+        self.last_seen_ms = core.io.monotonic_ms()
         """When a replica was last connected. The backlog is freed `repl-backlog-ttl` after that."""
         self._capabilities: dict[int, ReplicaCapabilities] = {}
         self._syncs: list[FullSync] = []
@@ -87,7 +87,7 @@ class PrimarySide:
         if client.id in self.replicas:
             return
         client.is_replica = True
-        replica = ConnectedReplica(client, self.get_capabilities(client), psync_request, self._node.io.monotonic_ms())
+        replica = ConnectedReplica(client, self.get_capabilities(client), psync_request, self._core.io.monotonic_ms())
         replica.link = client.disable_write_buffering()
         self.replicas[client.id] = replica
         if self.accepts_module_commands and not self.all_support(FeatureLevel.HASHSLOT_ONLY):
@@ -105,19 +105,19 @@ class PrimarySide:
         replica = self.replicas.get(client.id)
         if replica is None:
             return
-        replica.acked_ms = self._node.io.monotonic_ms()
+        replica.acked_ms = self._core.io.monotonic_ms()
         # Only an acknowledgement with a link name says that the replica's AOF has the data too.
         is_first_sync_ack = sync_link not in (0, replica.sync_link)
         replica.acked_offset = offset if is_first_sync_ack else max(replica.acked_offset, offset)
         if replica.waits_for_ack:
             self._replication.flush()
-            self._node.io.scheduler.start_now(lambda: self._send_buffered(replica))
+            self._core.io.scheduler.start_now(lambda: self._send_buffered(replica))
         if replica.phase is ReplicaPhase.ONLINE:
-            self._node.reply_gate.acknowledge(client.id, replica.acked_offset, fsynced_offset)
+            self._replication.reply_gate.acknowledge(client.id, replica.acked_offset, fsynced_offset)
             self._replication.on_replica_ack(replica)
             if sync_link and self._replication.synchronous is not None:
                 self._replication.synchronous.on_ack(replica, sync_link)
-            if self._node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
+            if self._core.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
                 self.refresh()
 
     def on_client_closed(self, client: Client) -> None:
@@ -130,8 +130,8 @@ class PrimarySide:
             sync.remove_replica(replica)
         if self._replication.synchronous is not None:
             self._replication.synchronous.on_replica_closed(replica)
-        self.last_seen_ms = self._node.io.monotonic_ms()
-        self._node.reply_gate.remove_replica(client.id)
+        self.last_seen_ms = self._core.io.monotonic_ms()
+        self._replication.reply_gate.remove_replica(client.id)
         self.refresh()
 
     def disconnect_all(self) -> None:
@@ -149,9 +149,9 @@ class PrimarySide:
             if replica.streaming:
                 replica.deliver(data)
             else:
-                buffered = buffered or self._node.memory.transfers.exempt_output(data)
+                buffered = buffered or self._replication.dataset.memory.transfers.exempt_output(data)
                 replica.deliver(buffered)
-        self._node.stats.net_repl_output_bytes += len(data) * len(self.replicas)
+        self._core.stats.net_repl_output_bytes += len(data) * len(self.replicas)
         if self._syncs:
             self._enforce_buffer_limits()
 
@@ -159,7 +159,7 @@ class PrimarySide:
 
     def replica_level(self, replica: ConnectedReplica) -> FeatureLevel:
         """Return the `FeatureLevel` (set of commands and types) that `replica` supports, by what it sent with REPLCONF."""
-        return compatibility.supported_level(replica.capabilities, self._node.config.foreign_replicas_have_modules)
+        return compatibility.supported_level(replica.capabilities, self._core.config.foreign_replicas_have_modules)
 
     def all_support(self, level: FeatureLevel) -> bool:
         """Return whether every replica can apply the commands and types of `level`. True if there are no replicas."""
@@ -211,7 +211,7 @@ class PrimarySide:
         replica.client.send(f"-NOMASTERLINK {text}\r\n".encode())
         replica.client.is_replica = False
         del self.replicas[replica.client.id]
-        self._node.reply_gate.remove_replica(replica.client.id)
+        self._replication.reply_gate.remove_replica(replica.client.id)
         self.refresh()
 
     @property
@@ -220,16 +220,16 @@ class PrimarySide:
 
         A partial resync may send the whole backlog; a lower limit would disconnect the replica on every attempt.
         """
-        limit, backlog_size = self._node.config.client_output_buffer_limit.replica, self._node.config.repl_backlog_size
+        limit, backlog_size = self._core.config.client_output_buffer_limit.replica, self._core.config.repl_backlog_size
         return limit._replace(hard=max(limit.hard, backlog_size)) if limit.hard else limit
 
     def _enforce_buffer_limits(self) -> None:
         """Disconnect the syncing replicas whose buffered stream exceeds the output buffer limit."""
         limit = self.output_limit
-        now_ms = self._node.io.monotonic_ms()
+        now_ms = self._core.io.monotonic_ms()
         for replica in list(self.replicas.values()):
             if replica.buffered and replica.is_over_limit(limit, now_ms):
-                self._node.stats.output_buffer_limit_disconnections += 1
+                self._core.stats.output_buffer_limit_disconnections += 1
                 self._disconnect(replica, "the stream buffered during its sync exceeded client-output-buffer-limit")
 
     def _disconnect(self, replica: ConnectedReplica, reason: str) -> None:
@@ -242,7 +242,7 @@ class PrimarySide:
 
     def _schedule_serve(self) -> None:
         """Arrange for pending SYNC and PSYNC requests to be answered between requests."""
-        self._node.io.scheduler.start(self._serve_sync_requests)
+        self._core.io.scheduler.start(self._serve_sync_requests)
 
     def _serve_sync_requests(self) -> None:
         """Answer waiting replicas: with a partial resync if the backlog allows it, otherwise with a full sync."""
@@ -272,17 +272,17 @@ class PrimarySide:
         are waiting. Any full sync is postponed while a new primary's AOF lacks its data, because the replica's files may
         be the only copy on a disk. Returning True also schedules a retry.
         """
-        config, recorder = self._node.config, self._replication.recorder
+        config, recorder = self._core.config, self._replication.recorder
         if recorder is not None and recorder.lacks_synced_data and not self._replication.is_replica:
-            self._node.io.call_later(_INCOMPLETE_AOF_POLL_MS, self._schedule_serve)
+            self._core.io.call_later(_INCOMPLETE_AOF_POLL_MS, self._schedule_serve)
             return True
         max_replicas = config.repl_diskless_sync_max_replicas
         if not config.repl_diskless_sync or (max_replicas and len(waiting) >= max_replicas):
             return False
-        waited_ms = self._node.io.monotonic_ms() - min(replica.progress_ms for replica in waiting)
+        waited_ms = self._core.io.monotonic_ms() - min(replica.progress_ms for replica in waiting)
         left_ms = config.repl_diskless_sync_delay * 1000 - waited_ms
         if left_ms > 0:
-            self._node.io.call_later(min(left_ms, _SYNC_DELAY_POLL_MS), self._schedule_serve)
+            self._core.io.call_later(min(left_ms, _SYNC_DELAY_POLL_MS), self._schedule_serve)
         return left_ms > 0
 
     def _try_partial_resync(self, replica: ConnectedReplica) -> bool:
@@ -296,9 +296,9 @@ class PrimarySide:
         replica.psync_request = (b"?", -1)
         missed = self._replication.read_backlog(replid, offset)
         if missed is None or self._has_unsupported_commands(replica, offset):
-            self._node.stats.sync_partial_err += 1
+            self._core.stats.sync_partial_err += 1
             return False
-        self._node.stats.sync_partial_ok += 1
+        self._core.stats.sync_partial_ok += 1
         self._put_online(replica)
         replica.streaming = True
         replid_suffix = b" " + self._replication.id.encode() if replica.capabilities.psync2 else b""
@@ -311,13 +311,13 @@ class PrimarySide:
 
         If `keys` is false, the RDB has no keys, only the function libraries.
         """
-        node, replication = self._node, self._replication
+        core, replication = self._core, self._replication
         level = (
             max(map(self.replica_level, replicas), default=FeatureLevel.HASHSLOT_ONLY)
             if keys
             else FeatureLevel.HASHSLOT_ONLY
         )
-        if reason := self._unsupported_key.describe_blocking_key(node.databases, level):
+        if reason := self._unsupported_key.describe_blocking_key(core.databases, level):
             for replica in replicas:
                 self._refuse_sync(replica, reason)
             return
@@ -326,34 +326,31 @@ class PrimarySide:
         replication.open_backlog()
         offset = replication.offset
         options = self._build_save_options(replicas, level)
-        library_sources = node.libraries.list_sources()
-        snapshot = node.memory.transfers.create_snapshot(
-            node.databases, options, self._build_aux_fields(), keys=keys, functions=library_sources,
-            free=node.io.free_later, eviction_info=node.key_access.rdb_access_encoder,
-        )  # fmt: skip
+        aux = build_aux_fields(REDIS_VERSION, core.now_ms // 1000, 0, False, replication.position())
+        snapshot = replication.dataset.create_snapshot(options, aux, keys=keys)
         for replica in replicas:
-            node.stats.sync_full += 1
+            core.stats.sync_full += 1
             replica.phase = ReplicaPhase.SENDING
-            replica.progress_ms = node.io.monotonic_ms()
+            replica.progress_ms = core.io.monotonic_ms()
             if replica.psync_request is not None:
                 replica.client.send(b"+FULLRESYNC %b %d\r\n" % (replication.id.encode(), offset))
             log.log(NOTICE, "Full resync with replica %s:%d from offset %d.", *replica.address, offset)
-        eof_mark = random_id(node.random).encode()
-        diskless, directory = node.config.repl_diskless_sync, node.config.dir
+        eof_mark = random_id(core.random).encode()
+        diskless, directory = core.config.repl_diskless_sync, core.config.dir
         self._syncs.append(
             FullSync(snapshot, replicas, eof_mark, offset, self._on_payload_sent, diskless=diskless, directory=directory)
         )
         replication.force_select()
         self.invalidate_direct_links()
-        node.migrations.propagate_active_imports()
-        node.io.scheduler.start(self._step_full_syncs)
+        self._replication.hooks.on_full_sync_started()
+        core.io.scheduler.start(self._step_full_syncs)
 
     def _build_save_options(self, replicas: list[ConnectedReplica], level: FeatureLevel) -> SaveOptions:
         """Return the options for an RDB that all `replicas` can load: the lowest of their RDB versions.
 
         `level` is the set of features that they support, and decides whether module values are allowed.
         """
-        config = self._node.config
+        config = self._core.config
         version = min(replica.capabilities.rdb_version for replica in replicas)
         limits = EncodingLimits(
             hash_max_listpack_entries=config.hash_max_listpack_entries,
@@ -364,13 +361,6 @@ class PrimarySide:
             limits=limits, compress=config.rdbcompression, version=version, modules=modules, legacy_values=legacy_values
         )
 
-    def _build_aux_fields(self) -> list[tuple[bytes, bytes | int]]:
-        """Return the metadata (name, value) pairs for a full sync's RDB, including the current replication ID and offset."""
-        replication = self._replication
-        position = (replication.stream_database, replication.id, replication.offset)
-        fields = build_aux_fields(replication.server_version, self._node.now_ms // 1000, 0, False, position)
-        return fields + build_catalog_fields(self._node.search.catalog)
-
     def _step_full_syncs(self) -> int | None:
         """Send the next part of the RDB for each running full sync. A `Job`.
 
@@ -379,7 +369,7 @@ class PrimarySide:
         congested = False
         for sync in list(self._syncs):
             try:
-                unfinished = sync.step(self._node.io.monotonic_ms())
+                unfinished = sync.step(self._core.io.monotonic_ms())
             except (OSError, TypeError, UnsupportedValueError) as error:
                 log.warning("Full sync failed: %s", error)
                 if isinstance(error, UnsupportedValueError):
@@ -408,9 +398,9 @@ class PrimarySide:
         if replica.capabilities.rdb_only:
             replica.buffered.clear()
             replica.buffered_bytes = 0
-            self._node.io.call_later(_LINGER_MS, lambda: self._close_when_drained(replica))
+            self._core.io.call_later(_LINGER_MS, lambda: self._close_when_drained(replica))
         elif replica.psync_request is None or not replica.waits_for_ack:
-            self._node.io.scheduler.start_now(lambda: self._send_buffered(replica))
+            self._core.io.scheduler.start_now(lambda: self._send_buffered(replica))
 
     def _send_buffered(self, replica: ConnectedReplica) -> int | None:
         """Send `replica` the next part of the commands buffered during its full sync. A `Job`.
@@ -430,8 +420,8 @@ class PrimarySide:
     def _put_online(self, replica: ConnectedReplica) -> None:
         """Mark `replica` as online, so that its acknowledgements count for WAIT and min-replicas-to-write."""
         replica.phase = ReplicaPhase.ONLINE
-        replica.acked_ms = self._node.io.monotonic_ms()
-        self._node.reply_gate.acknowledge(replica.client.id, replica.acked_offset)
+        replica.acked_ms = self._core.io.monotonic_ms()
+        self._replication.reply_gate.acknowledge(replica.client.id, replica.acked_offset)
         self.refresh()
         self._replication.ping_if_stream_empty()
 
@@ -444,7 +434,7 @@ class PrimarySide:
         if replica.client.id not in self.replicas:
             return
         if replica.client.output_bytes:
-            self._node.io.call_later(_LINGER_MS, lambda: self._close_when_drained(replica))
+            self._core.io.call_later(_LINGER_MS, lambda: self._close_when_drained(replica))
         else:
             replica.client.close()
             self.on_client_closed(replica.client)
@@ -471,7 +461,7 @@ class PrimarySide:
         for sync in self._syncs:
             for replica in sync.waiting_replicas():
                 replica.client.send(b"\n")
-        timeout_ms = self._node.config.repl_timeout * 1000
+        timeout_ms = self._core.config.repl_timeout * 1000
         for replica in list(self.replicas.values()):
             since_ms = now_ms - (replica.progress_ms if replica.phase is ReplicaPhase.SENDING else replica.acked_ms)
             if replica.phase is not ReplicaPhase.WAITING and replica.psync_request is not None and since_ms > timeout_ms:
@@ -481,7 +471,7 @@ class PrimarySide:
 
     def count_good_replicas(self, now_ms: int) -> int:
         """Return the number of online replicas whose lag is within `min-replicas-max-lag`."""
-        lag_max_s = self._node.config.min_replicas_max_lag
+        lag_max_s = self._core.config.min_replicas_max_lag
         online = [replica for replica in self.replicas.values() if replica.phase is ReplicaPhase.ONLINE]
         return sum(replica.lag_s(now_ms) <= lag_max_s for replica in online)
 
@@ -522,13 +512,13 @@ class PrimarySide:
         it again.
         """
         self.invalidate_direct_links()
-        config = self._node.config
+        config = self._core.config
         needed = config.min_replicas_to_write
         too_few = (
             bool(needed and config.min_replicas_max_lag)
             and not self._replication.is_replica
-            and self.count_good_replicas(self._node.io.monotonic_ms()) < needed
+            and self.count_good_replicas(self._core.io.monotonic_ms()) < needed
         )
         synchronous = self._replication.synchronous
         too_few = too_few or (synchronous is not None and synchronous.has_too_few_replicas)
-        self._node.flags.set(SlowPathFlags.TOO_FEW_REPLICAS, too_few)
+        self._core.flags.set(SlowPathFlags.TOO_FEW_REPLICAS, too_few)

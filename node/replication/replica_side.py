@@ -12,18 +12,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hashslot.cluster.catalog import Catalog
 from hashslot.cluster.failover_state import DataOrigin
+from hashslot.node.dataset.contents import RecordLoader
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import Client, SlowPathFlags
+from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import make_native_key_loader
-from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord, RdbRecord, SlotImport
+from hashslot.node.persistence.records import RdbRecord, SlotImport
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad
+from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, advance_link
 from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.stream_parser import StreamParser
@@ -33,7 +35,6 @@ from hashslot.node.runtime.version import REPLICA_VERSION
 
 if TYPE_CHECKING:
     from hashslot.node.replication.state import Replication
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -61,7 +62,7 @@ class ReplicaSide:
     before its next connection attempt.
     """
 
-    def __init__(self, node: Node, replication: Replication, host: str, port: int, database: Database) -> None:
+    def __init__(self, core: NodeCore, replication: Replication, host: str, port: int, database: Database) -> None:
         """Create the state for replicating from the primary at `host`:`port`. The caller opens the connection.
 
         `database` is the one that the replication stream has selected, in case of a partial resync.
@@ -73,7 +74,7 @@ class ReplicaSide:
         self.client: Client | None = None
         """The client that represents the primary while the link is up."""
         self.database = database
-        self._node = node
+        self._core = core
         self._replication = replication
         self._session: SyncSession | None = None
         self._parser = StreamParser()
@@ -86,11 +87,8 @@ class ReplicaSide:
         self._send: Callable[[bytes], None] | None = None
         self._close: Callable[[], None] | None = None
         self._read_rest: Callable[[], bytes] = bytes
-        self._temp_databases: list[Database] = []
-        self._library_sources: list[bytes] = []
-        """The function libraries in the payload."""
-        self._catalog = Catalog()
-        self._imports: list[SlotImport] = []
+        self._records: RecordLoader | None = None
+        """Fills the temporary databases of a full sync."""
         self._sync: sync_session.FullResync | None = None
         self._sync_read = 0
         self._sync_size = 0
@@ -101,10 +99,10 @@ class ReplicaSide:
         """The replication ID whose data was last set aside, so that a repeated full sync does not do that again."""
         self._has_history = replication.backlog is not None
         """Whether the data has a replication ID and offset from which the primary may be able to continue."""
-        self._last_io_ms = node.io.monotonic_ms()
+        self._last_io_ms = core.io.monotonic_ms()
         self._stalled_ms: int | None = None
         """When a stall began after which the primary has sent nothing new, or None."""
-        self._down_since_ms: int | None = None if not self._has_history else node.io.monotonic_ms()
+        self._down_since_ms: int | None = None if not self._has_history else core.io.monotonic_ms()
 
     def resume_from_disk(self, database: Database, age_ms: int) -> None:
         """Make the next PSYNC ask for a partial resync, because the data and its offset were loaded from disk.
@@ -114,7 +112,7 @@ class ReplicaSide:
         """
         self.database = database
         self._has_history = True
-        self._down_since_ms = self._node.io.monotonic_ms() - age_ms
+        self._down_since_ms = self._core.io.monotonic_ms() - age_ms
 
     # Called by the socket's owner -------------------------------------------------------------------------------------
 
@@ -137,7 +135,7 @@ class ReplicaSide:
     def on_stalled(self, duration_ms: int) -> None:
         """Note that this process has not run for `duration_ms`. What it reads next may be that old, and is no contact."""
         if self._stalled_ms is None:
-            self._stalled_ms = self._node.io.monotonic_ms() - duration_ms
+            self._stalled_ms = self._core.io.monotonic_ms() - duration_ms
 
     def on_fresh_input(self) -> None:
         """Note that input has arrived which did not wait in the socket during a stall."""
@@ -146,7 +144,7 @@ class ReplicaSide:
     def on_connecting(self) -> None:
         """Restart the idle timer, as an attempt to connect to the primary begins."""
         self.state = advance_link(self.state, LinkEvent.ATTEMPT)
-        self._last_io_ms = self._node.io.monotonic_ms()
+        self._last_io_ms = self._core.io.monotonic_ms()
 
     def on_connected(
         self, send: Callable[[bytes], None], close: Callable[[], None], read_rest: Callable[[], bytes] = bytes
@@ -161,9 +159,9 @@ class ReplicaSide:
             close()
             return
         self._send, self._close, self._read_rest = send, close, read_rest
-        self._last_io_ms = self._node.io.monotonic_ms()
-        has_data = any(map(len, self._node.databases))
-        mode = self._node.config.repl_diskless_load
+        self._last_io_ms = self._core.io.monotonic_ms()
+        has_data = any(map(len, self._core.databases))
+        mode = self._core.config.repl_diskless_load
         self._session = SyncSession(
             self._build_handshake_info(), raw_payload=has_data and mode in ("disabled", "on-empty-db")
         )
@@ -171,8 +169,8 @@ class ReplicaSide:
 
     def _build_handshake_info(self) -> HandshakeInfo:
         """Return what this node announces in the handshake, including the position that PSYNC asks for."""
-        config = self._node.config
-        replication, cluster = self._replication, self._node.cluster
+        config = self._core.config
+        replication, cluster = self._replication, self._core.cluster
         primary = cluster.myself.primary if cluster is not None and config.cluster_dynamic_addresses else None
         return HandshakeInfo(
             port=config.replica_announce_port or (config.tls_replication and config.tls_port) or config.port,
@@ -195,8 +193,8 @@ class ReplicaSide:
         """
         if self._session is None:
             return False
-        self._last_io_ms = self._node.io.monotonic_ms()
-        self._node.stats.net_repl_input_bytes += len(data)
+        self._last_io_ms = self._core.io.monotonic_ms()
+        self._core.stats.net_repl_input_bytes += len(data)
         if not self._unprocessed and self.is_connected and not self.is_paused:  # The usual case skips the session.
             self._buffer_commands(data)
             return self._apply_commands()
@@ -209,7 +207,7 @@ class ReplicaSide:
     @property
     def may_read_ahead(self) -> bool:
         """Whether to keep reading during CLIENT PAUSE, so that the primary need not buffer the stream meanwhile."""
-        return self._node.pause.pauses_replication and self.is_connected and self._unapplied_bytes < _READ_AHEAD_MAX
+        return self._core.pause.pauses_replication and self.is_connected and self._unapplied_bytes < _READ_AHEAD_MAX
 
     @property
     def _unapplied_bytes(self) -> int:
@@ -256,10 +254,10 @@ class ReplicaSide:
         if self.client is not None:
             self.client.send = _discard_output
             self._send = None
-            if not self._node.flags.mask & _BUSY:
+            if not self._core.flags.mask & _BUSY:
                 self._drain()  # Data that was received must not be lost with the connection.
         if self.is_connected:
-            self._down_since_ms = self._node.io.monotonic_ms()
+            self._down_since_ms = self._core.io.monotonic_ms()
             self.retry_ms = _RETRY_FIRST_MS
         else:
             self.retry_ms = min(self.retry_ms * 2, _RETRY_MAX_MS)
@@ -273,8 +271,8 @@ class ReplicaSide:
 
         It must while a script is busy, CLIENT PAUSE is active, or too much AOF data is waiting for the disk.
         """
-        paused, recorder = self.client is not None and self._node.pause.pauses_replication, self._replication.recorder
-        return paused or bool(self._node.flags.mask & _BUSY) or (recorder is not None and recorder.is_full)
+        paused, recorder = self.client is not None and self._core.pause.pauses_replication, self._replication.recorder
+        return paused or bool(self._core.flags.mask & _BUSY) or (recorder is not None and recorder.is_full)
 
     def drain_before_promotion(self) -> None:
         """Apply everything that has arrived from the primary, including bytes that are still unread in the socket."""
@@ -309,13 +307,13 @@ class ReplicaSide:
         self._read_rest = bytes
         self._parser = StreamParser()
         self._unprocessed = []
-        self._transaction_bytes, self._transaction_commands, self._temp_databases = [], [], []
+        self._transaction_bytes, self._transaction_commands, self._records = [], [], None
         if not self.is_loading:
             self._abort_disk_load()
         client, self.client = self.client, None
         if client is not None:
             self.database = client.database
-            self._node.remove_client(client)
+            self._replication.hooks.remove_client(client)
 
     def _abort_disk_load(self) -> None:
         """Abandon the current full sync, if any: delete its temporary file, and drop any data already loaded from it."""
@@ -356,9 +354,9 @@ class ReplicaSide:
                 self._disconnect("it is not known to be the latest primary of this synchronous shard")
             case sync_session.PayloadBytes(data, read, size):
                 self._sync_read, self._sync_size = read, size
-                disk_load = self._disk_load = self._disk_load or DiskLoad(self._node, self._replication)
+                disk_load = self._disk_load = self._disk_load or DiskLoad(self._core, self._replication)
                 if error := disk_load.write(data):
-                    self._disconnect(f"cannot store the full sync payload in {self._node.config.dir}: {error}")
+                    self._disconnect(f"cannot store the full sync payload in {self._core.config.dir}: {error}")
             case sync_session.FullResync():
                 self._begin_full_sync(event)
             case sync_session.PayloadComplete():
@@ -386,30 +384,28 @@ class ReplicaSide:
 
     def _begin_full_sync(self, offer: sync_session.FullResync) -> None:
         """Prepare to receive the payload of the full sync that the primary has announced in `offer`."""
-        node, replication = self._node, self._replication
+        core, replication = self._core, self._replication
         replication.failover.on_psync_accepted()
         log.log(NOTICE, "Full resync from master: %s:%d", offer.replid, offer.offset)
         if self._may_have_unique_writes(offer) and self._set_aside_id != replication.id:
             self._set_aside_id = replication.id
-            set_files_aside(node.config, replication.offset)
+            set_files_aside(core.config, replication.offset)
         self.state = advance_link(self.state, LinkEvent.FULL_SYNC)
         self._sync = offer
         self._sync_read = self._sync_size = 0
-        self._imports, self._library_sources, self._catalog = [], [], Catalog()
-        self._temp_databases = [
-            Database(database.index, database.clustered, node.config, database) for database in node.databases
-        ]
+        temp_databases = [Database(database.index, database.clustered, core.config, database) for database in core.databases]
+        self._records = RecordLoader(replication.dataset, temp_databases)
         if self._session is not None:
-            self._session.set_bulk_loader(make_native_key_loader(self._temp_databases))
-        self.database = node.databases[0]
-        if node.config.repl_diskless_load == "flush-before-load":
+            self._session.set_bulk_loader(make_native_key_loader(temp_databases))
+        self.database = core.databases[0]
+        if core.config.repl_diskless_load == "flush-before-load":
             replication.discard_data()
             self._has_history = False
 
     def _may_have_unique_writes(self, offer: sync_session.FullResync) -> bool:
         """Return whether this cluster node has keys of its shard from a history that `offer` may not include."""
-        cluster = self._node.cluster
-        if cluster is None or cluster.history.origin is DataOrigin.FOREIGN or not len(self._node.databases[0]):
+        cluster = self._core.cluster
+        if cluster is None or cluster.history.origin is DataOrigin.FOREIGN or not len(self._core.databases[0]):
             return False
         return offer.replid != self._replication.id
 
@@ -428,60 +424,44 @@ class ReplicaSide:
         Function libraries, slot imports and the catalog are kept until the RDB is complete. Disconnects if a key's database
         does not exist, or the catalog is malformed.
         """
-        temp_databases = self._temp_databases
-        for record in records:
-            if type(record) is KeyRecord:
-                if record.db >= len(temp_databases):
-                    self._disconnect(f"the payload uses database {record.db}, but `databases` is {len(temp_databases)}")
-                    return
-                self._node.key_access.store_loaded_key(temp_databases[record.db], record)
-            elif type(record) is FunctionRecord:
-                self._library_sources.append(record.code)
-            elif type(record) is SlotImport:
-                self._imports.append(record)
-            elif type(record) is AuxField and record.name == b"repl-stream-db" and record.value.isdigit():
-                number = int(record.value)
-                self.database = self._node.databases[number if number < len(temp_databases) else 0]
-            else:
-                try:
-                    self._catalog = self._node.catalog_loader.read(record) or self._catalog
-                except RdbError as error:
-                    self._disconnect(f"the payload cannot be loaded: {error}")
-                    return
+        assert self._records is not None
+        try:
+            for record in records:
+                self._records.add(record)
+        except RdbError as error:
+            self._disconnect(f"the payload cannot be loaded: {error}")
 
     def _swap_in_temp_databases(self) -> None:
         """Finish a full sync that was loaded in memory: replace the dataset and start applying the stream."""
-        assert self._sync is not None
-        node, replication = self._node, self._replication
+        assert self._sync is not None and self._records is not None
+        core, replication, records = self._core, self._replication, self._records
         try:
-            node.libraries.replace_all(node.libraries.compile_all(self._library_sources))
-        except CommandError as error:
-            self._disconnect(f"a function library cannot be loaded: {error.text}")
+            records.install_libraries()
+        except RdbError as error:
+            self._disconnect(error.reason)
             return
         replication.adopt_history(self._sync.replid, self._sync.offset)
-        for database, temp_database in zip(node.databases, self._temp_databases, strict=True):
+        for database, temp_database in zip(core.databases, records.databases, strict=True):
             database.swap(temp_database)
-            node.memory.drop_database(temp_database)
-        node.catalog_loader.restore(self._catalog)
-        node.tracking.invalidate_all()
-        node.expiry.update_next_field_expiry()
-        node.rdb_saver.count_changes(sum(map(len, node.databases)))
-        self._temp_databases, self._sync = [], None
+            self._replication.dataset.memory.drop_database(temp_database)
+        records.install_catalog()
+        self._replication.hooks.on_keys_replaced()
+        self._replication.dataset.expiry.update_next_field_expiry()
+        self._replication.rdb_saver.count_changes(sum(map(len, core.databases)))
+        self._records, self._sync, self.database = None, None, core.databases[records.stream_database]
         self._has_history = True
         self._extra_acks_left = _EXTRA_ACKS
         log.log(NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         self._start_streaming()
-        self._register_imports(self._imports)
+        self._register_imports(records.imports)
 
-    def _on_disk_load_done(self, error: str, database: int) -> None:
+    def _on_disk_load_done(self, error: str, records: RecordLoader) -> None:
         """Finish a full sync after its RDB file was loaded: adopt the primary's offset and start applying its commands.
 
-        If `error` is not empty, loading failed: the node has no data, and disconnects. `database` is the one that the
-        replication stream has selected. If the connection was lost during loading, only the replication ID and offset
-        are adopted.
+        If `error` is not empty, loading failed: the node has no data, and disconnects. If the connection was lost during
+        loading, only the replication ID and offset are adopted.
         """
-        node, sync = self._node, self._sync
-        imports = self._disk_load.imports if self._disk_load is not None else []
+        core, sync = self._core, self._sync
         self._disk_load = self._sync = None
         if error or sync is None:
             self._has_history = False
@@ -489,27 +469,26 @@ class ReplicaSide:
             return
         self._replication.adopt_history(sync.replid, sync.offset)
         self._has_history = True
-        self.database = node.databases[database if database < len(node.databases) else 0]
+        self.database = core.databases[records.stream_database]
         log.log(NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         if self.is_syncing:
             self._extra_acks_left = _EXTRA_ACKS
-            self._last_io_ms = node.io.monotonic_ms()
+            self._last_io_ms = core.io.monotonic_ms()
             self._start_streaming()
-            self._register_imports(imports)
+            self._register_imports(records.imports)
 
     def _register_imports(self, imports: list[SlotImport]) -> None:
         """Register the slot `imports` that the primary is running, so that this replica hides their keys until they end.
 
         `imports` comes from the full sync's RDB, which is how a Valkey primary announces imports to a new replica.
         """
-        if self.client is not None and self._node.cluster is not None:
+        if self.client is not None and self._core.cluster is not None:
             for slot_import in imports:
-                self._node.migrations.start_import(self.client, slot_import.name, None, slot_import.ranges)
+                self._replication.hooks.start_import(self.client, slot_import)
 
     def _start_streaming(self) -> None:
         """Begin applying the primary's commands after a sync: create their client, mark the link as up, and send an ACK."""
-        node = self._node
-        client = node.new_client()
+        client = self._replication.hooks.new_client()
         client.mark_as_primary()
         client.database = self.database
         client.address = f"{self.host}:{self.port}"
@@ -547,7 +526,7 @@ class ReplicaSide:
             for _ in range(COMMANDS_PER_SLICE):
                 if replication.native_apply is not None and client.transaction is None:
                     if raw := parser.consume_with(partial(replication.native_apply, client)):
-                        client.last_seen_ms = self._node.now_ms
+                        client.last_seen_ms = self._core.now_ms
                         replication.forward(raw)
                     if len(raw) >= BYTES_PER_SLICE:
                         return True
@@ -556,9 +535,9 @@ class ReplicaSide:
                 if (request := parser.next_request()) is None:
                     return False
                 args, raw = request
-                began_ns = self._node.io.ticks_ns() if len(raw) >= _LONG_COMMAND_BYTES else None
+                began_ns = self._core.io.ticks_ns() if len(raw) >= _LONG_COMMAND_BYTES else None
                 if args:
-                    _apply_replicated_command(self._node, client, args)
+                    _apply_replicated_command(self._core, replication.hooks, client, args)
                 if self.client is not client:
                     return False
                 self._transaction_bytes.append(raw)
@@ -572,7 +551,7 @@ class ReplicaSide:
                     self._transaction_bytes.clear()
                     self._transaction_commands.clear()
                 if began_ns is not None:
-                    spent_ns += self._node.io.ticks_ns() - began_ns
+                    spent_ns += self._core.io.ticks_ns() - began_ns
                     if spent_ns >= _SLICE_NS:
                         return True
         except ProtocolError as error:
@@ -608,12 +587,12 @@ class ReplicaSide:
         if self.client is None or self._send is None:
             return
         link = 0 if replication.synchronous is None else replication.synchronous.link
-        if link and self._node.shutdown.is_exiting:
+        if link and self._core.flags.is_exiting:
             return  # The files have been saved for the last time.
         self._acked_offset = self._get_stored_offset() if link else replication.offset
         args = [b"REPLCONF", b"ACK", b"%d" % self._acked_offset]
         if replication.recorder is not None:
-            args += b"FACK", b"%d" % self._node.reply_gate.fsynced_offset
+            args += b"FACK", b"%d" % self._replication.reply_gate.fsynced_offset
         if link:
             args += b"SYNC", b"%d" % link
         self._send(resp.encode_request(args))
@@ -638,7 +617,7 @@ class ReplicaSide:
         if self._has_waiting_input:
             self._last_io_ms = now_ms
         silent_ms = now_ms - self._last_io_ms
-        if self._session is not None and silent_ms > self._node.config.repl_timeout * 1000:
+        if self._session is not None and silent_ms > self._core.config.repl_timeout * 1000:
             step = self._session.step
             reason = "MASTER timeout: no data nor PING received..." if step is SyncStep.STREAM else f"Timeout ({step.value})"
             self._disconnect(reason)
@@ -656,7 +635,7 @@ class ReplicaSide:
 
     def info(self, now_ms: int) -> dict[str, str | int]:
         """Return the fields of INFO replication that only a replica has, in Redis 7.2's order."""
-        config = self._node.config
+        config = self._core.config
         offset = self._replication.offset
         fields: dict[str, str | int] = {
             "master_host": self.host,
@@ -693,21 +672,21 @@ class ReplicaSide:
         return [b"slave", self.host.encode(), self.port, self.state.value.encode(), offset]
 
 
-def _apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> None:
+def _apply_replicated_command(core: NodeCore, hooks: ReplicationHooks, client: Client, args: list[bytes]) -> None:
     """Execute the replicated command `args` as `client`, which represents this node's primary, and discard the reply.
 
     The primary would take a reply for a request. Errors are logged, not raised; they mean that this replica's data may
     differ from the primary's.
     """
-    client.last_seen_ms = node.now_ms
+    client.last_seen_ms = core.now_ms
     client.commands += 1
-    if node.commands.has_renames:
-        args = restore_propagated_name(node.commands, args)
+    if core.commands.has_renames:
+        args = restore_propagated_name(core.commands, args)
     try:
-        node.executor.execute(client, args)
+        hooks.execute(client, args)
     except CommandError as error:
-        node.stats.record_error(error.code)
-        node.stats.unexpected_error_replies += 1
+        core.stats.record_error(error.code)
+        core.stats.unexpected_error_replies += 1
         log.critical(
             "This replica is sending an error to its master: '%s' after processing the command '%s'",
             error.text,
@@ -716,7 +695,7 @@ def _apply_replicated_command(node: Node, client: Client, args: list[bytes]) -> 
         return
     except Exception:  # A bug must not break the link: the offset has to stay in step with the stream.
         log.exception("Internal error while applying %r of the replication stream", args[0][:64])
-        node.context.discard_effects()
+        core.context.discard_effects()
 
 
 def _discard_output(data: bytes) -> None:

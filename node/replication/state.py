@@ -12,11 +12,17 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
-from hashslot.node.clients.disconnect import disconnect_blocked_clients
 from hashslot.node.clients.redirects import update_all_redirect_flags
+from hashslot.node.dataset.contents import Dataset
 from hashslot.node.engine import resp
 from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.engine.core import NodeCore
+from hashslot.node.engine.gate import ReplyGate
 from hashslot.node.engine.held_replies import HeldReplies
+from hashslot.node.persistence.options import RDB_VERSION
+from hashslot.node.persistence.rdb import build_aux_fields
+from hashslot.node.persistence.rdb_saver import SHARD_AUX_FIELD, RdbSaver
+from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.replication.backlog import Backlog
 from hashslot.node.replication.compatibility import (
     CommandGroup,
@@ -27,6 +33,7 @@ from hashslot.node.replication.compatibility import (
 )
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.failover import StandaloneFailover
+from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.replica_side import ReplicaSide
 from hashslot.node.replication.replica_waits import ReplicaWaits
@@ -39,7 +46,6 @@ if TYPE_CHECKING:
     from hashslot.node.engine.client import Client
     from hashslot.node.engine.registry import Args
     from hashslot.node.replication.recorder import StreamRecorder
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 
@@ -58,15 +64,15 @@ class Replication:
     `on_client_closed` when a connection ends.
     """
 
-    server_version = REDIS_VERSION
-    """The version written into RDB files and payloads."""
-
-    def __init__(self, node: Node) -> None:
-        """Create `node`'s replication state: a primary with a random replication ID, offset 0, and no
+    def __init__(
+        self, core: NodeCore, dataset: Dataset, rdb_saver: RdbSaver, reply_gate: ReplyGate, hooks: ReplicationHooks
+    ) -> None:
+        """Create a node's replication state: a primary with a random replication ID, offset 0, and no
         backlog or replicas.
         """
-        self._node = node
-        self.id: str = random_id(node.random)
+        self._core, self.dataset, self.rdb_saver, self.reply_gate = core, dataset, rdb_saver, reply_gate
+        self.hooks = hooks
+        self.id: str = random_id(core.random)
         self.second_id = NO_ID
         """The previous replication ID (master_replid2). It is valid for offsets up to `second_offset`."""
         self.second_offset = -1
@@ -82,8 +88,8 @@ class Replication:
         """Whether the offset reflects how much data the node has. False after loading a file that has no offset."""
         self._loaded_database = 0
         self._loaded_age_ms = 0
-        self._ticked_ms = node.io.monotonic_ms()
-        self._pinged_ms = node.io.monotonic_ms()
+        self._ticked_ms = core.io.monotonic_ms()
+        self._pinged_ms = core.io.monotonic_ms()
         self.native_apply: Callable[[Client, bytes, int], int] | None = None
         """The native engine's function for applying the primary's stream, or None in the Python engine.
 
@@ -95,14 +101,14 @@ class Replication:
         """Whether the stream's newest bytes are kept from the AOF, which gets other commands in their place."""
         self.held_replies = HeldReplies()
         """The replies that wait until the stream has reached the replicas or the disk."""
-        self.synchronous = None if node.cluster is None else SynchronousReplication(node, self, node.cluster)
-        self.primary_side = PrimarySide(node, self)
+        self.synchronous = None if core.cluster is None else SynchronousReplication(core, self, core.cluster)
+        self.primary_side = PrimarySide(core, self)
         """Manages this node's replicas."""
-        self.waits = ReplicaWaits(node.io)
-        node.reply_gate.call_on_progress(self.waits.wake)
-        self.failover = StandaloneFailover(node.io, node.pause, self)
+        self.waits = ReplicaWaits(core.io)
+        self.reply_gate.call_on_progress(self.waits.wake)
+        self.failover = StandaloneFailover(core.io, core.pause, self)
         self.writable_replica_expiry = WritableReplicaExpiry(
-            node.config, node.context, node.databases, node.flags, node.observers
+            core.config, core.context, core.databases, core.flags, core.observers
         )
         self.replica_side: ReplicaSide | None = None
         """The link to this node's primary, or None if this node is a primary."""
@@ -112,10 +118,10 @@ class Replication:
         """Called when an online replica acknowledges an offset."""
         self.accepts_history: Callable[[int], bool] = lambda offset: True
         """Returns whether a full sync of another history, at the given offset, may replace the data."""
-        node.config.on_change("repl-backlog-size", self._resize_backlog)
+        core.config.on_change("repl-backlog-size", self._resize_backlog)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
-            node.config.on_change(name, self._on_limits_changed)
-        node.config.on_change("replica-serve-stale-data", self._on_limits_changed)
+            core.config.on_change(name, self._on_limits_changed)
+        core.config.on_change("replica-serve-stale-data", self._on_limits_changed)
 
     def attach_native(self, apply: Callable[[Client, bytes, int], int]) -> None:
         """Let the native engine's function `apply` run the commands of the primary and of the AOF that have a fast path."""
@@ -143,7 +149,7 @@ class Replication:
         if (level := required_level(args)) > FeatureLevel.FIELD_EXPIRY:
             self._require_level(level, args, database, len(data))
         self._append(data)
-        self._node.context.client.write_offset = self.offset
+        self._core.context.client.write_offset = self.offset
 
     def feed_encoded(self, database: int, data: bytes) -> int:
         """Append `data`, RESP-encoded commands that the native engine ran on `database`, to the replication stream.
@@ -323,6 +329,21 @@ class Replication:
             return None
         return self.stream_database, self.id, self.offset
 
+    def create_rdb_snapshot(self, resumable: bool) -> IncrementalSnapshot:
+        """Start and return an incremental snapshot of the whole dataset for the RDB file.
+
+        Its header records the replication offset, the replication ID if `resumable`, and a cluster node's shard.
+        """
+        core = self._core
+        self.flush()
+        position = self.position() if resumable else None
+        aux = build_aux_fields(REDIS_VERSION, core.now_ms // 1000, self.dataset.memory.used, False, position)
+        if position is None and self.offset and self.offset_is_meaningful:
+            aux.append((b"repl-offset", self.offset))  # No history, but the offset continues from here.
+        if core.cluster is not None and self.offset:
+            aux.append((SHARD_AUX_FIELD, core.cluster.data_shard_name.encode()))
+        return self.dataset.create_file_snapshot(aux, RDB_VERSION)
+
     def restore_position(self, replid: str, offset: int, database: int, age_ms: int, *, as_replica: bool) -> None:
         """Restore the replication ID, offset and selected `database` that were saved in a file `age_ms` ago.
 
@@ -331,17 +352,17 @@ class Replication:
         are past `offset`, which would leave them with data that the primary lacks.
         """
         self.offset = offset
-        self.backlog = Backlog(self._node.config.repl_backlog_size, offset)
+        self.backlog = Backlog(self._core.config.repl_backlog_size, offset)
         self.selected_database = -1
         if as_replica:
             self.id = replid
             self.second_id, self.second_offset = NO_ID, -1
             self._loaded_database, self._loaded_age_ms = database, age_ms
         else:
-            self.id = random_id(self._node.random)
+            self.id = random_id(self._core.random)
             self.second_id, self.second_offset = replid, offset + 1
             self.is_feeding = True
-        self.primary_side.last_seen_ms = self._node.io.monotonic_ms()
+        self.primary_side.last_seen_ms = self._core.io.monotonic_ms()
 
     def restore_offset(self, offset: int) -> None:
         """Take the `offset` of loaded data that has no replication ID, and so cannot be resynced partially."""
@@ -372,10 +393,10 @@ class Replication:
                 self.is_feeding = True
             return
         if self.backlog is not None:
-            databases = self._node.databases
+            databases = self._core.databases
             db_index = self._loaded_database
             replica_side.resume_from_disk(databases[db_index if db_index < len(databases) else 0], self._loaded_age_ms)
-        self._node.io.connect_to_primary(replica_side.host, replica_side.port)
+        self._core.io.connect_to_primary(replica_side.host, replica_side.port)
 
     def read_backlog(self, replid: bytes, offset: int) -> bytes | None:
         """Return the backlog's bytes from `offset` on, to answer PSYNC `replid` `offset`, or None if a
@@ -404,9 +425,9 @@ class Replication:
         if self.backlog is not None:
             return
         if self.replica_side is None:
-            self.id = random_id(self._node.random)
+            self.id = random_id(self._core.random)
             self.second_id, self.second_offset = NO_ID, -1
-        self.backlog = Backlog(self._node.config.repl_backlog_size, self.offset)
+        self.backlog = Backlog(self._core.config.repl_backlog_size, self.offset)
         self.selected_database = -1
         self.is_feeding = self.replica_side is None
 
@@ -419,7 +440,7 @@ class Replication:
         self.is_feeding = False
         self.pending.clear()
         self._pending_bytes = 0
-        self.id = random_id(self._node.random)
+        self.id = random_id(self._core.random)
         self.second_id, self.second_offset = NO_ID, -1
 
     def _resize_backlog(self, size: int) -> str | None:
@@ -440,7 +461,7 @@ class Replication:
 
         The node keeps its data until a full sync replaces it.
         """
-        node = self._node
+        core = self._core
         self.acks_requested = False  # A GETACK would put this node ahead of its successor and force a full sync.
         self.flush()
         previous = self.replica_side
@@ -450,20 +471,20 @@ class Replication:
             previous.stop()
             database = previous.database
         else:
-            database = node.databases[max(self.selected_database, 0)]
-            if node.clustered and self.second_offset == self.offset + 1:
+            database = core.databases[max(self.selected_database, 0)]
+            if core.clustered and self.second_offset == self.offset + 1:
                 # Nothing was written under this node's own ID, so its successor may be able to continue the earlier one.
                 self.id, self.second_id, self.second_offset = self.second_id, NO_ID, -1
         self.is_feeding = False
-        self.replica_side = ReplicaSide(node, self, host, port, database)
-        node.flags.set(SlowPathFlags.REPLICA, True)
-        update_all_redirect_flags(node.core)
+        self.replica_side = ReplicaSide(core, self, host, port, database)
+        core.flags.set(SlowPathFlags.REPLICA, True)
+        update_all_redirect_flags(core)
         self.refresh()
-        if not node.clustered:  # A cluster stores this in nodes.conf; it must stay out of the configuration file.
-            node.config.load("replicaof", [host, str(port)])
-        if not node.flags.mask & SlowPathFlags.LOADING:
-            node.io.connect_to_primary(host, port)
-        disconnect_blocked_clients(node.core, node.blocking, node.reply_gate)
+        if not core.clustered:  # A cluster stores this in nodes.conf; it must stay out of the configuration file.
+            core.config.load("replicaof", [host, str(port)])
+        if not core.flags.mask & SlowPathFlags.LOADING:
+            core.io.connect_to_primary(host, port)
+        self.hooks.on_following()
         log.log(NOTICE, "REPLICAOF %s:%d enabled", host, port)
 
     def stop_following(self) -> None:
@@ -471,62 +492,62 @@ class Replication:
         replica_side = self.replica_side
         if replica_side is None:
             return
-        node = self._node
+        core = self._core
         replica_side.drain_before_promotion()
         replica_side.stop()
         self.replica_side = None
-        node.rdb_saver.allow_saving(not node.flags.mask & SlowPathFlags.LOADING)
-        node.io.disconnect_from_primary()
+        self.rdb_saver.allow_saving(not core.flags.mask & SlowPathFlags.LOADING)
+        core.io.disconnect_from_primary()
         self.second_id, self.second_offset = self.id, self.offset + 1
-        self.id = random_id(node.random)
+        self.id = random_id(core.random)
         self.selected_database = -1
         self.is_feeding = self.backlog is not None
         self.set_recorder(self.recorder)
         if self.recorder is not None:
             self.recorder.on_promoted()
         self.primary_side.disconnect_all()
-        self.primary_side.last_seen_ms = node.io.monotonic_ms()
-        node.flags.set(SlowPathFlags.REPLICA, False)
-        update_all_redirect_flags(node.core)
+        self.primary_side.last_seen_ms = core.io.monotonic_ms()
+        core.flags.set(SlowPathFlags.REPLICA, False)
+        update_all_redirect_flags(core)
         self.refresh()
-        node.config.load("replicaof", ["no", "one"])
+        core.config.load("replicaof", ["no", "one"])
         log.log(NOTICE, "MASTER MODE enabled")
 
     def adopt_history(self, replid: str, offset: int) -> None:
         """Take the primary's `replid` and `offset` after a full sync. This node's own replicas must sync again."""
-        self._node.migrations.on_full_sync()
+        self.hooks.on_full_sync_loaded()
         self.flush()
         self.primary_side.abort_syncs()
         self.primary_side.disconnect_all()
         self.held_replies.drop_all()
         self.id, self.offset, self.offset_is_meaningful = replid, offset, True
-        self._node.rdb_saver.allow_saving(True)
+        self.rdb_saver.allow_saving(True)
         self.primary_side.reset_required_levels()
         self.second_id, self.second_offset = NO_ID, -1
-        self.backlog = Backlog(self._node.config.repl_backlog_size, offset)
+        self.backlog = Backlog(self._core.config.repl_backlog_size, offset)
         if self.recorder is not None:
             self.recorder.on_full_sync_loaded()
-        self._node.io.call_soon(self._node.io.release_unused_memory)
+        self._core.io.call_soon(self._core.io.release_unused_memory)
 
     def discard_data(self) -> None:
         """Drop the dataset and the backlog, and disconnect sub-replicas, before a full sync is loaded.
 
         RDB saves are disabled until the sync completes.
         """
-        node = self._node
+        core = self._core
         self.flush()
         self.primary_side.abort_syncs()
         self.primary_side.disconnect_all()
         self.backlog = None
         self.offset_is_meaningful = False
-        node.rdb_saver.allow_saving(False)
+        self.rdb_saver.allow_saving(False)
         self.held_replies.drop_all()
         if self.recorder is not None:
             self.recorder.on_data_discarded()
-        for database in node.databases:
-            node.observers.notify_replaced(database, None)
-            node.memory.drop_database(database)
-        node.tracking.invalidate_all()
+        for database in core.databases:
+            core.observers.notify_replaced(database, None)
+            self.dataset.memory.drop_database(database)
+        self.hooks.on_keys_replaced()
 
     def switch_replid(self, replid: str) -> None:
         """Take the new ID that the primary sent with +CONTINUE, and disconnect sub-replicas so that they learn it."""
@@ -538,7 +559,7 @@ class Replication:
 
     def change_id(self) -> None:
         """Take a new replication ID and forget the previous ones (DEBUG CHANGE-REPL-ID)."""
-        self.id = random_id(self._node.random)
+        self.id = random_id(self._core.random)
         self.second_id, self.second_offset = NO_ID, -1
 
     def refresh(self) -> None:
@@ -548,7 +569,7 @@ class Replication:
         on or off.
         """
         stale = self.replica_side is not None and not self.replica_side.is_connected
-        self._node.flags.set(SlowPathFlags.STALE, stale and not self._node.config.replica_serve_stale_data)
+        self._core.flags.set(SlowPathFlags.STALE, stale and not self._core.config.replica_serve_stale_data)
         self.writable_replica_expiry.refresh()
         self.primary_side.refresh()
 
@@ -579,7 +600,7 @@ class Replication:
         if now_ms - self._ticked_ms < _TICK_MS and now_ms >= self._ticked_ms:
             return
         self._ticked_ms = now_ms
-        config = self._node.config
+        config = self._core.config
         if self.replica_side is not None:
             self.replica_side.tick(now_ms)
         period_ms = config.repl_ping_replica_period * 1000
@@ -601,7 +622,7 @@ class Replication:
     @property
     def _is_stream_frozen(self) -> bool:
         """Whether the replication stream must not grow: a manual failover is waiting, or the node has saved for shutdown."""
-        return bool(self._node.pause.failover_until_ms) or self._node.shutdown.is_exiting
+        return bool(self._core.pause.failover_until_ms) or self._core.flags.is_exiting
 
     def _can_ping(self) -> bool:
         """Return whether a keepalive PING may be added to the replication stream.
@@ -618,14 +639,14 @@ class Replication:
 
     def info(self) -> dict[str, str | int]:
         """Return the fields of INFO replication, in Redis 7.2's order."""
-        node = self._node
-        now_ms = node.io.monotonic_ms()
+        core = self._core
+        now_ms = core.io.monotonic_ms()
         fields: dict[str, str | int] = {"role": "slave" if self.replica_side else "master"}
         if self.replica_side is not None:
             fields |= self.replica_side.info(now_ms)
         replicas = self.primary_side.replicas
         fields |= {"connected_slaves": len(replicas), "replicas_waiting_psync": 0}  # A full sync uses a single connection.
-        if node.config.min_replicas_to_write and node.config.min_replicas_max_lag:
+        if core.config.min_replicas_to_write and core.config.min_replicas_max_lag:
             fields["min_slaves_good_slaves"] = self.primary_side.count_good_replicas(now_ms)
         for number, replica in enumerate(replicas.values()):
             ip, port = replica.address
@@ -640,7 +661,7 @@ class Replication:
             "master_repl_offset": self.offset,
             "second_repl_offset": self.second_offset,
             "repl_backlog_active": int(backlog is not None),
-            "repl_backlog_size": node.config.repl_backlog_size,
+            "repl_backlog_size": core.config.repl_backlog_size,
             "repl_backlog_first_byte_offset": backlog.first_offset if backlog else 0,
             "repl_backlog_histlen": backlog.length + self._pending_bytes if backlog else 0,
         }

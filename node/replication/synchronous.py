@@ -16,11 +16,11 @@ from hashslot.cluster.events import Effect
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.sync_status import SyncStage
+from hashslot.node.engine.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.node.replication.connected_replica import ConnectedReplica
     from hashslot.node.replication.state import Replication
-    from hashslot.node.runtime.node import Node
 
 HOLD_TIMEOUTS = 2
 """Held replies become UNCOMMITTED errors after this many node timeouts without a commit."""
@@ -34,9 +34,9 @@ class SynchronousReplication:
         link: On a replica of a synchronous shard, the name with which it acknowledges. Otherwise 0.
     """
 
-    def __init__(self, node: Node, replication: Replication, cluster: ClusterMachine) -> None:
-        """Attach to the `replication` state and the `cluster` state machine of `node`."""
-        self._node, self._replication, self._cluster = node, replication, cluster
+    def __init__(self, core: NodeCore, replication: Replication, cluster: ClusterMachine) -> None:
+        """Attach to the `replication` state and the `cluster` state machine of a node."""
+        self._core, self._replication, self._cluster = core, replication, cluster
         self._held = replication.held_replies
         self.has_too_few_replicas = False
         self.link = 0
@@ -50,7 +50,7 @@ class SynchronousReplication:
         if not cluster.sync.is_in_use:
             return
         is_synchronous, too_few = in_sync_set.is_synchronous(cluster), in_sync_set.has_too_few_replicas(cluster)
-        can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self._node.io.monotonic_ms())
+        can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self._core.io.monotonic_ms())
         if not can_commit or (is_synchronous and too_few and not self.has_too_few_replicas):
             held.drop_all()
         if too_few != self.has_too_few_replicas:
@@ -75,7 +75,7 @@ class SynchronousReplication:
         Raises: OSError if nodes.conf cannot be written. The node is then shutting down.
         """
         self._cluster.stream_end = self._replication.offset
-        self._node.io.apply_effects(transition(self._node.io.monotonic_ms()))
+        self._core.io.apply_effects(transition(self._core.io.monotonic_ms()))
 
     # The primary ------------------------------------------------------------------------------------------------------
 
@@ -95,8 +95,8 @@ class SynchronousReplication:
 
     def on_replica_closed(self, replica: ConnectedReplica) -> None:
         """Start removing `replica`, whose connection has closed, from the in-sync set."""
-        if self._cluster.sync.acks.pop(replica.sync_link, None) is not None and not self._node.shutdown.is_exiting:
-            self._node.io.call_soon(self._update_members)
+        if self._cluster.sync.acks.pop(replica.sync_link, None) is not None and not self._core.flags.is_exiting:
+            self._core.io.call_soon(self._update_members)
 
     def _update_members(self) -> None:
         """Have the state machine review the in-sync set."""
@@ -119,7 +119,7 @@ class SynchronousReplication:
         """Arrange to ask the primary for the committed offset, for which a read on this replica is waiting."""
         if not self._is_request_scheduled:
             self._is_request_scheduled = True
-            self._node.io.call_later(1, self._request_commit)
+            self._core.io.call_later(1, self._request_commit)
 
     def _request_commit(self) -> None:
         """Ask the primary for the committed offset, if reads are still waiting."""

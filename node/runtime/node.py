@@ -6,7 +6,8 @@ clock and inspect those requests instead.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from pathlib import Path
 
 from hashslot.cluster import restarts
 from hashslot.cluster.machine import ClusterMachine
@@ -14,7 +15,9 @@ from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.gossip.ids import RandomSource, random_id
 from hashslot.node.access.users import Users
 from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.aof.loader import AofLoader
 from hashslot.node.clients.blocking import BlockedClients
+from hashslot.node.clients.disconnect import disconnect_blocked_clients
 from hashslot.node.clients.fault_injection import FaultInjector
 from hashslot.node.clients.maint_notifications import MaintenanceNotifier, MaintenanceState
 from hashslot.node.clients.monitors import Monitors
@@ -28,6 +31,7 @@ from hashslot.node.commands.connection.client import format_client_line
 from hashslot.node.commands.redaction import redact_passwords
 from hashslot.node.commands.server.introspection import encode_command_reply
 from hashslot.node.commands.server.sentinel import adapt_to_sentinel
+from hashslot.node.dataset.contents import Dataset
 from hashslot.node.engine import resp
 from hashslot.node.engine.adjustable_clock import AdjustableClock, ClockState
 from hashslot.node.engine.baseline import Baselines
@@ -49,18 +53,22 @@ from hashslot.node.engine.pause import Pauses
 from hashslot.node.engine.registry import Args, CommandTable
 from hashslot.node.engine.rehearse_dir import RehearseDirectory
 from hashslot.node.engine.stats import Stats
-from hashslot.node.memory.accounting import LedgerAccounting
-from hashslot.node.memory.eviction import PoolSampler
+from hashslot.node.memory.accounting import Accounting, LedgerAccounting, StreamBuffers
+from hashslot.node.memory.eviction import EvictionSampler, PoolSampler
 from hashslot.node.memory.key_access import DictAccessStore, KeyAccessTracker
 from hashslot.node.memory.limit import MemoryLimiter
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.key_migration import KeyMigrator
 from hashslot.node.migration.setslot_batch import SetslotBatch
+from hashslot.node.migration.slot_cleaner import SlotCleaner
+from hashslot.node.persistence.errors import LoadError
 from hashslot.node.persistence.load_state import LoadState
+from hashslot.node.persistence.rdb_loader import RdbLoader
 from hashslot.node.persistence.rdb_saver import RdbSaver
 from hashslot.node.queries.catalog_keeper import CatalogKeeper
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.replication.broadcaster import Broadcaster
+from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.runtime.shutdown import ShutdownController
@@ -72,7 +80,6 @@ from hashslot.node.scripts.libraries import Libraries
 from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.scripts.script_cache import ScriptCache
 from hashslot.node.search.aggregation.cursors import CursorTable
-from hashslot.node.search.loading import CatalogLoader
 from hashslot.node.search.state import SearchState
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import DebugSwitches, ProcessIdentity
@@ -157,33 +164,93 @@ class Node:
         self.command_log = CommandLog(config, context, self.commands, self.latency, redact_passwords)
         self.slot_stats = SlotStats(config, databases[0], self.meters)
         self.monitors = Monitors(self.commands, config, context, flags, redact_passwords)
-        self.shutdown = ShutdownController(self)
-        self.rdb_saver = saver = RdbSaver(self, now_ms)
-        self.replication = replication = Replication(self)
-        self.propagator = propagator = Propagator(replication, context)
-        self.broadcaster = Broadcaster(cluster, io, replication)
-        self.aof = AppendOnlyFile(self)
-        self.migrations = SlotMigrations(self)
-        self.setslot_batch = SetslotBatch(cluster, io)
-        self.expiry = ActiveExpiry(config, self.debug, flags, context, clock, databases, self.migrations.paused_slots)
 
-        self.executor = executor = Executor(self)
-        self.pubsub = pubsub = PubSub(self.clustered, flags, replication.held_replies, self.slot_stats.add_traffic)
-        self.watches = TransactionManager(context, databases, observers)
-        self.blocking = blocking = BlockedClients(cluster, context, databases, executor, io, observers, pubsub)
-        self.tracking = ClientTracking(config, context, databases, io, observers, pubsub, self.clients)
-        self.notifications = KeyspaceNotifier(config, context, observers, pubsub)
-        self.maint_notifications = MaintenanceNotifier(core, pubsub, self._get_planned_maintenance, lambda: replication.id)
-        self.users = Users(core, pubsub, self.describe_client)
-        self.fault_injection = FaultInjector(core, directory, clock, executor, blocking, self.expiry)
-        self.recent_requests = RecentRequests(self.commands, redact_passwords, self.fault_injection.set_used)
+        paused_slots: dict[int, int] = {}
+        self.expiry = ActiveExpiry(config, self.debug, flags, context, clock, databases, paused_slots)
         self.search = SearchState(context, databases[0], observers, io, self.loading)
-        self.catalog_loader = CatalogLoader(self.search)
-        self.key_transit = KeyMigrator(core, propagator, replication, saver, blocking)
-        self.key_access, self.memory = self._create_memory_managers()
+        self._create_memory_managers(paused_slots)
+        self._create_storage(now_ms)
+        self.executor = Executor(self)
+        self._create_client_features()
+        self._create_migrations(paused_slots)
         self._create_queries()
         self._create_scripting()
+        self.fault_injection = FaultInjector(core, directory, clock, self.executor, self.blocking, self.expiry)
+        self.recent_requests = RecentRequests(self.commands, redact_passwords, self.fault_injection.set_used)
+        self.shutdown = ShutdownController(
+            core, self.replication, self.reply_gate, self.rdb_saver, self.aof, self.script_runner
+        )
+        self.memory.start()
         watch_unsupported_settings(config)
+
+    # Subsystems, in the order of their creation. A lambda calls a later one. -----------------------------------------
+
+    def _create_memory_managers(self, paused_slots: dict[int, int]) -> None:
+        """Create the tracker of key accesses and the memory limiter, from the parts that the engine in use provides."""
+        config, context = self.config, self.context
+        shared = config, context, self.databases, self.flags, self.observers, self.random
+        if NATIVE:
+            from hashslot.node.memory.native_memory import AllocatorAccounting, NativeAccessStore, NativeSampler
+
+            self.key_access = KeyAccessTracker(NativeAccessStore(config, context), *shared)
+            accounting: Accounting = AllocatorAccounting(self.clients)
+            sampler: EvictionSampler = NativeSampler(config)
+        else:
+            self.key_access = KeyAccessTracker(DictAccessStore(), *shared)
+            accounting = LedgerAccounting(
+                self.databases, self.clients, self.io, self._measure_stream, lambda: self.memory.on_data_changed(),
+                self.search.count_bytes,
+            )  # fmt: skip
+            sampler = PoolSampler(config, self.key_access, self.random)
+        self.memory: MemoryLimiter = MemoryLimiter(
+            self.core, accounting, sampler, self.key_access, self.search, self.latency, paused_slots, self._measure_stream,
+            lambda database, args: self.propagator.propagate(database, args),
+        )  # fmt: skip
+
+    def _create_storage(self, now_ms: int) -> None:
+        """Create the subsystems that copy the data to the disk and to replicas."""
+        core = self.core
+        self.dataset = Dataset(
+            core, self.key_access, self.memory, self.expiry, self.search, lambda: self.libraries.list_sources(),
+            lambda sources: self.libraries.replace_all(self.libraries.compile_all(sources)),
+        )  # fmt: skip
+        self.rdb_saver = RdbSaver(core, now_ms, lambda resumable: self.replication.create_rdb_snapshot(resumable))
+        hooks = ReplicationHooks(
+            new_client=self.new_client,
+            remove_client=self.remove_client,
+            execute=lambda client, args: self.executor.execute(client, args),
+            on_following=lambda: disconnect_blocked_clients(core, self.blocking, self.reply_gate),
+            on_keys_replaced=lambda: self.tracking.invalidate_all(),
+            on_full_sync_started=lambda: self.migrations.propagate_active_imports(),
+            on_full_sync_loaded=lambda: self.migrations.on_full_sync(),
+            start_import=lambda client, job: self.migrations.start_import(client, job.name, None, job.ranges),
+        )
+        self.replication: Replication = Replication(core, self.dataset, self.rdb_saver, self.reply_gate, hooks)
+        self.propagator = Propagator(self.replication, self.context)
+        self.broadcaster = Broadcaster(self.cluster, self.io, self.replication)
+        self.aof = AppendOnlyFile(core, self.latency, self.replication, self.rdb_saver, self.reply_gate)
+
+    def _create_client_features(self) -> None:
+        """Create the subsystems that keep state for clients, such as their subscriptions and users."""
+        core, context, databases, observers = self.core, self.context, self.databases, self.observers
+        self.pubsub = pubsub = PubSub(self.clustered, self.flags, self.replication.held_replies, self.slot_stats.add_traffic)
+        self.watches = TransactionManager(context, databases, observers)
+        self.blocking = BlockedClients(self.cluster, context, databases, self.executor, self.io, observers, pubsub)
+        self.tracking = ClientTracking(self.config, context, databases, self.io, observers, pubsub, self.clients)
+        self.notifications = KeyspaceNotifier(self.config, context, observers, pubsub)
+        self.maint_notifications = MaintenanceNotifier(core, pubsub, self._get_maintenance, lambda: self.replication.id)
+        self.users = Users(core, pubsub, self.describe_client)
+
+    def _create_migrations(self, paused_slots: dict[int, int]) -> None:
+        """Create the subsystems that move keys to other nodes. They keep `paused_slots` up to date."""
+        core, propagator, replication = self.core, self.propagator, self.replication
+        cleaner = SlotCleaner(core, propagator, replication, self.watches, self.tracking, self.search)
+        self.migrations: SlotMigrations = SlotMigrations(
+            core, cleaner, paused_slots, propagator, replication, self.aof, self.memory, self.expiry, self.blocking,
+            lambda node_ids: self.catalog_keeper.announce(node_ids),
+        )  # fmt: skip
+        self.key_transit = KeyMigrator(core, propagator, replication, self.rdb_saver, self.blocking)
+        self.setslot_batch = SetslotBatch(self.cluster, self.io)
 
     def _create_queries(self) -> None:
         """Create the subsystems that run queries over many keys and shards."""
@@ -205,26 +272,19 @@ class Node:
         self.libraries = Libraries(self.script_runner)
         self.scripts = ScriptCache(self.script_runner, self.libraries, self.stats, self.commands.version)
 
-    def _create_memory_managers(self) -> tuple[KeyAccessTracker, MemoryLimiter]:
-        """Create the tracker of key accesses and the memory limiter, from the parts that the engine in use provides."""
-        config, context = self.config, self.context
-        shared = config, context, self.databases, self.flags, self.observers, self.random
-        if NATIVE:
-            from hashslot.node.memory.native_memory import AllocatorAccounting, NativeAccessStore, NativeSampler
+    def create_rdb_loader(self, path: Path, on_done: Callable[[LoadError | None], None]) -> RdbLoader:
+        """Return a loader of the RDB file at `path`."""
+        return RdbLoader(self.core, self.replication, self.loading, path, on_done)
 
-            key_access = KeyAccessTracker(NativeAccessStore(config, context), *shared)
-            return key_access, MemoryLimiter(self, AllocatorAccounting(self.clients), NativeSampler(config))
-        key_access = KeyAccessTracker(DictAccessStore(), *shared)
-        accounting = LedgerAccounting(
-            self.databases,
-            self.clients,
-            self.io,
-            self.replication,
-            self.aof,
-            lambda: self.memory.on_data_changed(),
-            self.search.count_bytes,
-        )
-        return key_access, MemoryLimiter(self, accounting, PoolSampler(config, key_access, self.random))
+    def create_aof_loader(self, on_done: Callable[[LoadError | None], None]) -> AofLoader:
+        """Return a loader of this node's AOF."""
+        return AofLoader(self.core, self.aof.directory, on_done, self.replication, self.loading, self.meters, self.watches)
+
+    def _measure_stream(self) -> StreamBuffers:
+        """Return the sizes of the buffers between this node and its replicas and AOF."""
+        backlog, replicas = self.replication.backlog, self.replication.primary_side.replicas.values()
+        payloads = sum([replica.client.output_bytes for replica in replicas if not replica.streaming])
+        return StreamBuffers(0 if backlog is None else backlog.length, payloads, self.aof.writer.queued)
 
     # Time ---------------------------------------------------------------------------------------------------------
 
@@ -296,13 +356,13 @@ class Node:
             self.memory.check_limits()  # `maxmemory` is not enforced during a pause, and must be before the held writes run.
         self.io.resume_clients()
 
-    def _get_planned_maintenance(self) -> MaintenanceState:
+    def _get_maintenance(self) -> MaintenanceState:
         """Return the current or upcoming disruptions to report to clients that enabled CLIENT MAINT_NOTIFICATIONS.
 
         In a cluster, these are the slots that are leaving this node. On a standalone server, they are a failover or
         shutdown, the address of its primary, and a full sync.
         """
-        is_handing_over = self.pause.failover_until_ms > 0 or self.shutdown.is_pending or self.shutdown.is_exiting
+        is_handing_over = self.pause.failover_until_ms > 0 or self.shutdown.is_pending or self.flags.is_exiting
         if self.cluster is None:
             replica_side = self.replication.replica_side
             primary = None if replica_side is None else (replica_side.host, replica_side.port)

@@ -65,7 +65,7 @@ class BusyScript:
     """Tracks the running time of the current script, suspends it when it is slow, and lets it be killed."""
 
     def __init__(self, core: NodeCore, rdb_saver: RdbSaver) -> None:
-        """Create the supervisor of `node`'s scripts, which suspends one that exceeds `busy-reply-threshold` and can
+        """Create the supervisor of a node's scripts, which suspends one that exceeds `busy-reply-threshold` and can
         kill it.
         """
         self._core, self._rdb_saver = core, rdb_saver

@@ -86,7 +86,7 @@ class ScriptCalls:
     """Executes the commands of the running script. Call `begin` before its first command and `end` after its last."""
 
     def __init__(self, core: NodeCore, busy: BusyScript, executor: Executor, propagator: Propagator, users: Users) -> None:
-        """Create the object that runs the commands of scripts (`redis.call`, `redis.pcall`) on `node`.
+        """Create the object that runs the commands of scripts (`redis.call`, `redis.pcall`) on a node.
 
         It records in `busy` when a script has written, after which the script cannot be killed.
         """

@@ -46,7 +46,7 @@ class ScriptDebugMode:
     def __init__(
         self, core: NodeCore, runner: ScriptRunner, executor: Executor, replication: Replication, rdb_saver: RdbSaver
     ) -> None:
-        """Create `node`'s handler for SCRIPT DEBUG. The server must call `attach_host` before a script can be debugged."""
+        """Create a node's handler for SCRIPT DEBUG. The server must call `attach_host` before a script can be debugged."""
         self._core, self._runner, self._executor, self._replication = core, runner, executor, replication
         self._rdb_saver = rdb_saver
         self._sessions: DebugSessionHost

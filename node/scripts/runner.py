@@ -59,7 +59,7 @@ class ScriptRunner:
         propagator: Propagator,
         blocking: BlockedClients,
     ) -> None:
-        """Create the object that runs `node`'s Lua scripts and functions. Lua itself is started on first use."""
+        """Create the object that runs a node's Lua scripts and functions. Lua itself is started on first use."""
         self._core, self._admission, self._propagator, self._blocking = core, admission, propagator, blocking
         self.busy, self.calls = busy, calls
         self._interpreter: Interpreter | None = None

@@ -11,12 +11,8 @@ import pytest
 from tests.support.sources import sources, sources_in, walk
 from tests.support.tools import ROOT
 
-COORDINATORS = {
-    *("Context", "Executor", "Admission", "MemoryLimiter", "ShutdownController", "SlotMigrations", "SlotCleaner"),
-    *("LoadProgressLogger", "RdbLoader", "RdbSaver", "AofLoader", "AofRewrite", "AppendOnlyFile"),
-    *("Replication", "PrimarySide", "ReplicaSide", "DiskLoad", "SynchronousReplication"),
-}
-"""The classes below `net/` that get the whole `Node`, because they use many subsystems, or ones created after them."""
+COORDINATORS = {"Context", "Executor", "Admission"}
+"""The classes below `net/` that get the whole `Node`: the handlers' context, and the executor with its checks."""
 
 SHARED_RECORDS = {"baselines", "context", "debug", "stats"}
 """The attributes of `Node` that are plain records: their fields have no invariant that an owner must keep."""

@@ -6,9 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from hashslot.node.aof.loader import AofLoader
+from hashslot.node.persistence.errors import LoadError
 from hashslot.node.persistence.payload import dump
-from hashslot.node.persistence.rdb_loader import LoadError, RdbLoader
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
 from tests.support.replication_world import World, WorldNode, plain
@@ -46,11 +45,11 @@ def start(directory: Path, world: World | None = None, port: int = 7000, **setti
     for name, value in {"dir": str(directory), "appendonly": "yes", **settings}.items():
         server.node.config.load(name.replace("_", "-"), value.split(" "))
     ended: list[LoadError | None] = []
-    replay = AofLoader(server.node, server.node.aof.directory, ended.append)
+    replay = server.node.create_aof_loader(ended.append)
     if server.node.config.appendonly and replay.prepare():
         replay.start()
     else:
-        loading = RdbLoader(server.node, server.node.rdb_saver.path, ended.append)
+        loading = server.node.create_rdb_loader(server.node.rdb_saver.path, ended.append)
         loading.prepare()
         loading.start()
     world.until(lambda: bool(ended))

@@ -23,8 +23,8 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.migration.key_migration import MigrateBatch
 from hashslot.node.persistence.encodings import MODULE_CLASSES
+from hashslot.node.persistence.errors import LoadError
 from hashslot.node.persistence.payload import dump
-from hashslot.node.persistence.rdb_loader import LoadError, RdbLoader
 from hashslot.node.replication.replica_side import ReplicaSide
 from hashslot.node.runtime.node import Node
 from hashslot.node.settings.config import Config
@@ -233,7 +233,7 @@ class WorldNode:
 
     def save(self, file: Path) -> None:
         """Write to `file` what BGSAVE would write now."""
-        snapshot = self.node.rdb_saver._create_snapshot()
+        snapshot = self.node.replication.create_rdb_snapshot(True)
         data = b""
         while not snapshot.finished:
             data += snapshot.step(1 << 14, 1 << 20)
@@ -309,7 +309,7 @@ class World:
             again.node.flags.set(SlowPathFlags.LOADING, True)
             again.node.replication.follow(replica_side.host, replica_side.port)
         ended: list[LoadError | None] = []
-        loader = RdbLoader(again.node, file, ended.append)
+        loader = again.node.create_rdb_loader(file, ended.append)
         loader.prepare()
         on_prepared(again)
         loader.start()
@@ -405,7 +405,7 @@ def load(file: Path) -> WorldNode:
     world = World()
     member = world.node(7000)
     ended: list[LoadError | None] = []
-    loader = RdbLoader(member.node, file, ended.append)
+    loader = member.node.create_rdb_loader(file, ended.append)
     loader.prepare()
     loader.start()
     world.until(lambda: bool(ended))

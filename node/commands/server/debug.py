@@ -26,9 +26,10 @@ from hashslot.node.engine.keyspace import Database, Value
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Attributed, BigNumber, OrderedSet, Push, Reply, Verbatim
 from hashslot.node.persistence.encodings import SAVERS
+from hashslot.node.persistence.errors import LoadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump
-from hashslot.node.persistence.rdb_loader import LoadError, load_rdb_blocking
+from hashslot.node.persistence.rdb_loader import load_rdb_blocking
 from hashslot.node.settings.config_rewrite import rewrite_config_file
 from hashslot.node.text.glob import match
 from hashslot.node.text.numbers import INT_MAX, ULLONG_MAX, format_double, parse_int, parse_memory
@@ -268,7 +269,7 @@ def _debug_reload(ctx: Context, args: Args) -> Reply:
         if b"NOFLUSH" not in options:
             node.flush_databases(node.databases)
         catalog = load_rdb_blocking(
-            node, node.rdb_saver.path, merge=b"MERGE" in options, verify=not node.debug.skip_checksum_validation
+            node.dataset, node.rdb_saver.path, merge=b"MERGE" in options, verify=not node.debug.skip_checksum_validation
         )
     except (OSError, LoadError) as error:
         log.warning("DEBUG RELOAD: %s", error)

@@ -320,7 +320,7 @@ def _restore_functions(node: Node, baseline: BaselineData) -> bool:
     """Make the function libraries equal to those of `baseline`. Return whether they differed."""
     if tuple(node.libraries.list_sources()) == baseline.functions:
         return False
-    node.libraries.replace_all(node.libraries.compile_all(baseline.functions))
+    node.dataset.load_libraries(baseline.functions)
     return True
 
 

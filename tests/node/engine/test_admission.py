@@ -84,9 +84,9 @@ def test_second_shutdown_replaces_the_options_of_a_pending_one(tmp_path, first, 
     redis.node.reply_gate.acknowledge(7, 50)
     assert not redis.run("SHUTDOWN", *first.split()).ready
     redis.node.run(redis.connect(), f"SHUTDOWN {second} {now}".encode().split())
-    assert redis.node.shutdown.is_exiting == bool(now)
+    assert redis.node.flags.is_exiting == bool(now)
     redis.node.shutdown.tick(redis.node.now_ms + 60_000)
-    assert redis.node.shutdown.is_exiting and (tmp_path / "dump.rdb").exists() == is_saved
+    assert redis.node.flags.is_exiting and (tmp_path / "dump.rdb").exists() == is_saved
 
 
 @pytest.mark.parametrize("stage", [SyncStage.PENDING, SyncStage.FENCED])

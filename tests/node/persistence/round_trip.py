@@ -186,13 +186,13 @@ class RoundTrip:
         self._clients: dict[int, ClientTransport] = {}
         node = self._primary.node
         self._names = {entry.name.encode(): name for name, entry in node.commands.by_name.items()}
-        create_snapshot = node.rdb_saver._create_snapshot
+        create_snapshot = node.replication.create_rdb_snapshot
 
-        def record_snapshot(**options: bool) -> Any:
+        def record_snapshot(resumable: bool) -> Any:
             self._saved = read_contents(node)
-            return create_snapshot(**options)
+            return create_snapshot(resumable)
 
-        node.rdb_saver._create_snapshot = record_snapshot
+        node.replication.create_rdb_snapshot = record_snapshot
 
     def _attach_replica(self) -> None:
         self._replica = ReplicaTransport(self._primary)

@@ -203,7 +203,7 @@ def test_replica_does_not_save_after_dropping_its_data(tmp_path: Path, monkeypat
     assert not replica.node.rdb_saver.in_progress
     monkeypatch.setattr(replica, "shut_down", lambda restart=False, exit_status=0: None)
     replica.run("SHUTDOWN")
-    assert replica.node.shutdown.is_exiting and records(tmp_path / "dump.rdb")[1] == {b"k": 1}
+    assert replica.node.flags.is_exiting and records(tmp_path / "dump.rdb")[1] == {b"k": 1}
 
 
 def test_shutdown_is_refused_if_the_final_save_fails(tmp_path: Path) -> None:
@@ -212,4 +212,4 @@ def test_shutdown_is_refused_if_the_final_save_fails(tmp_path: Path) -> None:
     (tmp_path / "dump.rdb").mkdir()
     with pytest.raises(CommandError, match="Errors trying to SHUTDOWN"):
         server.run("SHUTDOWN", "SAVE")
-    assert not server.node.shutdown.is_exiting and server.run("SET", "k", 1) == "OK"
+    assert not server.node.flags.is_exiting and server.run("SET", "k", 1) == "OK"

@@ -64,7 +64,7 @@ def test_replica_offsets_are_reported_when_acks_are_requested() -> None:
     replication.flush()
     world.advance(20)
     assert [address[1] for address, _ in acks] == [7001] and acks[0][1] >= offset
-    primary.node.shutdown.is_exiting = True
+    primary.node.flags.is_exiting = True
     replication.request_acks()
     offset = replication.offset
     replication.flush()

@@ -72,11 +72,11 @@ def test_shutdown_waits_for_the_writes_made_during_a_failover_that_fails(is_refu
         redis.advance(node.config.cluster_manual_failover_timeout)
     node.shutdown.tick(node.io.monotonic_ms())
     redis.io.timers.pop()()
-    assert not node.shutdown.is_exiting
+    assert not node.flags.is_exiting
     assert_writes_wait(redis)
     node.reply_gate.acknowledge(REPLICA, 100)
     redis.io.timers.pop()()
-    assert node.shutdown.is_exiting
+    assert node.flags.is_exiting
 
 
 @pytest.mark.parametrize("is_aborted", [False, True])
@@ -89,4 +89,4 @@ def test_loss_of_the_lagging_replica_ends_a_shutdown_without_a_tick_unless_it_wa
     if is_aborted:
         redis.run("SHUTDOWN", "ABORT")
     redis.io.timers.pop()()
-    assert redis.node.shutdown.is_exiting != is_aborted
+    assert redis.node.flags.is_exiting != is_aborted

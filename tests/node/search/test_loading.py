@@ -15,6 +15,7 @@ from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import AuxField, ModuleAux
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from hashslot.node.search.definitions import Definitions, IndexDefinition, decode_definitions, encode_definitions
+from hashslot.node.search.loading import read_catalog
 from tests.support import aof_nodes
 from tests.support.harness import Harness
 from tests.support.replication_world import World, follow
@@ -40,10 +41,6 @@ REDIS_STACK_RDB = b64decode(
 def close_nodes():
     yield
     aof_nodes.close_all_nodes()
-
-
-def read_catalog(record):
-    return Harness().node.catalog_loader.read(record)
 
 
 def read_redis_record(step=1000):
@@ -128,10 +125,10 @@ def test_unknown_version_of_redis_definitions_is_logged(caplog):
 
 
 def test_damaged_definitions_of_redis_do_not_stop_the_load():
-    parts, loader = read_redis_record().parts, Harness().node.catalog_loader
+    parts = read_redis_record().parts
     for position in range(len(parts)):
         for replacement in ([], [0], [-1], [1 << 63], [b""], [float("nan")]):
-            assert loader.read(ModuleAux(23, [*parts[:position], *replacement, *parts[position + 1 :]])) is not None
+            assert read_catalog(ModuleAux(23, [*parts[:position], *replacement, *parts[position + 1 :]])) is not None
 
 
 def test_reset_restores_the_kept_catalog():

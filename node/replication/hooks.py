@@ -1,0 +1,33 @@
+"""The calls from replication to the layers above it, which the node supplies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from hashslot.node.engine.client import Client
+from hashslot.node.engine.registry import Args
+from hashslot.node.engine.resp import Reply
+from hashslot.node.persistence.records import SlotImport
+
+
+class ReplicationHooks(Struct, frozen=True, kw_only=True):
+    """How a stream's commands are run, and how clients and slot migrations learn of syncs.
+
+    Attributes:
+        on_following: Called when the node starts to follow a new primary.
+        on_keys_replaced: Called when a full sync has replaced or discarded all keys.
+        on_full_sync_started: Called on the primary.
+        on_full_sync_loaded: Called on the replica, before it adopts its primary's history.
+        start_import: Mirrors a slot import of the primary, which is connected as the given client.
+    """
+
+    new_client: Callable[[], Client]
+    remove_client: Callable[[Client], None]
+    execute: Callable[[Client, Args], Reply]
+    on_following: Callable[[], None]
+    on_keys_replaced: Callable[[], None]
+    on_full_sync_started: Callable[[], None]
+    on_full_sync_loaded: Callable[[], None]
+    start_import: Callable[[Client, SlotImport], object]
