@@ -73,6 +73,8 @@ class CatalogKeeper:
         self.is_current = self.is_changing = False
         self.generation = 0
         self.loaded = Catalog()
+        self._is_changed_locally = False
+        """Whether the latest change was a command such as FT.CREATE. A cluster's own AOF has only FT._SETCATALOG."""
         self._holders: list[NodeId] = []
         """The nodes that needed the catalog when the slots last changed."""
         self._announcements: dict[NodeId, CatalogRequest] = {}
@@ -140,11 +142,17 @@ class CatalogKeeper:
     def store(self, catalog: Catalog, *, skips_scan: bool = False) -> None:
         """Install `catalog` on this primary, and send it to the replicas and the AOF."""
         core = self._core
+        self._is_changed_locally = False
         self._search.install(catalog, skips_scan=skips_scan)
         self._rdb_saver.count_changes(1)
         command = [b"FT._SETCATALOG", b"%d" % catalog.version, catalog.data, *[b"SKIPINITIALSCAN"] * skips_scan]
         self._propagator.propagate_within_shard(core.databases[0], command)
         core.io.call_later(0, self._replication.flush)
+
+    def change_locally(self, data: bytes, skips_scan: bool) -> None:
+        """Install the definitions in `data` on this node alone, as a standalone server does."""
+        self._is_changed_locally = True
+        self._search.install(self._search.catalog.build_next(data), skips_scan=skips_scan)
 
     def adopt(self, catalog: Catalog, *, skips_scan: bool = False) -> bool:
         """Store `catalog` if it is newer and this node may write. Return whether its own is now at least as new."""
@@ -188,7 +196,8 @@ class CatalogKeeper:
         if not self._search.catalog.data:
             return
         empty = self._search.catalog.build_next(b"")
-        if cluster is None or (core.flags.mask & SlowPathFlags.LOADING and self._admit_catalog().is_provisional):
+        is_loading = core.flags.mask & SlowPathFlags.LOADING
+        if cluster is None or (is_loading and (self._is_changed_locally or self._admit_catalog().is_provisional)):
             self._search.install(empty)  # A standalone server's replicas and AOF have only the flush itself.
         elif cluster.slot_owner(0) is cluster.myself and not core.context.client.is_primary:
             self.store(empty)

@@ -98,8 +98,7 @@ def edit_catalog(data: bytes, args: Args) -> tuple[bytes, bool]:
 
 def _change_locally(node: Node, args: Args) -> None:
     """Apply the command `args` to this node's catalog alone, without propagating it."""
-    data, skips_scan = edit_catalog(node.search.catalog.data, args)
-    node.search.install(node.search.catalog.build_next(data), skips_scan=skips_scan)
+    node.catalog_keeper.change_locally(*edit_catalog(node.search.catalog.data, args))
 
 
 def _start_change(ctx: Context, args: Args) -> Reply:

@@ -290,12 +290,16 @@ def test_dropindex_dd_spares_the_documents_of_an_index_that_has_taken_its_name(c
     assert cluster.nodes[C].run("EXISTS", "a")
 
 
-@pytest.mark.parametrize(("node_id", "expected"), [(E, []), (B, [b"first"])])
-def test_flush_in_an_aof_drops_the_indexes_only_if_they_are_not_this_clusters(node_id, expected):
+@pytest.mark.parametrize(
+    ("node_id", "is_own", "expected"), [(E, False, []), (E, True, []), (B, False, []), (B, True, [b"first"])]
+)
+def test_flush_in_an_aof_drops_the_indexes_only_if_they_are_not_this_clusters(node_id, is_own, expected):
     redis = LinkedNodes().nodes[node_id]
     redis.client.mark_as_primary()
     redis.node.flags.set(SlowPathFlags.LOADING, True)
     redis.run(*build_creation("first"))
+    if is_own:
+        redis.run("FT._SETCATALOG", 1, redis.node.search.catalog.data)
     redis.run("FLUSHALL")
     assert list_indexes(redis) == expected
 
