@@ -211,9 +211,9 @@ class AofLoader:
 
         At the end of the AOF, or on an error, the result is reported to the `on_done` callback.
         """
-        started_ns = self._node.io.ticks_ns()
+        started_ns = self._core.io.ticks_ns()
         try:
-            while self._node.io.ticks_ns() - started_ns < BUDGET_NS:
+            while self._core.io.ticks_ns() - started_ns < BUDGET_NS:
                 if not self._load_next():
                     self._complete_load()
                     return None

@@ -188,9 +188,9 @@ class RdbLoader:
         """
         if self._file is None:
             return None
-        started_ns = self._node.io.ticks_ns()
+        started_ns = self._core.io.ticks_ns()
         try:
-            while self._node.io.ticks_ns() - started_ns < BUDGET_NS:
+            while self._core.io.ticks_ns() - started_ns < BUDGET_NS:
                 if not self._read_chunk(self._chunk_bytes):
                     self._reader.close()
                     self._complete_load()
