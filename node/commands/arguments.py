@@ -15,6 +15,7 @@ from hashslot.node.text.numbers import (
     INT_MAX,
     INT_MIN,
     LLONG_MAX,
+    LLONG_MIN,
     LONG_MAX,
     ULLONG_MAX,
     LongDouble,
@@ -30,14 +31,14 @@ EXPIRY_UNITS = frozenset(_MS_PER_UNIT)
 """The options that set an expiry: EX and PX take a TTL, EXAT and PXAT a Unix time, in seconds or milliseconds."""
 
 
-def parse_integer(text: bytes) -> int:
-    """Parse a signed 64-bit integer.
+def parse_integer(text: bytes, error: str = NOT_AN_INTEGER, low: int = LLONG_MIN, high: int = LLONG_MAX) -> int:
+    """Parse a signed 64-bit integer from `low` to `high`, inclusive.
 
-    Raises: CommandError if `text` is not one.
+    Raises: CommandError with the text `error` if `text` is not one.
     """
     number = parse_int(text)
-    if number is None:
-        raise CommandError(NOT_AN_INTEGER)
+    if number is None or not low <= number <= high:
+        raise CommandError(error)
     return number
 
 
@@ -57,10 +58,7 @@ def parse_int32(text: bytes) -> int:
 
     Raises: CommandError if `text` is not an integer or is out of range.
     """
-    number = parse_integer(text)
-    if not INT_MIN <= number <= INT_MAX:
-        raise CommandError(NOT_AN_INTEGER)
-    return number
+    return parse_integer(text, NOT_AN_INTEGER, INT_MIN, INT_MAX)
 
 
 def parse_non_negative_integer(text: bytes) -> int:
@@ -68,10 +66,7 @@ def parse_non_negative_integer(text: bytes) -> int:
 
     Raises: CommandError if `text` is not one.
     """
-    number = parse_int(text)
-    if number is None or number < 0:
-        raise CommandError("ERR value is out of range, must be positive")
-    return number
+    return parse_integer(text, "ERR value is out of range, must be positive", low=0)
 
 
 def parse_long_double(text: bytes) -> LongDouble:
@@ -120,9 +115,7 @@ def parse_integer_timeout_ms(text: bytes, now_ms: int) -> int:
 
     Raises: CommandError if `text` is not an integer, is negative, or overflows when added to `now_ms`.
     """
-    timeout_ms = parse_int(text)
-    if timeout_ms is None:
-        raise CommandError("ERR timeout is not an integer or out of range")
+    timeout_ms = parse_integer(text, "ERR timeout is not an integer or out of range")
     if timeout_ms < 0:
         raise CommandError("ERR timeout is negative")
     if timeout_ms > LLONG_MAX - now_ms:

@@ -5,7 +5,7 @@ Range commands are in `ranges.py`. See https://redis.io/docs/data-types/arrays/.
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import SPACES, parse_unsigned
+from hashslot.node.commands.arguments import SPACES, parse_integer, parse_unsigned
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
@@ -317,9 +317,7 @@ def arring(ctx: Context, args: Args) -> Reply:
     """Handle ARRING: insert values into an array used as a ring buffer of a given size. Reply with the
     last index written.
     """
-    size = parse_int(args[2])
-    if size is None:
-        raise CommandError("ERR invalid size")
+    size = parse_integer(args[2], "ERR invalid size")
     if size <= 0:
         raise CommandError("ERR size must be positive")
     last = _get_or_create_array(ctx, args[1]).insert_in_ring(size, args[3:])
@@ -379,9 +377,7 @@ def arlastitems(ctx: Context, args: Args) -> Reply:
 
     These are the values before the next insert index, wrapping around to the end of the array.
     """
-    count = parse_int(args[2])
-    if count is None:
-        raise CommandError("ERR invalid COUNT")
+    count = parse_integer(args[2], "ERR invalid COUNT")
     if count <= 0:
         return []
     if len(args) > 4:

@@ -17,7 +17,6 @@ from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.runtime.version import NOT_IN_REDIS
-from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.string import STRING_TYPES, StringValue, to_buffer
 from hashslot.node.types.string_snapshot import before_overwrite
 
@@ -77,9 +76,7 @@ def parse_bit_offset(ctx: Context, text: bytes, bits: int = 0) -> int:
         from this node's primary.
     """
     is_field_number = bits > 0 and text[:1] == b"#"
-    number = parse_int(text[1:] if is_field_number else text)
-    if number is None or number < 0:
-        raise CommandError(BAD_OFFSET)
+    number = parse_integer(text[1:] if is_field_number else text, BAD_OFFSET, low=0)
     if is_field_number:
         number *= bits
     if number >> 3 >= ctx.node.config.proto_max_bulk_len and not ctx.client.is_primary:

@@ -16,13 +16,14 @@ from hashslot.cluster.events import ClusterError, Effect
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.topology_cache import build_cached
 from hashslot.node.commands.help import container_help
 from hashslot.node.engine import redirection
 from hashslot.node.engine.changes import NewReply
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_AN_INTEGER, NOT_CLUSTERED, SYNTAX, CommandError
+from hashslot.node.engine.errors import NOT_CLUSTERED, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, Handler
 from hashslot.node.engine.resp import OK, Reply, Verbatim
 from hashslot.node.migration.setslot_batch import format_save_error
@@ -83,17 +84,6 @@ def apply_cluster_effects(ctx: Context, effects: Sequence[Effect]) -> None:
         ctx.node.io.apply_effects(effects)
     except OSError as error:
         raise CommandError(format_save_error(error)) from error
-
-
-def parse_integer(text: bytes) -> int:
-    """Parse a signed 64-bit integer.
-
-    Raises: CommandError if `text` is not one.
-    """
-    number = parse_int(text)
-    if number is None:
-        raise CommandError(NOT_AN_INTEGER)
-    return number
 
 
 def parse_node_id(text: bytes) -> NodeId:

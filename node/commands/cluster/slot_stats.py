@@ -10,6 +10,7 @@ from operator import itemgetter
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster import slots as cluster_slots
 from hashslot.node.commands.cluster.commands import require_cluster, subcommand, subcommand_arity_error
 from hashslot.node.engine.context import Context
@@ -102,9 +103,7 @@ def _parse_orderby_options(args: Args) -> tuple[int, bool]:
         if option == b"limit" and index + 1 < len(args):
             if limit is not None:
                 raise CommandError("ERR Multiple filters of the same type are disallowed.")
-            limit = parse_int(args[index + 1])
-            if limit is None or not 1 <= limit <= SLOT_COUNT:
-                raise CommandError(_BAD_LIMIT)
+            limit = parse_integer(args[index + 1], _BAD_LIMIT, 1, SLOT_COUNT)
             index += 2
         elif option in (b"asc", b"desc"):
             if ascending is not None:

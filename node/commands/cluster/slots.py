@@ -11,6 +11,7 @@ from hashslot.cluster.events import ClusterError
 from hashslot.cluster.operations import SetSlotRequest, SlotAction
 from hashslot.cluster.slots import SlotError, key_slot, parse_range_assignment, parse_slot, parse_slot_assignment
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster import commands as cluster_commands
 from hashslot.node.commands.cluster.commands import (
     ADMIN_FLAGS,
@@ -18,7 +19,6 @@ from hashslot.node.commands.cluster.commands import (
     QUERY_FLAGS,
     apply_cluster_effects,
     has_keys,
-    parse_integer,
     parse_node_id,
     require_cluster,
     run_cluster_operation,
@@ -33,7 +33,6 @@ from hashslot.node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, arity
 from hashslot.node.engine.registry import Args, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.runtime.version import NOT_IN_REDIS
-from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group
 """The CLUSTER command group, extended with the subcommands of this module."""
@@ -235,9 +234,7 @@ def _parse_setslot_timeout(args: Args, index: int) -> int:
         return _REPLICAS_TIMEOUT_MS
     if len(args) == index + 1:
         raise CommandError("ERR Missing timeout value")
-    timeout_ms = parse_int(args[index + 1])
-    if timeout_ms is None:
-        raise CommandError("ERR timeout is not an integer or out of range")
+    timeout_ms = parse_integer(args[index + 1], "ERR timeout is not an integer or out of range")
     if timeout_ms < 0:
         raise CommandError("ERR timeout is negative")
     return timeout_ms

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.commands.arguments import parse_int32
+from hashslot.node.commands.arguments import parse_int32, parse_integer
 from hashslot.node.commands.common import get_database
 from hashslot.node.engine import errors
 from hashslot.node.engine.client import Client, SlowPathFlags
@@ -13,7 +13,6 @@ from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.settings.setting_types import to_bytes
 from hashslot.node.stats.info import list_modules
-from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -107,9 +106,7 @@ def _parse_protocol_version(args: Args) -> int:
     """Return the protocol version that a HELLO request asks for, or 0 if it names none."""
     if len(args) < 2:
         return 0
-    version = parse_int(args[1])
-    if version is None:
-        raise CommandError("ERR Protocol version is not an integer or out of range")
+    version = parse_integer(args[1], "ERR Protocol version is not an integer or out of range")
     if version not in (2, 3):
         raise CommandError("NOPROTO unsupported protocol version")
     return version

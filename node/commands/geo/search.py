@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.geo.commands import (
     READ,
     UPPER_CASE_UNITS,
@@ -20,7 +21,7 @@ from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, KeySpec
 from hashslot.node.engine.resp import Reply
 from hashslot.node.runtime.version import NOT_IN_REDIS
-from hashslot.node.text.numbers import parse_double, parse_int
+from hashslot.node.text.numbers import parse_double
 from hashslot.node.types import geohash
 from hashslot.node.types.geohash import Box, Circle, GeoPoint, Polygon, Shape
 from hashslot.node.types.zset import ScoreRange, ZSet
@@ -59,9 +60,7 @@ def _parse_polygon(args: Args, index: int) -> Polygon:
 
     Raises: CommandError if there are fewer than three vertices or a vertex is invalid.
     """
-    count = parse_int(args[index])
-    if count is None or not _INT_MIN <= count <= _INT_MAX:
-        raise CommandError("ERR invalid number of vertices")
+    count = parse_integer(args[index], "ERR invalid number of vertices", _INT_MIN, _INT_MAX)
     if count < 3 or 2 * count > len(args) - index - 1:
         raise CommandError("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
     return Polygon.from_vertices(
@@ -122,9 +121,7 @@ class _GeoSearch(Struct):
         elif option in (b"ASC", b"DESC"):
             self.sort = option
         elif option == b"COUNT" and index + 1 < len(args):
-            number = parse_int(args[index + 1])
-            if number is None:
-                raise CommandError("ERR value is not an integer or out of range")
+            number = parse_integer(args[index + 1])
             if number <= 0:
                 raise CommandError("ERR COUNT must be > 0")
             self.count = number

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.hashes.lookup import lookup_hash_for_write
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_AN_INTEGER, CommandError
+from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_READ,
@@ -105,9 +106,7 @@ def _parse_expiry_ms(text: bytes, unit_ms: int, base_ms: int, command: str) -> i
 
     Raises: CommandError, naming `command`, if the time is invalid or too late.
     """
-    number = parse_int(text)
-    if number is None:
-        raise CommandError(NOT_AN_INTEGER)
+    number = parse_integer(text)
     if number < 0:
         raise CommandError("ERR invalid expire time, must be >= 0")
     if number * unit_ms > _EXPIRY_MAX_MS - base_ms:

@@ -13,12 +13,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import STRING_TOO_LONG, CommandError
 from hashslot.node.engine.registry import KeySpec
 from hashslot.node.engine.repeats import FREE_USES, check_repeats
 from hashslot.node.engine.resp import Reply
-from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, parse_int
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 from hashslot.node.types import json_path
 from hashslot.node.types.json import (
     DOCUMENT_DEPTH_MAX,
@@ -172,10 +173,7 @@ def parse_index_argument(argument: bytes) -> int:
 
     Raises: CommandError if it is not an integer.
     """
-    number = parse_int(argument)
-    if number is None:
-        raise CommandError("ERR Couldn't parse as integer")
-    return number
+    return parse_integer(argument, "ERR Couldn't parse as integer")
 
 
 def check_depth(matches: list[JsonMatch], values: list[Any], below: int = 0) -> None:

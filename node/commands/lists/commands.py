@@ -57,10 +57,7 @@ def parse_numkeys(args: Args, index: int) -> int:
 
     Raises: CommandError if it is not a positive integer.
     """
-    number = parse_int(args[index])
-    if number is None or number < 1:
-        raise CommandError("ERR numkeys should be greater than 0")
-    return number
+    return parse_integer(args[index], "ERR numkeys should be greater than 0", low=1)
 
 
 def _execute_push(ctx: Context, args: Args, head: bool, create: bool = True) -> int:
@@ -531,7 +528,4 @@ def lpos(ctx: Context, args: Args) -> Reply:
 
 def _parse_non_negative(text: bytes, option: str) -> int:
     """Parse `text` as an integer of at least 0. Raises CommandError, which names `option`, if it is not one."""
-    number = parse_int(text)
-    if number is None or number < 0:
-        raise CommandError(f"ERR {option} can't be negative")
-    return number
+    return parse_integer(text, f"ERR {option} can't be negative", low=0)

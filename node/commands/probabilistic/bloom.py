@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.probabilistic.common import (
     EXISTS,
     NOT_FOUND,
     parse_double_or_raise,
     parse_fraction_or_raise,
-    parse_int_or_raise,
     record_changes,
     require_for_read,
     require_for_write,
@@ -81,7 +80,7 @@ def bf_reserve(ctx: Context, args: Args) -> Reply:
     error_rate = parse_double_or_raise(args[2], "ERR bad error rate")
     if not 0 < error_rate < 1:
         raise CommandError("ERR (0 < error rate range < 1)")
-    capacity = parse_int_or_raise(args[3], "ERR bad capacity", -(1 << 63))
+    capacity = parse_integer(args[3], "ERR bad capacity")
     if capacity <= 0:
         raise CommandError("ERR (capacity should be larger than 0)")
     expansion: int | None = None
@@ -93,7 +92,7 @@ def bf_reserve(ctx: Context, args: Args) -> Reply:
         elif option == b"EXPANSION":
             if not options.count_remaining():
                 raise CommandError("ERR no expansion")
-            expansion = parse_int_or_raise(options.next_value(), "ERR bad expansion", 0, EXPANSION_MAX)
+            expansion = parse_integer(options.next_value(), "ERR bad expansion", 0, EXPANSION_MAX)
         else:
             raise CommandError(SYNTAX)
     if not scales and expansion:
@@ -199,11 +198,11 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
         elif not options.count_remaining():
             raise arity_error("bf.insert")
         elif option == b"CAPACITY":
-            capacity = parse_int_or_raise(options.next_value(), "Bad capacity", 1)
+            capacity = parse_integer(options.next_value(), "Bad capacity", 1)
         elif option == b"ERROR":
             error_rate = parse_fraction_or_raise(options.next_value(), "Bad error rate")
         else:
-            expansion = parse_int_or_raise(options.next_value(), "Bad expansion", 0, EXPANSION_MAX)
+            expansion = parse_integer(options.next_value(), "Bad expansion", 0, EXPANSION_MAX)
     if not items:
         raise arity_error("bf.insert")
 
@@ -334,7 +333,7 @@ def bf_scandump(ctx: Context, args: Args) -> Reply:
 
     Iterator 0 starts the dump and returns the header. A next iterator of 0 ends it.
     """
-    iterator = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 0)
+    iterator = parse_integer(args[2], "ERR Second argument must be numeric", 0)
     bloom = require_for_read(ctx, args[1], Bloom, NOT_FOUND)
     if iterator == 0:
         return [1, bloom.dump_header()]
@@ -357,7 +356,7 @@ def bf_loadchunk(ctx: Context, args: Args) -> Reply:
     The first chunk (iterator 1) is the header, which replaces any existing filter.
     """
     key = args[1]
-    iterator = parse_int_or_raise(args[2], "ERR Second argument must be numeric", 1)
+    iterator = parse_integer(args[2], "ERR Second argument must be numeric", 1)
     try:
         if iterator == 1:  # the header, which replaces any existing filter
             if type(ctx.write(key)) not in (Bloom, type(None)):

@@ -11,7 +11,7 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.engine.resp import Reply
-from hashslot.node.text.numbers import parse_double, parse_int
+from hashslot.node.text.numbers import parse_double
 
 T = TypeVar("T")
 
@@ -42,14 +42,6 @@ def require_for_write(ctx: Context, key: bytes, kind: type[T], missing: str) -> 
     if value is None:
         raise CommandError(missing)
     return value
-
-
-def parse_int_or_raise(text: bytes, error: str, low: int, high: int = (1 << 63) - 1) -> int:
-    """Parse an integer from `low` to `high` inclusive, or raise CommandError with the text `error`."""
-    number = parse_int(text)
-    if number is None or not low <= number <= high:
-        raise CommandError(error)
-    return number
 
 
 def parse_double_or_raise(text: bytes, error: str) -> float:

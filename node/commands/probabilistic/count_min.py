@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.probabilistic.common import (
     SKETCH_DEPTH_MAX,
     parse_fraction_or_raise,
-    parse_int_or_raise,
     record_changes,
     require_for_read,
     require_for_write,
@@ -55,8 +55,8 @@ def cms_initbydim(ctx: Context, args: Args) -> Reply:
     """Handle CMS.INITBYDIM: create an empty count-min sketch with the given width and depth. Fails if the key exists."""
     if ctx.peek(args[1]) is not None:
         raise CommandError(_EXISTS)
-    width = parse_int_or_raise(args[2], "CMS: invalid width", 1)
-    return _store_new_sketch(ctx, args[1], width, parse_int_or_raise(args[3], "CMS: invalid depth", 1))
+    width = parse_integer(args[2], "CMS: invalid width", 1)
+    return _store_new_sketch(ctx, args[1], width, parse_integer(args[3], "CMS: invalid depth", 1))
 
 
 @group.command(
@@ -99,7 +99,7 @@ def cms_incrby(ctx: Context, args: Args) -> Reply:
         raise arity_error("cms.incrby")
     key = args[1]
     sketch = require_for_write(ctx, key, CountMin, _MISSING)
-    increments = [parse_int_or_raise(text, "CMS: Cannot parse number", -(1 << 63)) for text in args[3::2]]
+    increments = [parse_integer(text, "CMS: Cannot parse number") for text in args[3::2]]
     if min(increments) < 0:
         raise CommandError("CMS: Number cannot be negative")
     counts = [sketch.add(item, count) for item, count in zip(args[2::2], increments, strict=True)]
@@ -137,7 +137,7 @@ def cms_merge(ctx: Context, args: Args) -> Reply:
     """Handle CMS.MERGE: overwrite the destination, which must exist, with the weighted sum of count-min sketches."""
     key = args[1]
     destination = require_for_write(ctx, key, CountMin, _MISSING)
-    count = parse_int_or_raise(args[2], "CMS: invalid numkeys", -(1 << 63))
+    count = parse_integer(args[2], "CMS: invalid numkeys")
     if count <= 0:
         raise CommandError("CMS: Number of keys must be positive")
     rest = args[3:]
@@ -145,7 +145,7 @@ def cms_merge(ctx: Context, args: Args) -> Reply:
     if b"WEIGHTS" in [token.upper() for token in rest[count:]]:
         if len(rest) != 2 * count + 1 or rest[count].upper() != b"WEIGHTS":
             raise CommandError("CMS: wrong number of keys/weights")
-        weights = [parse_int_or_raise(text, "CMS: invalid weight value", -(1 << 63)) for text in rest[count + 1 :]]
+        weights = [parse_integer(text, "CMS: invalid weight value") for text in rest[count + 1 :]]
     elif len(rest) != count:
         raise CommandError("CMS: wrong number of keys")
     sources = [require_for_read(ctx, source, CountMin, _MISSING) for source in rest[:count]]

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.probabilistic.common import (
     EXISTS,
     NOT_FOUND,
-    parse_int_or_raise,
     record_changes,
     require_for_read,
     require_for_write,
@@ -76,19 +75,19 @@ def cf_reserve(ctx: Context, args: Args) -> Reply:
     """Handle CF.RESERVE: create an empty cuckoo filter with the given capacity. Fails if the key exists."""
     if len(args) % 2 == 0:
         raise arity_error("cf.reserve")
-    capacity = parse_int_or_raise(args[2], "Bad capacity", 1)
+    capacity = parse_integer(args[2], "Bad capacity", 1)
     bucket_size, max_iterations, expansion = DEFAULT_BUCKET_SIZE, DEFAULT_MAX_ITERATIONS, DEFAULT_EXPANSION
     options = OptionReader(args, 3)
     for option in options:
         if option == b"BUCKETSIZE":
             error = f"BUCKETSIZE: value must be an integer between 1 and {BUCKET_SIZE_MAX}, inclusive."
-            bucket_size = parse_int_or_raise(options.next_value(), error, 1, BUCKET_SIZE_MAX)
+            bucket_size = parse_integer(options.next_value(), error, 1, BUCKET_SIZE_MAX)
         elif option == b"MAXITERATIONS":
             error = f"MAXITERATIONS: value must be an integer between 1 and {MAX_ITERATIONS_MAX}, inclusive."
-            max_iterations = parse_int_or_raise(options.next_value(), error, 1, MAX_ITERATIONS_MAX)
+            max_iterations = parse_integer(options.next_value(), error, 1, MAX_ITERATIONS_MAX)
         elif option == b"EXPANSION":
             error = f"EXPANSION: value must be an integer between 0 and {EXPANSION_MAX}, inclusive."
-            expansion = parse_int_or_raise(options.next_value(), error, 0, EXPANSION_MAX)
+            expansion = parse_integer(options.next_value(), error, 0, EXPANSION_MAX)
         else:
             raise CommandError(SYNTAX)
     key = args[1]
@@ -182,7 +181,7 @@ def _execute_insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
         elif not options.count_remaining():
             raise arity_error(args[0].decode("latin-1").lower())
         else:
-            capacity = parse_int_or_raise(options.next_value(), "Bad capacity", 1)
+            capacity = parse_integer(options.next_value(), "Bad capacity", 1)
             if capacity < DEFAULT_BUCKET_SIZE * 2:
                 raise CommandError(_TOO_SMALL)
     if not items:
@@ -352,7 +351,7 @@ def cf_scandump(ctx: Context, args: Args) -> Reply:
 
     Iterator 0 starts the dump and returns the header. A next iterator of 0 ends it.
     """
-    iterator = parse_int_or_raise(args[2], "Invalid position", 0)
+    iterator = parse_integer(args[2], "Invalid position", 0)
     cuckoo = require_for_read(ctx, args[1], Cuckoo, NOT_FOUND)
     if iterator == 0:
         return [1, cuckoo.dump_header()]
@@ -376,7 +375,7 @@ def cf_loadchunk(ctx: Context, args: Args) -> Reply:
     The first chunk (iterator 1) is the header, which replaces any existing filter.
     """
     key = args[1]
-    iterator = parse_int_or_raise(args[2], "Invalid position", 1)
+    iterator = parse_integer(args[2], "Invalid position", 1)
     try:
         if iterator == 1:  # the header, which replaces any existing filter
             if type(ctx.write(key)) not in (Cuckoo, type(None)):

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import math
 
-from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.probabilistic.common import (
     parse_double_or_raise,
-    parse_int_or_raise,
     record_changes,
     require_for_read,
     require_for_write,
@@ -23,7 +22,6 @@ group = CommandGroup("module")
 _ACL = ("tdigest",)
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _READ = Flag.READONLY | Flag.FAST
-_LONG_MIN = -(1 << 63)
 _PER_ARGUMENT_COMPLEXITY = "O(N) for N arguments."
 
 _MISSING = "ERR T-Digest: key does not exist"
@@ -38,7 +36,7 @@ _EMPTY_RANK = -2
 
 def _parse_compression(text: bytes) -> int:
     """Parse the value of a COMPRESSION option. Raises CommandError unless it is a positive integer."""
-    number = parse_int_or_raise(text, "ERR T-Digest: error parsing compression parameter", _LONG_MIN)
+    number = parse_integer(text, "ERR T-Digest: error parsing compression parameter")
     if number <= 0:
         raise CommandError("ERR T-Digest: compression parameter needs to be a positive integer")
     return number
@@ -139,7 +137,7 @@ def tdigest_merge(ctx: Context, args: Args) -> Reply:
     """
     key = args[1]
     destination = ctx.write_as(key, TDigest)
-    count = parse_int_or_raise(args[2], "ERR T-Digest: error parsing numkeys", _LONG_MIN)
+    count = parse_integer(args[2], "ERR T-Digest: error parsing numkeys")
     if count <= 0:
         raise CommandError("ERR T-Digest: numkeys needs to be a positive integer")
     if count > len(args) - 3:
@@ -306,7 +304,7 @@ def _estimate_values_by_rank(ctx: Context, args: Args, *, reverse: bool) -> list
     A rank past the last observation gives infinity, which is negative if `reverse`. An empty t-digest gives NaN.
     """
     digest = require_for_read(ctx, args[1], TDigest, _MISSING)
-    ranks = [parse_int_or_raise(text, "ERR T-Digest: error parsing rank", _LONG_MIN) for text in args[2:]]
+    ranks = [parse_integer(text, "ERR T-Digest: error parsing rank") for text in args[2:]]
     if min(ranks) < 0:
         raise CommandError("ERR T-Digest: rank needs to be non negative")
     view = digest.view()

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.probabilistic.common import (
     SKETCH_DEPTH_MAX,
     parse_double_or_raise,
-    parse_int_or_raise,
     record_changes,
     require_for_read,
     require_for_write,
@@ -52,11 +52,11 @@ def topk_reserve(ctx: Context, args: Args) -> Reply:
     key = args[1]
     if ctx.peek(key) is not None:
         raise CommandError(_EXISTS)
-    k = parse_int_or_raise(args[2], "TopK: invalid k", 1)
+    k = parse_integer(args[2], "TopK: invalid k", 1)
     width, depth, decay = DEFAULT_WIDTH, DEFAULT_DEPTH, DEFAULT_DECAY
     if len(args) == 6:
-        width = parse_int_or_raise(args[3], "TopK: invalid width", 1)
-        depth = parse_int_or_raise(args[4], "TopK: invalid depth", 1, SKETCH_DEPTH_MAX)
+        width = parse_integer(args[3], "TopK: invalid width", 1)
+        depth = parse_integer(args[4], "TopK: invalid depth", 1, SKETCH_DEPTH_MAX)
         decay = parse_double_or_raise(args[5], _BAD_DECAY)
         if not 0 < decay <= 1:
             raise CommandError(_BAD_DECAY)
@@ -107,7 +107,7 @@ def topk_incrby(ctx: Context, args: Args) -> Reply:
     if len(args) % 2:
         raise arity_error("topk.incrby")
     sketch = require_for_write(ctx, args[1], TopK, _MISSING)
-    increments = [parse_int_or_raise(text, _BAD_INCREMENT, 0, INCREMENT_MAX) for text in args[3::2]]
+    increments = [parse_integer(text, _BAD_INCREMENT, 0, INCREMENT_MAX) for text in args[3::2]]
     pairs = zip(args[2::2], increments, strict=True)
     expelled = [sketch.add(item, count) if count else None for item, count in pairs]
     record_changes(ctx, "topk.incrby", args[1], len(expelled))

@@ -14,7 +14,7 @@ from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
 from hashslot.node.runtime.version import HASHSLOT_VERSION, NOT_IN_REDIS
 from hashslot.node.stats.info import format_info
-from hashslot.node.text.numbers import INT_MAX, INT_MIN, parse_int
+from hashslot.node.text.numbers import INT_MAX, INT_MIN
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -152,10 +152,7 @@ def _parse_db_index(text: bytes, which: str) -> int:
 
     Raises: CommandError, which mentions `which` ("first" or "second"), if `text` is not a 32-bit integer.
     """
-    index = parse_int(text)
-    if index is None or not INT_MIN <= index <= INT_MAX:
-        raise CommandError(f"ERR invalid {which} DB index")
-    return index
+    return parse_integer(text, f"ERR invalid {which} DB index", INT_MIN, INT_MAX)
 
 
 # Information ----------------------------------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.aof.reload import reload_aof
-from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.arguments import parse_integer, parse_non_negative_integer
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.commands.generic.objects import emulate_refcount
 from hashslot.node.engine import errors
@@ -32,7 +32,7 @@ from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.rdb_loader import load_rdb_blocking
 from hashslot.node.settings.config_rewrite import rewrite_config_file
 from hashslot.node.text.glob import match
-from hashslot.node.text.numbers import INT_MAX, ULLONG_MAX, format_double, parse_int, parse_memory
+from hashslot.node.text.numbers import INT_MAX, ULLONG_MAX, format_double, parse_memory
 from hashslot.node.text.quoting import quote_bytes
 from hashslot.node.types import get_encoding, get_type_name
 from hashslot.node.types.hash import Hash
@@ -197,19 +197,11 @@ def _debug_listpack(ctx: Context, args: Args) -> Reply:
     return "Listpack structure printed on stdout"
 
 
-def _parse_non_negative(text: bytes) -> int:
-    """Parse an integer of at least 0. Raises CommandError if `text` is not one."""
-    number = parse_int(text)
-    if number is None or number < 0:
-        raise CommandError("ERR value is out of range, must be positive")
-    return number
-
-
 def _debug_populate(ctx: Context, args: Args) -> Reply:
     """Handle DEBUG POPULATE: create numbered string keys, skipping those that exist. The keys are not propagated."""
-    count = _parse_non_negative(args[2])
+    count = parse_non_negative_integer(args[2])
     prefix = args[3] if len(args) > 3 else b"key"
-    size = _parse_non_negative(args[4]) if len(args) > 4 else 0
+    size = parse_non_negative_integer(args[4]) if len(args) > 4 else 0
     database = ctx.database
     for number in range(count):
         key, value = b"%b:%d" % (prefix, number), b"value:%d" % number

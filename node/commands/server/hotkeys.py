@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine import errors
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.stats.hotkeys import HotKeysOptions
-from hashslot.node.text.numbers import INT_MAX, parse_int
+from hashslot.node.text.numbers import INT_MAX
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -46,17 +46,17 @@ def hotkeys_start(ctx: Context, args: Args) -> Reply:
         raise CommandError("ERR hotkey tracking session already in progress")
     if len(args) < 4 or args[2].lower() != b"metrics":
         raise CommandError("ERR METRICS parameter is required")
-    metric_count = _parse_bounded(args[3], 1, len(_METRICS), _BAD_METRICS)
+    metric_count = parse_integer(args[3], _BAD_METRICS, 1, len(_METRICS))
     metrics, options = _parse_metrics(args[4 : 4 + metric_count], metric_count), OptionReader(args, 4 + metric_count)
     count, duration_s, sample, slots = 10, 0, 1, frozenset[int]()
     for option in options:
         if option == b"COUNT":
-            count = _parse_bounded(options.next_value(), 1, _COUNT_MAX, f"ERR COUNT must be between 1 and {_COUNT_MAX}")
+            count = parse_integer(options.next_value(), f"ERR COUNT must be between 1 and {_COUNT_MAX}", 1, _COUNT_MAX)
         elif option == b"DURATION":
             error_text = f"ERR DURATION must be between 1 and {_SECONDS_MAX}"
-            duration_s = _parse_bounded(options.next_value(), 1, _SECONDS_MAX, error_text)
+            duration_s = parse_integer(options.next_value(), error_text, 1, _SECONDS_MAX)
         elif option == b"SAMPLE":
-            sample = _parse_bounded(options.next_value(), 1, INT_MAX, "ERR SAMPLE ratio must be positive")
+            sample = parse_integer(options.next_value(), "ERR SAMPLE ratio must be positive", 1, INT_MAX)
         elif option == b"SLOTS":
             slots = _parse_slots(ctx, options)
         else:
@@ -87,27 +87,16 @@ def _parse_slots(ctx: Context, options: OptionReader) -> frozenset[int]:
     """Consume the count and the slot numbers of HOTKEYS START's SLOTS option, and return the slots."""
     if not ctx.node.clustered:
         raise CommandError("ERR SLOTS parameter cannot be used in non-cluster mode")
-    count = _parse_bounded(options.next_value(), 1, SLOT_COUNT, _BAD_SLOTS)
+    count = parse_integer(options.next_value(), _BAD_SLOTS, 1, SLOT_COUNT)
     if options.count_remaining() < count:
         raise CommandError("ERR not enough slot numbers provided")
     slots: set[int] = set()
     for _ in range(count):
-        slot = _parse_bounded(options.next_value(), 0, SLOT_COUNT - 1, "ERR Invalid or out of range slot")
+        slot = parse_integer(options.next_value(), "ERR Invalid or out of range slot", 0, SLOT_COUNT - 1)
         if slot in slots:
             raise CommandError("ERR duplicate slot number")
         slots.add(slot)
     return frozenset(slots)
-
-
-def _parse_bounded(text: bytes, low: int, high: int, error_text: str) -> int:
-    """Parse an integer between `low` and `high`, inclusive.
-
-    Raises: CommandError with the message `error_text` otherwise.
-    """
-    number = parse_int(text)
-    if number is None or not low <= number <= high:
-        raise CommandError(error_text)
-    return number
 
 
 @group.command(

@@ -6,9 +6,9 @@ import logging
 from functools import partial
 
 from hashslot.cluster import restarts
-from hashslot.node.commands.arguments import parse_integer_timeout_ms
+from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
 from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
+from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication import failover
@@ -25,14 +25,6 @@ _SYNC_FLAGS = Flag.ADMIN | Flag.NO_ASYNC_LOADING | Flag.NO_MULTI | Flag.NOSCRIPT
 _ROLE_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE | Flag.NO_ASYNC_LOADING
 _ADDRESS_MAX = 255
 _PORT_MAX = 65535
-
-
-def _parse_integer(text: bytes) -> int:
-    """Parse a signed 64-bit integer. Raises CommandError if `text` is not one."""
-    number = parse_int(text)
-    if number is None:
-        raise CommandError(NOT_AN_INTEGER)
-    return number
 
 
 # Role -----------------------------------------------------------------------------------------------------------------
@@ -77,9 +69,7 @@ def _change_primary(ctx: Context, args: Args) -> Reply:
         return OK
     if ctx.client.is_replica:
         raise CommandError("ERR Command is not valid when client is a replica.")
-    port = parse_int(args[2])
-    if port is None or not 0 <= port <= _PORT_MAX:
-        raise CommandError("ERR Invalid master port")
+    port = parse_integer(args[2], "ERR Invalid master port", 0, _PORT_MAX)
     host = args[1].decode("utf-8", "surrogateescape")
     replica_side = replication.replica_side
     if replica_side is not None and (replica_side.host.lower(), replica_side.port) == (host.lower(), port):
@@ -116,7 +106,7 @@ def psync(ctx: Context, args: Args) -> Reply:
     if len(args) > 3 and args[3].lower() == b"failover" and not ctx.client.is_replica:
         _accept_psync_failover(ctx, args[1])
     _check_sync_allowed(ctx)
-    first_missing = _parse_integer(args[2])
+    first_missing = parse_integer(args[2])
     cluster = ctx.node.cluster
     if cluster is not None and args[1] != b"?" and cluster.should_defer_full_sync(first_missing - 1):
         raise CommandError("NOMASTERLINK Can't SYNC while a replica that may have more data can take over")
@@ -208,7 +198,7 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
     """
     announced = ctx.node.replication.primary_side.get_capabilities(ctx.client)
     if option == b"listening-port":
-        announced.port = _parse_integer(value)
+        announced.port = parse_integer(value)
     elif option == b"ip-address":
         if len(value) > _ADDRESS_MAX:
             raise CommandError(f"ERR REPLCONF ip-address provided by replica instance is too long: {len(value)} bytes")
@@ -224,7 +214,7 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
         announced.version = value.decode("utf-8", "replace")
         announced.setslot = announced.setslot or supports_replicated_setslot(announced.version)
     elif option == b"rdb-only":
-        announced.rdb_only = bool(_parse_integer(value))
+        announced.rdb_only = bool(parse_integer(value))
     elif option == b"rdb-filter-only":
         filters = value.split()
         if unknown := [item for item in filters if item.lower() != b"functions"]:
@@ -286,12 +276,12 @@ def _parse_failover_options(args: Args) -> tuple[tuple[str, int] | None, int, bo
     while index < len(args):
         option = args[index].lower()
         if option == b"timeout" and index + 1 < len(args) and not timeout_ms:
-            timeout_ms = _parse_integer(args[index + 1])
+            timeout_ms = parse_integer(args[index + 1])
             if timeout_ms <= 0:
                 raise CommandError("ERR FAILOVER timeout must be greater than 0")
             index += 2
         elif option == b"to" and index + 2 < len(args) and target is None:
-            target = args[index + 1].decode("utf-8", "surrogateescape"), _parse_integer(args[index + 2])
+            target = args[index + 1].decode("utf-8", "surrogateescape"), parse_integer(args[index + 2])
             index += 3
         elif option == b"force" and not force:
             force = True
@@ -328,7 +318,7 @@ def wait(ctx: Context, args: Args) -> Reply:
             "configured to be writable (which is not the default) writes to replicas are just local and are not "
             "propagated."
         )
-    required = _parse_integer(args[1])
+    required = parse_integer(args[1])
     timeout_ms = parse_integer_timeout_ms(args[2], ctx.now_ms)
     offset = ctx.client.write_offset
     reached = node.reply_gate.count_replicas_at(offset)
@@ -358,7 +348,7 @@ def waitaof(ctx: Context, args: Args) -> Reply:
     """
     node = ctx.node
     replication, gate, tail = node.replication, node.reply_gate, node.aof.writer
-    local, required = _parse_integer(args[1]), parse_int(args[2])
+    local, required = parse_integer(args[1]), parse_int(args[2])
     if not 0 <= local <= 1:
         raise CommandError("ERR value is out of range, value must between 0 and 1")
     if required is None or required < 0:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.runtime.version import NOT_IN_REDIS
 from hashslot.node.stats.command_log import ThresholdLog
-from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.engine.context import Context
@@ -33,10 +33,7 @@ def _format_entries(log: ThresholdLog, count: int) -> Reply:
 
 def _parse_count(text: bytes) -> int:
     """Parse the number of log entries to return: 0 or more, or -1 for all. Raises CommandError for anything else."""
-    count = parse_int(text)
-    if count is None or count < -1:
-        raise CommandError("ERR count should be greater than or equal to -1")
-    return count
+    return parse_integer(text, "ERR count should be greater than or equal to -1", low=-1)
 
 
 def _select_log(ctx: Context, kind: bytes) -> ThresholdLog:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.node.commands.arguments import OptionReader, parse_integer_between, parse_non_negative_integer
+from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_between, parse_non_negative_integer
 from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.commands.lists.commands import parse_numkeys
 from hashslot.node.engine.context import Context
@@ -393,9 +393,7 @@ def sintercard(ctx: Context, args: Args) -> Reply:
     for option in options:
         if option != b"LIMIT":
             raise CommandError(SYNTAX)
-        limit = parse_int(options.next_value())
-        if limit is None or limit < 0:
-            raise CommandError("ERR LIMIT can't be negative")
+        limit = parse_integer(options.next_value(), "ERR LIMIT can't be negative", low=0)
     return len(_compute_intersection(ctx, args[2 : 2 + count], limit or 0))
 
 

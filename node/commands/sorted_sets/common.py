@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from hashslot.node.commands.arguments import OptionReader
+from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import NOT_A_FLOAT, SYNTAX, CommandError
 from hashslot.node.engine.registry import Args, KeySpec
@@ -156,9 +156,7 @@ def parse_zmpop_arguments(args: Args, index: int) -> tuple[list[bytes], bool, in
 
     Raises: CommandError if an argument is invalid.
     """
-    number = parse_int(args[index])
-    if number is None or number < 1:
-        raise CommandError("ERR numkeys should be greater than 0")
+    number = parse_integer(args[index], "ERR numkeys should be greater than 0", low=1)
     end = index + 1 + number
     if end >= len(args):
         raise CommandError(SYNTAX)

@@ -13,7 +13,6 @@ from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag
 from hashslot.node.engine.resp import Reply
-from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
 
@@ -113,9 +112,7 @@ def _parse_operation(ctx: Context, args: Args, index: int, allowed: frozenset[by
             operation.counts_members = args[index + 1].upper() == b"COUNT"
             index += 2
         elif option == b"LIMIT" and remaining:
-            limit = parse_int(args[index + 1])
-            if limit is None or limit < 0:
-                raise CommandError(_BAD_LIMIT)
+            limit = parse_integer(args[index + 1], _BAD_LIMIT, low=0)
             operation.limit = limit
             index += 2
         else:

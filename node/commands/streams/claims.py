@@ -23,7 +23,7 @@ from hashslot.node.engine.changes import NewReply
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply, encode_bulk, join_encoded_array
-from hashslot.node.text.numbers import LONG_MAX, parse_int
+from hashslot.node.text.numbers import LONG_MAX
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import DELIVERIES_MAX, Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import format_id, parse_id
@@ -42,10 +42,7 @@ def _parse_int_argument(text: bytes, name: str, command: str) -> int:
 
     Raises: CommandError ("Invalid `name` argument for `command`") if it is not one.
     """
-    value = parse_int(text)
-    if value is None:
-        raise CommandError(f"ERR Invalid {name} argument for {command}")
-    return value
+    return parse_integer(text, f"ERR Invalid {name} argument for {command}")
 
 
 def _release_deleted_entry(
@@ -219,9 +216,7 @@ def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:
         option = args[index].upper()
         if option == b"COUNT" and index + 1 < len(args):
             index += 1
-            value = parse_int(args[index])
-            if value is None or not 1 <= value <= LONG_MAX // _ENTRY_BYTES:
-                raise CommandError("ERR COUNT must be > 0")
+            value = parse_integer(args[index], "ERR COUNT must be > 0", 1, LONG_MAX // _ENTRY_BYTES)
             count = value
         elif option == b"JUSTID":
             just_id = True
@@ -299,9 +294,7 @@ def _parse_nack_options(args: Args) -> tuple[list[int], int | None, bool]:
     while index < size:
         option = args[index].upper()
         if option == b"IDS" and index + 1 < size:
-            id_count = parse_int(args[index + 1])
-            if id_count is None or id_count < 1:
-                raise CommandError("ERR numids must be a positive integer")
+            id_count = parse_integer(args[index + 1], "ERR numids must be a positive integer", low=1)
             index += 2
             if id_count > size - index:
                 raise CommandError("ERR number of IDs doesn't match numids")

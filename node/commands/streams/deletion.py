@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.streams.common import (
     REFERENCE_POLICIES,
     lookup_group,
@@ -20,7 +21,6 @@ from hashslot.node.commands.streams.common import (
 from hashslot.node.engine.errors import SYNTAX, CommandError
 from hashslot.node.engine.registry import KEY_DELETE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import Reply
-from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.stream import Stream
 
 if TYPE_CHECKING:
@@ -68,9 +68,7 @@ def _parse_policy_and_ids(args: Args, index: int) -> tuple[bytes, Args]:
         if option in REFERENCE_POLICIES and not policy:
             policy = option
         elif option == b"IDS" and index < len(args) and not id_texts:
-            count = parse_int(args[index])
-            if count is None or count < 1:
-                raise CommandError("ERR Number of IDs must be a positive integer")
+            count = parse_integer(args[index], "ERR Number of IDs must be a positive integer", low=1)
             index += 1
             if count > len(args) - index:
                 raise CommandError("ERR The `numids` parameter must match the number of arguments")

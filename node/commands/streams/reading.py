@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from hashslot.node.commands.arguments import OptionReader, parse_integer_timeout_ms
+from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_timeout_ms
 from hashslot.node.commands.streams.common import (
     INVALID_ID,
     encode_entry,
@@ -22,7 +22,6 @@ from hashslot.node.engine.changes import NewOptions, NewUsage
 from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.engine.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply, join_encoded_array
-from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, format_id
@@ -74,9 +73,7 @@ def _parse_min_idle_ms(text: bytes) -> int:
 
     Raises: CommandError if it is not an integer or is negative.
     """
-    value = parse_int(text)
-    if value is None:
-        raise CommandError("ERR min-idle-time is not an integer or out of range")
+    value = parse_integer(text, "ERR min-idle-time is not an integer or out of range")
     if value < 0:
         raise CommandError("ERR min-idle-time must be a positive integer")
     return value

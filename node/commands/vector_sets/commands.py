@@ -11,7 +11,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 from contextlib import suppress
 
-from hashslot.node.commands.probabilistic.common import parse_int_or_raise
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
@@ -60,7 +60,7 @@ def _parse_vector(args: Args, index: int) -> tuple[bytes, int]:
         return blob, index + 2
     if form != b"VALUES" or index + 1 >= len(args):
         raise CommandError(_NO_VECTOR)
-    end = index + 2 + parse_int_or_raise(args[index + 1], _NO_VECTOR, 1, DIMENSIONS_MAX)
+    end = index + 2 + parse_integer(args[index + 1], _NO_VECTOR, 1, DIMENSIONS_MAX)
     if end > len(args):
         raise CommandError(_NO_VECTOR)
     return array("f", _parse_components(args[index + 2 : end])).tobytes(), end
@@ -94,7 +94,7 @@ class _VaddRequest:
         """
         index, self.reduced_dimensions = 2, 0
         if args[2].upper() == b"REDUCE":
-            self.reduced_dimensions = parse_int_or_raise(args[3], _NO_VECTOR, 1)
+            self.reduced_dimensions = parse_integer(args[3], _NO_VECTOR, 1)
             index = 4
         self.vector, index = _parse_vector(args, index)
         self.dimensions = len(self.vector) // 4
@@ -116,9 +116,9 @@ class _VaddRequest:
                     raise CommandError("ERR invalid option after element")
                 index += 1
                 if option == b"EF":
-                    self.ef = parse_int_or_raise(value, "ERR invalid EF", 1, _EF_MAX)
+                    self.ef = parse_integer(value, "ERR invalid EF", 1, _EF_MAX)
                 elif option == b"M":
-                    self.max_links = parse_int_or_raise(value, "ERR invalid M", WIDTH_MIN, WIDTH_MAX)
+                    self.max_links = parse_integer(value, "ERR invalid M", WIDTH_MIN, WIDTH_MAX)
                 else:
                     self.attributes = value
 
@@ -279,11 +279,11 @@ class _VsimOptions:
         Raises: CommandError if the option is unknown or its value is invalid.
         """
         if option == b"COUNT":
-            self.count = parse_int_or_raise(value, "ERR invalid COUNT", 1)
+            self.count = parse_integer(value, "ERR invalid COUNT", 1)
         elif option == b"EF":
-            self.ef = parse_int_or_raise(value, "ERR invalid EF", 1, _EF_MAX)
+            self.ef = parse_integer(value, "ERR invalid EF", 1, _EF_MAX)
         elif option == b"FILTER-EF":
-            self.filter_ef = parse_int_or_raise(value, "ERR invalid FILTER-EF", 1)
+            self.filter_ef = parse_integer(value, "ERR invalid FILTER-EF", 1)
         elif option == b"EPSILON":
             max_distance = parse_double(value)
             if max_distance is None or max_distance <= 0:
@@ -537,7 +537,7 @@ def vrandmember(ctx: Context, args: Args) -> Reply:
         raise arity_error("vrandmember")
     count = 1
     if len(args) == 3:
-        count = parse_int_or_raise(args[2], "ERR COUNT value is not an integer", -(1 << 63))
+        count = parse_integer(args[2], "ERR COUNT value is not an integer")
         if not count:
             return []
     vector_set = ctx.read_as(args[1], VectorSet)
@@ -586,7 +586,7 @@ def vrange(ctx: Context, args: Args) -> Reply:
     """Run VRANGE: reply with a vector set's element names in a lexicographic range, up to an optional count."""
     if len(args) > 5:
         raise arity_error("vrange")
-    count = -1 if len(args) == 4 else parse_int_or_raise(args[4], "ERR invalid COUNT value", -(1 << 63))
+    count = -1 if len(args) == 4 else parse_integer(args[4], "ERR invalid COUNT value")
     start, end = _check_range_bound(args[2], "start"), _check_range_bound(args[3], "end")
     if start == b"+" or end == b"-":
         raise CommandError("ERR '-' can only be used as first argument, '+' only as second")
