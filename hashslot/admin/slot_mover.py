@@ -23,7 +23,6 @@ from hashslot.cluster.admin.moves import Move
 from hashslot.cluster.admin.observed import parse_nodes_reply
 from hashslot.gossip.ids import NodeId
 
-METHODS = ("auto", "atomic", "classic")
 BY_SOURCE, BY_TARGET, CLASSIC = "atomic (MIGRATESLOTS)", "atomic (MIGRATION IMPORT)", "classic"
 """The migration protocols: Valkey 9's, Redis 8.4's, and the one that every server supports."""
 
@@ -35,7 +34,7 @@ _FAILED_STATES = ("failed", "cancelled", "canceled")
 
 @dataclass(frozen=True, slots=True)
 class MoveOptions:
-    """How to move slots. `method` is one of `METHODS`."""
+    """How to move slots. `method` is "auto", "atomic" or "classic"."""
 
     method: str = "auto"
     transfer: MigrateOptions = field(default_factory=MigrateOptions)

@@ -364,6 +364,11 @@ class Context:
         if self.observers:
             self.node.observers.notify(self.database, event, key)
 
+    def notify(self, event: str, key: bytes) -> None:
+        """Like `modified`, without counting a change."""
+        if self.observers:
+            self.observers.notify(self.database, event, key)
+
     def notify_overwritten(self, key: bytes, before: Value | None, value: Value) -> None:
         """Publish the "overwritten" keyspace notification for `key`, unless its previous value `before` is None.
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from hashslot.node.engine.client import list_busy_clients
 from hashslot.node.memory.clients import CLIENT_BYTES, estimate_client_memory
-from hashslot.node.memory.process import read_peak_resident_bytes, read_resident_bytes
+from hashslot.node.memory.process import read_resident_bytes
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node
@@ -38,11 +38,6 @@ class MemoryReport(Struct, frozen=True):
     libraries: int
     tables: dict[int, int]
     uncounted: int
-
-    @property
-    def resident_peak(self) -> int:
-        """The highest resident size so far."""
-        return max(self.resident, read_peak_resident_bytes())
 
     @property
     def overhead(self) -> int:

@@ -68,7 +68,7 @@ class _SamplingIndex:
 class RandomSampling:
     """A base class that adds random sampling to a collection of keys.
 
-    While `has_sampling_index` is true, the subclass must call `on_added` and `on_removed`. The table of keys is passed
+    While `_sampling_index` is not None, the subclass must call `on_added` and `on_removed`. The table of keys is passed
     to each call, because collections change their representation. A native table can be indexed by position and needs
     no sampling index.
     """
@@ -78,14 +78,6 @@ class RandomSampling:
     def __init__(self) -> None:
         """Initialize the mixin that picks a collection's random members. Its list of candidates is built on first use."""
         self._sampling_index: _SamplingIndex | None = None
-
-    @property
-    def has_sampling_index(self) -> bool:
-        """Whether the list of the collection's keys for O(1) random picks has been built.
-
-        If so, the collection must call `on_added` and `on_removed` when its keys change.
-        """
-        return self._sampling_index is not None
 
     def on_added(self, name: bytes) -> None:
         """Add the collection's new key `name` to the list that random keys are picked from, if that list has been built."""

@@ -71,7 +71,7 @@ def _record_deletions(ctx: Context, event: str, key: bytes, array: Array, count:
             ctx.discard(key)
         _record_changes(ctx, event, key, count)
         if not array.count and ctx.node.observers:
-            ctx.node.observers.notify(ctx.database, "del", key)
+            ctx.notify("del", key)
     return count
 
 

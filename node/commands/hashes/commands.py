@@ -285,8 +285,7 @@ def hdel(ctx: Context, args: Args) -> Reply:
         ctx.dirty += len(removed) - 1
         if hash_value.is_empty:
             ctx.discard(key)
-            if ctx.node.observers:
-                ctx.node.observers.notify(ctx.database, "del", key)
+            ctx.notify("del", key)
     return len(removed)
 
 

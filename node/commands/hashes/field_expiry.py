@@ -183,8 +183,7 @@ class _FieldExpiryOptions:
 
 def _notify(ctx: Context, event: str, key: bytes) -> None:
     """Send the keyspace notification `event` for `key`, without adding to the count of changes since the last save."""
-    if ctx.node.observers:
-        ctx.node.observers.notify(ctx.database, event, key)
+    ctx.notify(event, key)
 
 
 def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes], expires_at_ms: int) -> None:

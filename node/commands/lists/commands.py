@@ -75,8 +75,7 @@ def _execute_push(ctx: Context, args: Args, head: bool, create: bool = True) -> 
     values = args[2:]
     list_value.push(values, head, ctx.node.config)
     ctx.dirty += len(values)
-    if ctx.observers:
-        ctx.node.observers.notify(ctx.database, _PUSH_EVENTS[head], key)
+    ctx.notify(_PUSH_EVENTS[head], key)
     return list_value.count
 
 
@@ -86,8 +85,7 @@ def record_pop(ctx: Context, key: bytes, list_value: List, head: bool, count: in
     Counts the changes, sends the "lpop" or "rpop" keyspace notification, and deletes the key if the list is now empty.
     """
     ctx.dirty += count
-    if ctx.observers:
-        ctx.node.observers.notify(ctx.database, _POP_EVENTS[head], key)
+    ctx.notify(_POP_EVENTS[head], key)
     if not list_value.count or (list_value.fill is not None and len(list_value.blocks) == 1):
         _shrink_or_delete_list(ctx, key, list_value)
 
@@ -98,8 +96,7 @@ def _shrink_or_delete_list(ctx: Context, key: bytes, list_value: List) -> None:
         list_value.try_convert_to_listpack(ctx.node.config)
         return
     ctx.discard(key)
-    if ctx.observers:
-        ctx.node.observers.notify(ctx.database, "del", key)
+    ctx.notify("del", key)
 
 
 def move_element(ctx: Context, source: bytes, destination: bytes, from_head: bool, to_head: bool) -> bytes | None:
@@ -118,8 +115,7 @@ def move_element(ctx: Context, source: bytes, destination: bytes, from_head: boo
         destination_list = List()
         ctx.set(destination, destination_list)
     destination_list.push([value], to_head, limits)
-    if ctx.observers:
-        ctx.node.observers.notify(ctx.database, _PUSH_EVENTS[to_head], destination)
+    ctx.notify(_PUSH_EVENTS[to_head], destination)
     record_pop(ctx, source, source_list, from_head, 1)
     return value
 

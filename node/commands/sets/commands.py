@@ -52,8 +52,7 @@ def _delete_if_empty(ctx: Context, key: bytes, set_value: Set) -> None:
     if not set_value.is_empty:
         return
     ctx.discard(key)
-    if ctx.observers:
-        ctx.node.observers.notify(ctx.database, "del", key)
+    ctx.notify("del", key)
 
 
 # Single sets ----------------------------------------------------------------------------------------------------------
@@ -79,9 +78,7 @@ def sadd(ctx: Context, args: Args) -> Reply:
     if len(args) == 3:
         if not set_value.add(args[2], limits):
             return 0
-        ctx.dirty += 1
-        if ctx.observers:
-            ctx.node.observers.notify(ctx.database, "sadd", key)
+        ctx.modified("sadd", key)
         return 1
     set_value.prepare_to_add(len(args) - 2, limits)
     added = set_value.update(args[2:], limits)
@@ -260,8 +257,7 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
     if count >= len(set_value):
         members = set_value.members()
         ctx.discard(key)
-        if ctx.observers:
-            ctx.node.observers.notify(ctx.database, "del", key)
+        ctx.notify("del", key)
         ctx.propagate(b"UNLINK" if config.lazyfree_lazy_server_del else b"DEL", key)
     else:
         members = set_value.pop_random_many(count, ctx.node.random, config)

@@ -150,9 +150,7 @@ def zadd(ctx: Context, args: Args) -> Reply:
         ctx.set(key, zset)
     if added is None:
         return 0
-    ctx.dirty += 1
-    if ctx.observers:
-        ctx.node.observers.notify(ctx.database, "zadd", key)
+    ctx.modified("zadd", key)
     return 1 if added else 0
 
 

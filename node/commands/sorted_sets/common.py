@@ -118,8 +118,7 @@ def delete_if_empty(ctx: Context, key: bytes, zset: ZSet) -> None:
     """Delete `key` and send the "del" notification if its sorted set is empty."""
     if not len(zset):
         ctx.discard(key)
-        if ctx.node.observers:
-            ctx.node.observers.notify(ctx.database, "del", key)
+        ctx.notify("del", key)
 
 
 def store_result(ctx: Context, key: bytes, event: str, scores: dict[bytes, float]) -> int:

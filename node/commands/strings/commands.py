@@ -51,8 +51,7 @@ def _notify(ctx: Context, event: str, key: bytes) -> None:
 
     Unlike `ctx.modified`, this does not count as another change to the data.
     """
-    if ctx.node.observers:
-        ctx.node.observers.notify(ctx.database, event, key)
+    ctx.notify(event, key)
 
 
 # Reading --------------------------------------------------------------------------------------------------------------

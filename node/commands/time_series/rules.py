@@ -94,7 +94,7 @@ def _open_destination(ctx: Context, series: TimeSeries, rule: Rule) -> TimeSerie
 def _store_bucket(ctx: Context, destination: TimeSeries, sample: Sample) -> None:
     """Store the aggregate of a closed bucket. Replicas apply the rule themselves, so only observers are notified."""
     destination.put(*sample, DuplicatePolicy.LAST)
-    ctx.node.observers.notify(ctx.database, "ts.add:dest", destination.key)
+    ctx.notify("ts.add:dest", destination.key)
 
 
 def compact_appended(ctx: Context, series: TimeSeries, sample: Sample) -> None:
@@ -130,7 +130,7 @@ def compact_changed(ctx: Context, series: TimeSeries, start: int, end: int) -> N
             else:
                 deleted += destination.delete(max(bucket, 0), max(bucket, 0))
         if deleted:
-            ctx.node.observers.notify(ctx.database, "ts.del", destination.key)
+            ctx.notify("ts.del", destination.key)
 
 
 def rename_series(ctx: Context, series: TimeSeries, key: bytes) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 
 from hashslot.node.persistence.encodings import cbor
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks
+from hashslot.node.persistence.encodings.modules import decode_type_id, encode_type_id
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
@@ -39,23 +40,9 @@ _PLAIN_VALUES = 2048
 _FRAGMENTS_PER_STEP, _FRAGMENTS_PER_CHUNK = 8, 4
 _HELD_BYTES = 8 * 1024
 _END, _UNSIGNED, _STRING = 0, 2, 5
-_CHARACTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
 
-def encode_module_id(name: str, version: int) -> int:
-    """Return the 64-bit ID for a module type's nine-character `name` and encoding `version`."""
-    number = 0
-    for character in name:
-        number = number << 6 | _CHARACTERS.index(character)
-    return number << 10 | version
-
-
-def decode_module_id(type_id: int) -> tuple[str, int]:
-    """Return the type name and the encoding version in a 64-bit module ID."""
-    return "".join(_CHARACTERS[type_id >> shift & 63] for shift in range(58, 9, -6)), type_id & 1023
-
-
-_HEADER = b"\x81" + encode_module_id(TYPE_NAME, VERSION).to_bytes(8, "big") + encode_length(_STRING)
+_HEADER = b"\x81" + encode_type_id(TYPE_NAME, VERSION).to_bytes(8, "big") + encode_length(_STRING)
 
 
 def load(cursor: RdbCursor) -> Json:
@@ -63,7 +50,7 @@ def load(cursor: RdbCursor) -> Json:
 
     Raises: RdbError if it is invalid or belongs to another module, or NeedMoreData if the input runs out.
     """
-    name, version = decode_module_id(cursor.read_length())
+    name, version = decode_type_id(cursor.read_length())
     if name != TYPE_NAME or not _VERSION_WITH_INDEX <= version <= _VERSION_SHARING:
         raise RdbError(f"a value of the module type {name!r}, version {version}, is not supported")
     _expect_opcode(cursor, _STRING)

@@ -77,6 +77,11 @@ class ModuleType:
         return encode_type_id(self.name, self.version)
 
 
+def decode_type_id(type_id: int) -> tuple[str, int]:
+    """Return the type name and the encoding version in a 64-bit module ID."""
+    return "".join(_LETTERS[type_id >> shift & 63] for shift in range(58, 9, -6)), type_id & 1023
+
+
 def encode_type_id(name: str, version: int) -> int:
     """Return the 64-bit ID of version `version` of the module type `name`."""
     number = 0

@@ -13,7 +13,8 @@ from hypothesis import given, settings
 
 from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.encodings import LOADERS
-from hashslot.node.persistence.encodings.json import TYPE_NAME, decode_module_id, encode_module_id
+from hashslot.node.persistence.encodings.json import TYPE_NAME
+from hashslot.node.persistence.encodings.modules import decode_type_id, encode_type_id
 from hashslot.node.persistence.errors import NeedMoreData, PayloadError
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
@@ -24,7 +25,7 @@ from tests.support.servers import start
 
 
 def module_payload(name: str, version: int, *items: bytes) -> bytes:
-    return seal(b"\x07" + encode_length(encode_module_id(name, version)) + b"".join(items), 9)
+    return seal(b"\x07" + encode_length(encode_type_id(name, version)) + b"".join(items), 9)
 
 
 def text_item(text: bytes) -> bytes:
@@ -39,11 +40,11 @@ def restore_document(payload: bytes) -> object:
 
 def test_module_id_encodes_name_and_version() -> None:
     """Nine 6-bit characters and a 10-bit version. The first and last characters are checked explicitly."""
-    number = encode_module_id(TYPE_NAME, 3)
+    number = encode_type_id(TYPE_NAME, 3)
     assert number >> 58 == 17  # R
     assert number >> 10 & 63 == 11  # L
     assert number & 1023 == 3
-    assert decode_module_id(number) == ("ReJSON-RL", 3)
+    assert decode_type_id(number) == ("ReJSON-RL", 3)
     assert dump(Json(1))[:10] == b"\x07\x81" + number.to_bytes(8, "big")
 
 

@@ -8,7 +8,8 @@ import pytest
 
 from hashslot.node.persistence import listpack
 from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.encodings.json import TYPE_NAME, encode_module_id
+from hashslot.node.persistence.encodings.json import TYPE_NAME
+from hashslot.node.persistence.encodings.modules import encode_type_id
 from hashslot.node.persistence.errors import PayloadError, RdbError
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
 from hashslot.node.persistence.payload import dump, restore
@@ -168,7 +169,7 @@ def test_producers_are_kept_if_the_rdb_version_supports_them() -> None:
 
 
 def document(data: bytes, version: int) -> bytes:
-    return b"\x07\x81" + encode_module_id(TYPE_NAME, version).to_bytes(8, "big") + b"\x05" + text(data) + b"\x00"
+    return b"\x07\x81" + encode_type_id(TYPE_NAME, version).to_bytes(8, "big") + b"\x05" + text(data) + b"\x00"
 
 
 DOCUMENTS = [
