@@ -13,6 +13,7 @@ from hashslot.node.types.json import OPEN_DOCUMENTS
 from tests.support.certificates import good
 from tests.support.scheduling import UnitScheduling, get_start_rank
 from tests.support.seeds import FUZZ_SEED, ORACLE_SEED
+from tests.support.simulated.world import INSTALLATION
 from tests.support.six_nodes import six_nodes
 
 __all__ = ["good", "six_nodes"]
@@ -50,6 +51,11 @@ def pytest_runtest_setup() -> None:
     """Close the JSON documents of earlier tests: all nodes in a process share the queue, and work it off at `maxmemory`."""
     while OPEN_DOCUMENTS:
         OPEN_DOCUMENTS.close_oldest()
+
+
+def pytest_runtest_teardown() -> None:
+    """Give the nodes of later tests the real clocks and sockets again."""
+    INSTALLATION.undo()
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> UnitScheduling | None:

@@ -25,7 +25,7 @@ class UnreadInput:
         self._socket: socket.socket | None = None
         self._encryption = transport.get_extra_info("encryption")
         if sock is not None:
-            self._socket = socket.fromfd(sock.fileno(), sock.family, sock.type)
+            self._socket = sock.dup()
             self._socket.setblocking(False)
 
     def read(self) -> bytes:

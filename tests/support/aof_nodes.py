@@ -6,11 +6,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from hashslot.node.persistence.errors import LoadError
 from hashslot.node.persistence.payload import dump
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
-from tests.support.replication_world import World, WorldNode, plain
+from tests.support.simulated.world import INSTALLATION, World, WorldNode, plain
 
 Content = dict[tuple[int, bytes], tuple[Any, int | None]]
 
@@ -25,47 +24,29 @@ def dataset(server: WorldNode) -> Content:
     }
 
 
-class StartupFailed(Exception):
-    """The node failed to start. The message is the error that it would log."""
-
-
 _started: list[WorldNode] = []
 
 
 def close_all_nodes() -> None:
     """Close the files of all nodes, as the exit of their processes would."""
     while _started:
-        _started.pop().node.aof.writer.discard()
+        server = _started.pop()
+        server.loop.close()
+        server.io.node.aof.writer.discard()
 
 
 def start(directory: Path, world: World | None = None, port: int = 7000, **settings: str) -> WorldNode:
     """Start a node with the AOF enabled in `directory`. Raises StartupFailed if its data cannot be loaded."""
-    world = world or World()
-    server = world.node(port)
-    for name, value in {"dir": str(directory), "appendonly": "yes", **settings}.items():
-        server.node.config.load(name.replace("_", "-"), value.split(" "))
-    ended: list[LoadError | None] = []
-    replay = server.node.create_aof_loader(ended.append)
-    if server.node.config.appendonly and replay.prepare():
-        replay.start()
-    else:
-        loading = server.node.create_rdb_loader(server.node.rdb_saver.path, ended.append)
-        loading.prepare()
-        loading.start()
-    world.until(lambda: bool(ended))
-    if ended[0] is not None:
-        raise StartupFailed(str(ended[0]))
+    server = (world or World()).node(port, **{"dir": str(directory), "appendonly": "yes", **settings})
     _started.append(server)
-    if server.node.config.appendonly:
-        server.node.aof.start()
-    server.node.replication.on_loading_done()
     return server
 
 
 def tick(server: WorldNode) -> None:
-    """Advance the clock by 100 ms and run the AOF's periodic work."""
+    """Advance the clock by 100 ms, in which the node does its periodic work once."""
+    INSTALLATION.enter(server.world)
+    server.io.on_slow_path_request()  # A quiet node would skip it.
     server.world.advance(100)
-    server.node.aof.tick(server.world.now_ms, server.world.now_ms)
 
 
 def write(server: WorldNode, *args: object) -> bool:

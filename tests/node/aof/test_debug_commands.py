@@ -11,7 +11,7 @@ from hashslot.node.runtime.process import read_config
 from hashslot.node.settings.config import SETTINGS
 from tests.support.aof_nodes import dataset, rewrite, start
 from tests.support.harness import Harness
-from tests.support.replication_world import follow
+from tests.support.simulated.world import follow
 
 LIBRARY = "#!lua name={0}\nredis.register_function('{0}', function() return 1 end)"
 DEBUG = {"enable-debug-command": "yes"}

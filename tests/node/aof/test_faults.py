@@ -11,9 +11,9 @@ import pytest
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.errors import CommandError
-from tests.support.aof_nodes import StartupFailed, call_when_safe, close_all_nodes, dataset, start, tick
+from tests.support.aof_nodes import call_when_safe, close_all_nodes, dataset, start, tick
 from tests.support.disk_faults import FaultCase, FaultyDisk, every_fault
-from tests.support.replication_world import WorldNode
+from tests.support.simulated.world import StartupFailed, WorldNode
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 """Files are left open after a simulated crash."""
@@ -70,7 +70,7 @@ def write_and_rewrite(policy: str) -> object:
     def scenario(disk: FaultyDisk, progress: AofProgress) -> None:
         try:
             server = start(disk.directory, appendfsync=policy)
-        except OSError:
+        except StartupFailed:
             return  # Startup failed with an error, which is acceptable.
         for step in range(STEPS):
             if step in _REWRITES:
@@ -109,7 +109,7 @@ def create_truncated_aof(directory: Path) -> None:
 def start_and_write(disk: FaultyDisk, progress: AofProgress) -> None:
     try:
         server = start(disk.directory, appendfsync="always")
-    except (StartupFailed, OSError):
+    except StartupFailed:
         return  # Startup failed with an error, which is acceptable.
     for step in range(2):
         write_step(disk, server, progress, step)

@@ -73,6 +73,7 @@ def test_aof_is_fsynced_while_a_script_is_busy(tmp_path: Path) -> None:
     script = node.run(node.new_client(), [b"EVAL", b"while true do end", b"0"])
     assert node.run(server.client, [b"GET", b"k"]).code == "BUSY"
     assert writer.synced < writer.appended
+    server.world.scheduler.callback_ns = 10_000_000  # Each slice of the script takes time.
     for _ in range(11):
         tick(server)
     assert not script.ready and writer.synced == writer.appended

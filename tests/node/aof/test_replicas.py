@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.aof_nodes import dataset, start, tick
-from tests.support.replication_world import World, WorldNode, follow
+from tests.support.simulated.world import World, WorldNode, follow
 
 
 def start_pair(directory: Path, world: World) -> tuple[WorldNode, WorldNode]:
@@ -108,7 +108,7 @@ def test_slow_disk_makes_a_replica_stop_reading_the_stream(tmp_path: Path, monke
     world.until(lambda: replica.node.aof.current_rewrite is None)
     busy: list[tuple[Callable[[], None], Callable[[], None]]] = []
     with monkeypatch.context() as slow:
-        slow.setattr(replica, "run_in_thread", lambda work, then: busy.append((work, then)))
+        slow.setattr(replica.io, "run_in_thread", lambda work, then: busy.append((work, then)))
         for number in range(400):
             primary.run("SET", f"k{number}", "x" * 1000)
             if number % 10 == 0:

@@ -8,7 +8,7 @@ import pytest
 
 from hashslot.node.engine.client import SlowPathFlags
 from tests.support.aof_nodes import close_all_nodes, dataset, start, write
-from tests.support.replication_world import World, WorldNode, follow
+from tests.support.simulated.world import World, WorldNode, follow
 
 MIXED = """
 redis.call('set', 'all', 1)

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.aof_nodes import call_when_safe, dataset, list_aof_directory, rewrite, start, tick, write
 from tests.support.disk_faults import FaultyDisk
-from tests.support.replication_world import WorldNode
+from tests.support.simulated.world import WorldNode
 
 
 def watch_reply_release(server: WorldNode) -> list[str]:

@@ -14,8 +14,8 @@ from tests.support.aof_nodes import call_when_safe, start, tick, write
 from tests.support.disk_faults import FaultyDisk
 from tests.support.forked import fork
 from tests.support.ports import free_port
-from tests.support.replication_world import World
 from tests.support.servers import start as start_server
+from tests.support.simulated.world import World
 
 
 @pytest.mark.parametrize("sync_ms", [5, 700, 3000, 20_000])
@@ -29,7 +29,7 @@ def test_everysec_is_at_most_two_seconds_behind(sync_ms: int, tmp_path: Path, mo
         work()
         world.later(sync_ms if getattr(work, "data", b"") is None else 1, then)
 
-    monkeypatch.setattr(server, "run_in_thread", in_thread)
+    monkeypatch.setattr(server.io, "run_in_thread", in_thread)
     answered: list[tuple[int, int]] = []
     """Acknowledgement times, each with the position that must be fsynced to cover it."""
     waits = False

@@ -11,7 +11,6 @@ import pytest
 from hashslot.node.engine.resp import OK
 from tests.support.aof_nodes import (
     Content,
-    StartupFailed,
     call_when_safe,
     close_all_nodes,
     dataset,
@@ -23,7 +22,7 @@ from tests.support.aof_nodes import (
     write,
 )
 from tests.support.disk_faults import FaultyDisk
-from tests.support.replication_world import World, WorldNode
+from tests.support.simulated.world import StartupFailed, World, WorldNode
 
 HISTORY = [
     "SET a 1", "INCR a", "APPEND text abcdef", "SETRANGE text 2 xyz", "EXPIRE text 1000", "SET short 1 PX 50",
@@ -38,6 +37,7 @@ HISTORY = [
 def run_history(server: WorldNode) -> list[tuple[int, Content]]:
     """Run HISTORY with `appendfsync always`. Return the size of the last file and the dataset after each step."""
     path = server.node.aof.directory.file_path(server.node.aof.directory.manifest.increments[-1])
+    server.node.debug.active_expire = False
     steps = [(path.stat().st_size, dataset(server))]
     for line in HISTORY:
         for request in line.split("|"):
@@ -65,7 +65,6 @@ def test_aof_truncated_at_any_byte_loads_the_last_complete_step(tmp_path: Path) 
         found = dataset(start(tmp_path, world))
         expected = [data for length, data in steps if length <= size] or [steps[0][1]]
         assert found == expected[-1], f"cut at {size} of {len(whole)}"
-        world.members.clear()
         close_all_nodes()
 
 
@@ -297,8 +296,8 @@ def test_loading_is_not_measured_as_load_on_a_slot(tmp_path: Path) -> None:
     meter = SimpleNamespace(record_request=lambda command, args, *cost: measured.append(args))
 
     class MeteredWorld(World):
-        def node(self, port: int, **settings: str) -> WorldNode:
-            member = super().node(port, **settings)
+        def create_node(self, port: int, settings: dict[str, str]) -> WorldNode:
+            member = super().create_node(port, settings)
             member.node.meters.set_metering(meter, True)
             return member
 

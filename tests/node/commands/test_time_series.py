@@ -18,8 +18,8 @@ from hashslot.node.queries.tasks import ALL_KEYS, KeyScope
 from hashslot.node.types.sample_buckets import Aggregator
 from hashslot.node.types.series_labels import LABEL_INDEX
 from tests.support.harness import START_MS, Harness, RecordingObserver
-from tests.support.linked_nodes import LinkedNodes
 from tests.support.machines import ME, B
+from tests.support.simulated.shards import ShardsWithoutBus
 
 _PAYLOADS = {
     "compressed": bytes.fromhex(
@@ -296,7 +296,7 @@ def test_task_leaves_out_hidden_slots_and_keys_outside_its_scope() -> None:
     ],
 )
 def test_cluster_answers_as_one_server_does(line: str) -> None:
-    single, cluster = Harness(), LinkedNodes(1)
+    single, cluster = Harness(), ShardsWithoutBus(1)
     coordinator = cluster.nodes[ME]
     assert coordinator.node.cluster is not None
     for number in range(20):

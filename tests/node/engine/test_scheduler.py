@@ -8,7 +8,7 @@ import pytest
 
 from hashslot.node.engine.scheduler import BUDGET_NS, MAX_SHARE_NS, MAX_URGENT_SHARE_NS, REST_AFTER_NS, Job, Scheduler
 from tests.support import aof_nodes
-from tests.support.replication_world import World
+from tests.support.simulated.world import World
 
 MS = 1_000_000
 

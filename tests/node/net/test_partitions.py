@@ -1,23 +1,71 @@
-"""No connection that a node opens crosses an injected partition."""
+"""No connection that a node opens crosses an injected partition, whether it is new, pooled or in use."""
 
 import pytest
-import redis
 
-from tests.support.cluster import ProcessCluster
+from hashslot.cluster.migration import Stage
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.errors import CommandError
+from hashslot.node.engine.node_io import PeerFailure
+from tests.support.machines import ME, B, D
+from tests.support.simulated.shards import PORTS, Shards
+
+SLOT = key_slot(b"b")
 
 
-@pytest.mark.real
+@pytest.fixture
+def cluster():
+    cluster = Shards(enable_rehearse_command="yes")
+    cluster.network.names["target"] = "127.0.0.1"
+    cluster.until(lambda: all(member.node.cluster.ok for member in cluster.nodes.values()))
+    cluster.settle()
+    cluster.query(ME, "MSET", "b", 1, "{b}2", 2)
+    return cluster
+
+
+def list_ports_reached_by(cluster, node_id):
+    return {link.up.remote[1] for link in cluster.links if link.up.loop is cluster.nodes[node_id].loop}
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "target"])
 @pytest.mark.parametrize("is_pooled", [False, True])
-def test_migrate_across_a_partition_fails_and_keeps_the_key(tmp_path, is_pooled):
-    with ProcessCluster(
-        tmp_path, ["hashslot"] * 3, formed_by="files", timeout_ms=15000, settings={"enable-rehearse-command": "yes"}
-    ) as cluster:
-        source, target, _ = cluster.servers
-        target.execute("CLUSTER", "SETSLOT", 3300, "IMPORTING", cluster.ids[0])
-        source.execute("MSET", "b", 1, "{b}2", 2)
-        if is_pooled:
-            source.execute("MIGRATE", *cluster.addresses[1], "{b}2", 0, 5000)
-        source.execute("REHEARSE", "CUT", "BUS", cluster.ids[1])
-        with pytest.raises(redis.ResponseError, match="IOERR"):
-            source.execute("MIGRATE", *cluster.addresses[1], "b", 0, 5000)
-        assert source.execute("EXISTS", "b")
+def test_migrate_fails_and_keeps_the_key_until_the_partition_ends(cluster, host, is_pooled):
+    cluster.query(B, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", ME)
+    if is_pooled:
+        assert cluster.query(ME, "MIGRATE", host, PORTS[B], "{b}2", 0, 5000) == b"OK"
+    cluster.query(ME, "REHEARSE", "CUT", "BUS", B)
+    with pytest.raises(CommandError, match=r"^IOERR"):
+        cluster.query(ME, "MIGRATE", host, PORTS[B], "b", 0, 5000)
+    assert cluster.query(ME, "EXISTS", "b") and cluster.query(B, "DBSIZE") == is_pooled
+    cluster.query(ME, "REHEARSE", "CUT", "BUS")
+    assert cluster.query(ME, "MIGRATE", host, PORTS[B], "b", 0, 5000) == b"OK"
+
+
+@pytest.mark.parametrize("delay_ms", [0, 5], ids=["connecting", "open"])
+def test_slot_migration_fails_and_keeps_the_slot(cluster, delay_ms):
+    cluster.query(ME, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", B)
+    cluster.advance(delay_ms)
+    assert (PORTS[B] in list_ports_reached_by(cluster, ME)) == bool(delay_ms)
+    cluster.query(ME, "REHEARSE", "CUT", "BUS", B)
+    cluster.advance(50)
+    assert cluster.nodes[ME].node.migrations.jobs[0].stage is Stage.FAILED
+    assert cluster.query(ME, "GET", "b") == b"1" and cluster.query(B, "DBSIZE") == 0
+
+
+def test_requests_to_a_peer_fail_and_say_whether_they_may_have_run(cluster):
+    send, replies = cluster.nodes[ME].io.send_to_peer, {}
+    send(B, [b"BLPOP", b"c", b"0"], lambda reply: replies.update(during=reply))
+    send(B, [b"PING"], lambda reply: replies.update(before=reply))
+    cluster.advance(20)
+    cluster.query(ME, "REHEARSE", "CUT", "BUS", B)
+    send(B, [b"PING"], lambda reply: replies.update(after=reply))
+    cluster.advance(20)
+    assert replies == {"before": b"PONG", "during": PeerFailure.NO_REPLY, "after": PeerFailure.NOT_SENT}
+
+
+def test_replication_and_bus_links_stay_down_until_the_partition_ends(cluster):
+    before = list_ports_reached_by(cluster, D)
+    cluster.query(D, "REHEARSE", "CUT", "BUS", ME)
+    cluster.advance(1200)
+    assert before - list_ports_reached_by(cluster, D) == {PORTS[ME], PORTS[ME] + 10_000}
+    cluster.query(D, "REHEARSE", "CUT", "BUS")
+    cluster.until(lambda: list_ports_reached_by(cluster, D) == before, 2000)

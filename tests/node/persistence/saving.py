@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from hashslot.node.engine.resp import Verbatim
-from tests.support.replication_world import World, WorldNode
+from tests.support.simulated.world import World, WorldNode
 
 
 def saving_node(world: World, directory: Path, *points: str, port: int = 7000) -> WorldNode:

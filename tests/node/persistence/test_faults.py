@@ -16,7 +16,7 @@ from hashslot.node.persistence.snapshot_file import SnapshotFile
 from tests.node.persistence.saving import info, saving_node, wait_for_save
 from tests.support.disk_faults import Crash, FaultCase, FaultyDisk, every_fault
 from tests.support.harness import START_MS, make_single_node_cluster
-from tests.support.replication_world import World, load
+from tests.support.simulated.world import World, load
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 """Files are left open after a simulated crash."""

@@ -10,7 +10,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import AuxField, KeyRecord
 from tests.node.persistence.saving import info, saving_node, wait_for_save
-from tests.support.replication_world import World, follow
+from tests.support.simulated.world import World, follow
 
 
 def records(path: Path) -> tuple[dict[bytes, bytes], dict[bytes, object]]:
@@ -62,7 +62,7 @@ def test_save_points(tmp_path: Path) -> None:
     assert info(server)["rdb_changes_since_last_save"] == "0"
     for number in range(9):
         server.run("SET", "k", number)
-    world.advance(10_000)
+    world.advance(saving.last_save_ms + 10_000 - world.now_ms)
     saving.tick(world.now_ms)
     assert not saving.in_progress, "ten seconds are not over ten"
     world.advance(1)
@@ -83,13 +83,12 @@ def test_writes_are_refused_after_a_failed_save_until_one_succeeds(tmp_path: Pat
     assert server.error("SET", "k", 2).startswith("MISCONF Redis is configured to save RDB snapshots, but")
     assert server.error("PING").startswith("MISCONF")
     assert server.run("GET", "k") == b"1"
-    world.advance(20_000)
-    server.node.rdb_saver.tick(world.now_ms)
-    assert server.node.rdb_saver.in_progress, "the save points try again"
+    world.until(lambda: server.node.rdb_saver.in_progress, 20_000)  # The save points try again.
     wait_for_save(world, server)
     assert info(server)["rdb_saves_consecutive_failures"] == "2"
     world.advance(4000)
     server.node.rdb_saver.tick(world.now_ms)
+    assert info(server)["rdb_saves_consecutive_failures"] == "2"
     assert not server.node.rdb_saver.in_progress, "but not more often than every five seconds"
     server.run("CONFIG", "SET", "stop-writes-on-bgsave-error", "no")
     assert server.run("SET", "k", 3) == "OK"
@@ -153,7 +152,7 @@ def test_replica_that_missed_flushall_is_emptied_by_its_restarted_primary(tmp_pa
     primary.run("SET", "k", 1)
     world.settle()
     primary.run("FLUSHALL")
-    world.restart(primary, tmp_path / "dump.rdb", lambda restarted: None)
+    world.restart(primary, tmp_path / "dump.rdb")
     world.settle()
     assert replica.content() == {}
 
@@ -189,7 +188,7 @@ def _lists(path: Path) -> list[list[bytes]]:
     return [list(record.value) for record in reader.feed(path.read_bytes()) if isinstance(record, KeyRecord)]  # type: ignore[call-overload]
 
 
-def test_replica_does_not_save_after_dropping_its_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replica_does_not_save_after_dropping_its_data(tmp_path: Path) -> None:
     """During a full sync, or after a failed one, the existing file is the best copy."""
     world = World()
     replica = saving_node(world, tmp_path, "1", "1")
@@ -201,7 +200,6 @@ def test_replica_does_not_save_after_dropping_its_data(tmp_path: Path, monkeypat
     world.advance(5000)
     replica.node.rdb_saver.tick(world.now_ms)
     assert not replica.node.rdb_saver.in_progress
-    monkeypatch.setattr(replica, "shut_down", lambda restart=False, exit_status=0: None)
     replica.run("SHUTDOWN")
     assert replica.node.flags.is_exiting and records(tmp_path / "dump.rdb")[1] == {b"k": 1}
 

@@ -15,8 +15,8 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.queries.runner import CANNOT_WAIT
 from hashslot.node.search.definitions import decode_definitions
 from tests.support.harness import Harness
-from tests.support.linked_nodes import E, LinkedNodes
 from tests.support.machines import ME, B, C, D
+from tests.support.simulated.shards import E, ShardsWithoutBus
 
 VOTERS = (ME, B, C)
 
@@ -39,9 +39,9 @@ def record_stream(harness):
 
 @pytest.fixture
 def cluster():
-    cluster = LinkedNodes()
+    cluster = ShardsWithoutBus()
     assert cluster.query(B, *build_creation("first")) == b"OK"
-    cluster.run_for(20)
+    cluster.advance(20)
     return cluster
 
 
@@ -59,23 +59,23 @@ def test_change_is_on_every_primary_with_slots_when_it_succeeds(cluster, receive
 
 @pytest.mark.parametrize("seed", range(10))
 def test_no_acknowledged_change_is_lost_or_made_twice_while_slot_0_moves_and_replies_are_lost(seed):
-    cluster = LinkedNodes(seed)
-    random, cluster.loss_rate, created = cluster.random, 0.05, []
+    cluster = ShardsWithoutBus(seed)
+    random, cluster.network.loss_rate, created = cluster.random, 0.05, []
     for name in (b"%d" % number for number in range(12)):
         replies = [
             (each, cluster.start(random.choice((*VOTERS, E)), *build_creation(each))) for each in (name, name, name + b"x")
         ]
         owner = random.choice(VOTERS)
         for viewer in cluster.nodes:  # Meanwhile, two nodes may both believe that they own the slot.
-            cluster.call_later(random.randrange(30), lambda viewer=viewer, owner=owner: cluster.assign(1, owner, viewer))
-        cluster.run_for(30)
+            cluster.later(random.randrange(30), lambda viewer=viewer, owner=owner: cluster.assign(1, owner, viewer))
+        cluster.advance(30)
         for each, reply in replies:
             try:
                 cluster.finish(reply)
                 created.append(each)
             except CommandError as error:
                 assert error.text == "Index already exists" or error.code == "UNCOMMITTED"
-    cluster.loss_rate = 0
+    cluster.network.loss_rate = 0
     cluster.query(ME, *build_creation("last"))
     assert len(created) == len(set(created)) > 10
     assert len({cluster.nodes[each].node.search.catalog for each in VOTERS}) == 1
@@ -84,18 +84,25 @@ def test_no_acknowledged_change_is_lost_or_made_twice_while_slot_0_moves_and_rep
 
 @pytest.mark.parametrize("seed", range(5))
 def test_two_nodes_that_both_claim_slot_0_cannot_both_make_the_same_version(seed):
-    cluster = LinkedNodes(seed)
+    cluster = ShardsWithoutBus(seed)
     cluster.assign(1, B, B)
     replies = {node_id.encode(): cluster.start(node_id, *build_creation(node_id)) for node_id in (ME, B)}
-    cluster.run_for(200)
+    cluster.advance(200)
     created = {name for name, reply in replies.items() if not isinstance(reply.value, CommandError)}
     assert all(reply.ready for reply in replies.values())
     assert all(created <= set(list_indexes(cluster.nodes[each])) for each in VOTERS)
     assert len({cluster.nodes[each].node.search.catalog for each in VOTERS}) == 1
+    cluster.assign(1, B)
+    for name in sorted(replies.keys() - created):
+        if name in list_indexes(cluster.nodes[B]):
+            assert replies[name].value.code == "UNCOMMITTED"
+        else:
+            assert cluster.query(name.decode(), *build_creation(name)) == b"OK"
+    assert [list_indexes(cluster.nodes[each]) for each in VOTERS] == [sorted(replies)] * 3
 
 
 def test_change_is_refused_while_a_shard_is_unreachable(cluster):
-    cluster.unreachable.add(C)
+    cluster.make_unreachable(C)
     with pytest.raises(CommandError, match=r"^CLUSTERDOWN"):
         cluster.query(B, *build_creation("second"))
     assert [list_indexes(cluster.nodes[each]) for each in VOTERS] == [[b"first"]] * 3
@@ -106,7 +113,7 @@ def test_change_in_a_transaction_is_refused_before_anything_is_sent(cluster):
         redis.run("MULTI")
         redis.run(*build_creation("second"))
         assert redis.run("EXEC")[0].text == CANNOT_WAIT
-    cluster.run_for(100)
+    cluster.advance(100)
     assert list_indexes(cluster.nodes[ME]) == [b"first"]
 
 
@@ -131,7 +138,7 @@ def test_primary_that_has_lost_the_catalog_gets_it_with_the_next_query(cluster, 
 
 def test_replica_waits_for_the_catalog_from_its_primary(cluster):
     reply = cluster.start(D, "FT._LIST")
-    cluster.run_for(100)
+    cluster.advance(100)
     assert not reply.ready
     cluster.nodes[D].node.search.install(cluster.nodes[ME].node.search.catalog)
     assert cluster.finish(reply) == [b"first"]
@@ -139,16 +146,16 @@ def test_replica_waits_for_the_catalog_from_its_primary(cluster):
 
 def test_node_that_gains_its_first_slot_gets_the_catalog_without_any_query(cluster):
     assert list_indexes(cluster.nodes[E]) == []
-    cluster.unreachable.add(E)
+    cluster.make_unreachable(E)
     cluster.assign(2, E)
-    cluster.run_for(500)
-    cluster.unreachable.clear()
-    cluster.run_for(1000)
+    cluster.advance(500)
+    cluster.network.unreachable.clear()
+    cluster.advance(1000)
     assert list_indexes(cluster.nodes[E]) == [b"first"]
 
 
 def test_cluster_without_indexes_sends_nothing():
-    cluster = LinkedNodes()
+    cluster = ShardsWithoutBus()
     cluster.assign(2, E)
     cluster.nodes[ME].run("FLUSHALL")
     assert not cluster.sent
@@ -160,7 +167,7 @@ def test_flushall_drops_the_indexes_only_on_the_owner_of_slot_0(cluster):
     cluster.nodes[B].run("FLUSHALL")
     cluster.nodes[ME].run("FLUSHALL")
     assert cluster.query(B, "FT._LIST") == []
-    cluster.run_for(20)
+    cluster.advance(20)
     assert list_indexes(cluster.nodes[C]) == []
 
 
@@ -181,7 +188,7 @@ def build_foreign_catalog(*names):
 
 
 def assert_all_have_only_the_first_index(cluster, node_ids=VOTERS):
-    cluster.run_for(2000)
+    cluster.advance(2000)
     for node_id in node_ids:
         assert cluster.query(node_id, "FT.SEARCH", "first", "*") == [0]
     assert all(list_indexes(cluster.nodes[each]) == [b"first"] for each in node_ids)
@@ -207,18 +214,18 @@ def test_data_file_of_another_server_does_not_replace_the_definitions(cluster):
 
 
 def test_versions_that_the_whole_cluster_has_lost_do_not_admit_a_foreign_data_file():
-    cluster = LinkedNodes()
+    cluster = ShardsWithoutBus()
     cluster.nodes[B].node.cluster.catalog_stamp = (99, 0)
     load_catalog(cluster.nodes[B], Catalog())
     cluster.query(B, *build_creation("first"))
-    cluster.run_for(20)
+    cluster.advance(20)
     load_catalog(cluster.nodes[B], build_foreign_catalog())
     assert_all_have_only_the_first_index(cluster)
 
 
 @pytest.mark.parametrize("recorded", [None, (0, 0)])
 def test_restored_definitions_last_in_a_cluster_that_has_none(recorded):
-    cluster = LinkedNodes()
+    cluster = ShardsWithoutBus()
     cluster.nodes[B].node.cluster.catalog_stamp = recorded
     load_catalog(cluster.nodes[B], build_foreign_catalog("first"))
     assert_all_have_only_the_first_index(cluster)
@@ -240,14 +247,14 @@ def test_flush_of_a_primary_that_has_been_replaced_drops_no_index(cluster, infor
     cluster.nodes[ME].run("FLUSHALL")
     cluster.start(ME, "TS.QUERYINDEX", "a=b")
     creation = cluster.start(ME, *build_creation("first"))
-    cluster.run_for(1000)
+    cluster.advance(1000)
     cluster.assign(slots, E)
     assert_all_have_only_the_first_index(cluster, (B, C, E, ME))
     assert creation.value.text == "Index already exists"
 
 
 def test_only_voter_passes_its_catalog_to_the_node_that_takes_all_its_slots():
-    cluster = LinkedNodes()
+    cluster = ShardsWithoutBus()
     cluster.assign(ALL_SLOTS, ME)
     cluster.query(ME, *build_creation("first"))
     cluster.assign(ALL_SLOTS, B)
@@ -255,7 +262,7 @@ def test_only_voter_passes_its_catalog_to_the_node_that_takes_all_its_slots():
     cluster.query(B, *build_creation("second"))
     cluster.nodes[B].node.catalog_keeper.announce([ME])  # As an atomic migration does.
     cluster.assign(ALL_SLOTS, ME)
-    cluster.run_for(100)
+    cluster.advance(100)
     assert list_indexes(cluster.nodes[ME]) == [b"first", b"second"]
 
 
@@ -294,7 +301,7 @@ def test_dropindex_dd_spares_the_documents_of_an_index_that_has_taken_its_name(c
     ("node_id", "is_own", "expected"), [(E, False, []), (E, True, []), (B, False, []), (B, True, [b"first"])]
 )
 def test_flush_in_an_aof_drops_the_indexes_only_if_they_are_not_this_clusters(node_id, is_own, expected):
-    redis = LinkedNodes().nodes[node_id]
+    redis = ShardsWithoutBus().nodes[node_id]
     redis.client.mark_as_primary()
     redis.node.flags.set(SlowPathFlags.LOADING, True)
     redis.run(*build_creation("first"))

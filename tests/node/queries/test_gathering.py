@@ -16,8 +16,8 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.runner import CANNOT_WAIT, TIMED_OUT, run_query
 from tests.support.harness import Harness
-from tests.support.linked_nodes import E, LinkedNodes
 from tests.support.machines import ME, B, C, D, header
+from tests.support.simulated.shards import E, ShardsWithoutBus
 
 KEYS = sorted(b"{%d}%d" % (tag, number) for tag in range(5) for number in range(3))
 SLOTS = sorted({key_slot(key) for key in KEYS})
@@ -32,7 +32,7 @@ class ListKeys(Struct):
     def run(self, shard, scope):
         found = []
         for slot in SLOTS:
-            shard.core.io.ticks += 1_000_000
+            shard.core.io.loop.scheduler.work_ns += 1_000_000
             yield None
             if scope.slots is None or scope.slots[slot]:
                 found += [key for key in shard.core.databases[0].slots[slot] if key not in scope.excluded]
@@ -47,7 +47,7 @@ def known_task(monkeypatch):
 
 
 def create_cluster(seed=1):
-    cluster = LinkedNodes(seed)
+    cluster = ShardsWithoutBus(seed)
     for key in KEYS:
         get_database(cluster, cluster.nodes[ME].node.cluster.slotmap.owner_of(key_slot(key))).store(key, b"v", None)
     return cluster
@@ -164,7 +164,7 @@ class Operator:
 def test_each_key_is_counted_once_while_slots_move_and_primaries_change(seed):
     cluster = create_cluster(seed)
     operator, random = Operator(cluster), cluster.random
-    steps, cluster.loss_rate = operator.run(), random.choice((0, 0.05))
+    steps, cluster.network.loss_rate = operator.run(), random.choice((0, 0.05))
     for _ in range(40):
         pace = random.choice((0.03, 0.1, 0.3))
         reply = start_query(cluster.nodes[random.choice(sorted(cluster.nodes))])
@@ -197,6 +197,7 @@ def test_key_that_has_expired_on_the_source_is_found_on_the_target():
 
 def test_query_in_a_transaction_works_only_if_this_node_serves_its_slots():
     cluster, single = create_cluster(), Harness(clustered=True)
+    single.io.loop = cluster.nodes[ME].loop  # For the task's clock.
     single.run("SET", KEYS[0], 1)
     owner = cluster.nodes[cluster.nodes[ME].node.cluster.slotmap.owner_of(SLOTS[0])]
     single.node.context.may_block = owner.node.context.may_block = False
@@ -213,10 +214,10 @@ def test_error_of_a_shard_is_the_reply():
 
 def test_query_waits_for_a_shard_until_a_failover_would_have_ended():
     cluster = create_cluster()
-    cluster.unreachable.add(B)
-    cluster.call_later(3000, cluster.unreachable.clear)
+    cluster.make_unreachable(B)
+    cluster.later(3000, cluster.network.unreachable.clear)
     assert query(cluster) == KEYS
-    cluster.unreachable.add(B)
+    cluster.make_unreachable(B)
     with pytest.raises(CommandError, match=TIMED_OUT):
         query(cluster, timeout_ms=7)
     with pytest.raises(CommandError, match="CLUSTERDOWN A shard does not answer"):
@@ -226,9 +227,9 @@ def test_query_waits_for_a_shard_until_a_failover_would_have_ended():
 def test_request_to_a_node_that_hangs_ends_when_the_node_has_failed():
     cluster = create_cluster()
     machine = cluster.nodes[ME].node.cluster
-    cluster.nodes[B].io.call_later = lambda delay_ms, action: None
+    cluster.nodes[B].loop.suspend()
     reply = start_query(cluster.nodes[ME])
-    cluster.run_for(100)
+    cluster.advance(100)
     for key in list(get_database(cluster, B).keys()):
         get_database(cluster, E).store(key, b"v", None)
     machine.members[B].flags |= FAIL
@@ -259,9 +260,9 @@ def test_coordinators_part_waits_for_the_in_sync_set_and_is_repeated_if_it_may_b
     held.set_committed(-1)
     held.on_wait = lambda: next(runs)
     reply = start_query(cluster.nodes[ME])
-    cluster.run_for(100)
+    cluster.advance(100)
     held.drop_all()
-    cluster.run_for(100)
+    cluster.advance(100)
     assert not reply.ready and next(runs) == 2
     held.set_committed(0)
     assert cluster.finish(reply) == KEYS
@@ -270,8 +271,8 @@ def test_coordinators_part_waits_for_the_in_sync_set_and_is_repeated_if_it_may_b
 @pytest.mark.parametrize("rules", ["~{0}* +@all", "%R~* +@all", "~* +@all -@admin"])
 def test_internal_commands_need_an_administrator_with_all_keys(rules):
     cluster = create_cluster()
-    cluster.user = "limited"
     for harness in cluster.nodes.values():
+        harness.run("CONFIG", "SET", "masteruser", "limited", "masterauth", "secret")
         harness.run("ACL", "SETUSER", "limited", "on", ">secret", *rules.split())
     with pytest.raises(CommandError, match=r"NOPERM .* Set masteruser and masterauth"):
         query(cluster)

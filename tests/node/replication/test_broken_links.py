@@ -23,7 +23,7 @@ from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.state import Replication
-from tests.support.replication_world import World, WorldNode, follow
+from tests.support.simulated.world import World, WorldNode, follow
 
 
 @dataclass
@@ -142,7 +142,7 @@ class StreamModel:
 
         def decided(connected: ConnectedReplica) -> bool:
             request = connected.psync_request
-            replica = next((link.replica.port for link in self.world.links if link.client is connected.client), None)
+            replica = next((int(link.up.loop.name) for link in self.world.links if link.client is connected.client), None)
             requested_id = request[0].decode() if request is not None else ""
             is_last = requested_id == side._replication.second_id
             known = is_last or requested_id == side._replication.id
@@ -300,10 +300,10 @@ def step(
         world.advance(value % 600)
     elif what in ("cut", "cut later"):
         for link in list(world.links):
-            if link.replica is chosen and what == "cut":
+            if link.up.loop is chosen.loop and what == "cut":
                 link.cut()
-            elif link.replica is chosen:
-                link.cut_after = len(link.seen) + 1 + value % 400
+            elif link.up.loop is chosen.loop:
+                link.down.cut_after = len(link.down.delivered) + 1 + value % 400
     elif what == "promote":
         following = chosen.node.replication.replica_side
         if following is None or not following.is_connected:
@@ -355,7 +355,7 @@ def test_transaction_split_by_a_broken_link_is_applied_once_and_atomically(chunk
     lengths = 0
     cut_at = 0
     while True:
-        world = World(1, chunk)
+        world = World(1)
         primary, replica = world.node(7000, save=""), world.node(7001, save="")
         shadow = StreamModel(world)
         for member in (primary, replica):
@@ -364,15 +364,15 @@ def test_transaction_split_by_a_broken_link_is_applied_once_and_atomically(chunk
         follow(replica, 7000)
         world.settle()
         world.advance(3000)
-        link = world.links[0]
-        before = len(link.seen)
+        link, world.network.chunk = world.links[0], chunk
+        before = len(link.down.delivered)
         primary.run("MULTI")
         primary.run("INCR", "n")
         primary.run("RPUSH", "l", "a", "b")
         primary.run("EXEC")
-        lengths = len(link.down)
-        link.cut_after = before + 1 + cut_at
-        world.until(lambda link=link: not link.open or not link.down)  # type: ignore[misc]
+        lengths = link.down.undelivered_bytes
+        link.down.cut_after = before + 1 + cut_at
+        world.until(lambda link=link: not link.open or not link.down.undelivered_bytes)  # type: ignore[misc]
         seen = replica.run("GET", "n"), replica.run("LLEN", "l")
         assert seen in ((None, 0), (1, 2), (b"1", 2)), (cut_at, seen)
         world.settle()

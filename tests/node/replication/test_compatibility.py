@@ -15,7 +15,7 @@ from hashslot.node.replication.compatibility import FeatureLevel
 from hashslot.node.replication.connected_replica import ReplicaCapabilities
 from hashslot.node.runtime.node import COMMANDS
 from tests.support.legacy_probabilistic import LEGACY_PAYLOADS
-from tests.support.replication_world import World, WorldNode, follow, pair
+from tests.support.simulated.world import World, WorldNode, follow, pair
 
 VALKEY, REDIS_7_0 = "9.1.0", ""
 FIELDS = ("FIELDS", 1, "f")

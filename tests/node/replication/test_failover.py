@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.executor import Postponed
 from tests.support.harness import Harness
-from tests.support.replication_world import World, WorldNode, follow, pair
+from tests.support.simulated.world import World, WorldNode, follow, pair
 
 
 def synced_pair(world: World) -> tuple[WorldNode, WorldNode]:
@@ -29,6 +31,7 @@ def test_failover_swaps_the_roles(target: tuple[object, ...]) -> None:
     world = World()
     primary, replica = synced_pair(world)
     primary.run("SET", "last", "write")
+    resume = primary.io.resume_clients = Mock(wraps=primary.io.resume_clients)
     before = primary.node.replication.id
     assert primary.run("FAILOVER", *target, "TIMEOUT", 60_000) == "OK"
     assert primary.info("master_failover_state") == "waiting-for-sync"
@@ -38,7 +41,7 @@ def test_failover_swaps_the_roles(target: tuple[object, ...]) -> None:
     world.until(lambda: is_primary(replica))
     world.settle()
     assert not is_primary(primary) and primary.info("master_failover_state") == "no-failover"
-    assert primary.resumed == 1 and not primary.node.flags.mask & SlowPathFlags.PAUSED
+    assert resume.call_count == 1 and not primary.node.flags.mask & SlowPathFlags.PAUSED
     assert primary.error("SET", "too", "late").startswith("READONLY")
     assert replica.node.replication.second_id == before and replica.node.replication.second_offset == offset + 1
     assert replica.node.stats.sync_full == 0 and replica.node.stats.sync_partial_ok == 1
@@ -52,7 +55,7 @@ def test_failover_is_aborted_if_the_replica_does_not_catch_up() -> None:
     primary, replica = synced_pair(world)
     primary.run("SET", "k", "v")
     for link in world.links:
-        link.deliver = lambda size: None  # type: ignore[method-assign]
+        link.up.is_stalled = link.down.is_stalled = True
     assert primary.run("FAILOVER", "TIMEOUT", 500) == "OK"
     world.advance(300)
     assert primary.info("master_failover_state") == "waiting-for-sync"
@@ -66,7 +69,7 @@ def test_stream_is_frozen_while_failover_waits() -> None:
     world = World()
     primary, _ = synced_pair(world)
     for link in world.links:
-        link.deliver = lambda size: None  # type: ignore[method-assign]
+        link.up.is_stalled = link.down.is_stalled = True
     primary.run("SET", "k", "v")
     primary.run("FAILOVER")
     offset = primary.node.replication.offset

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -13,7 +14,8 @@ from hashslot.node.engine.executor import Postponed
 from hashslot.node.replication import full_sync
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.spool import Spool
-from tests.support.replication_world import SimulatedLink, World, WorldNode, follow, pair
+from tests.support.simulated.links import SimulatedLink
+from tests.support.simulated.world import World, WorldNode, follow, pair
 
 
 def test_data_and_stream_reach_the_replica() -> None:
@@ -111,10 +113,10 @@ def test_replica_converges_after_the_link_breaks_at_any_byte(form: str, monkeypa
 
         def cut(link: SimulatedLink, at: int = at, links: list[SimulatedLink] = links) -> None:
             if not links and at:
-                link.cut_after = at
+                link.down.cut_after = at
             links.append(link)
 
-        world.on_connect = cut
+        world.network.on_connect = cut
         follow(replica, 7000)
         for number in range(4):
             world.advance(40)
@@ -125,9 +127,9 @@ def test_replica_converges_after_the_link_breaks_at_any_byte(form: str, monkeypa
         assert replica.content()[0, b"counter"][0] == b"4"
         stats = primary.node.stats
         if at == 0:
-            seen = bytes(links[0].seen)
+            seen = bytes(links[0].down.delivered)
             payload_end = min(at for word in (b"*1\r\n$4\r\nPING", b"*2\r\n$6\r\nSELECT") if (at := seen.find(word)) > 0)
-            length = len(links[0].seen)
+            length = len(links[0].down.delivered)
             assert (stats.sync_full, stats.sync_partial_ok) == (1, 0)
         elif at >= payload_end:
             assert (stats.sync_full, stats.sync_partial_ok) == (1, 1), at
@@ -154,7 +156,7 @@ def test_broken_link_during_streaming_needs_no_full_sync() -> None:
         world.settle()
         for number in range(20):
             primary.run("APPEND", "log", f"{number},")
-            world.advance(world.random.randint(0, 20))
+            world.advance(world.random.randint(0, 30))
             if world.links and number % 3 == 2:
                 world.links[0].cut()
         world.settle()
@@ -169,10 +171,10 @@ def test_a_backlog_that_is_too_small_means_a_full_sync() -> None:
     primary, replica = pair(world, repl_backlog_size="16384")
     follow(replica, 7000)
     world.settle()
-    world.unreachable.add(7000)
+    world.network.unreachable.add(7000)
     world.links[0].cut()
     primary.run("SET", "big", "x" * 20_000)
-    world.unreachable.clear()
+    world.network.unreachable.clear()
     world.settle()
     assert replica.content() == primary.content()
     assert primary.node.stats.sync_full == 2
@@ -202,10 +204,10 @@ def test_replicas_converge_whenever_writes_happen(
 
     def cut(link: SimulatedLink) -> None:
         if not first_links:
-            link.cut_after = cut_after
+            link.down.cut_after = cut_after
         first_links.append(link)
 
-    world.on_connect = cut
+    world.network.on_connect = cut
     slices = full_sync.KEYS_PER_SLICE
     full_sync.KEYS_PER_SLICE = 3
     try:
@@ -361,6 +363,7 @@ def test_old_primary_with_diverged_writes_needs_a_full_sync() -> None:
 def test_only_the_primary_expires_keys() -> None:
     world = World()
     primary, replica = pair(world)
+    primary.node.debug.active_expire = False
     primary.run("SET", "soon", "gone", "PX", 500)
     follow(replica, 7000)
     world.settle()
@@ -381,10 +384,10 @@ def test_a_failed_sync_loses_nothing() -> None:
     before = replica.content()
 
     def cut(link: SimulatedLink) -> None:
-        link.cut_after = 1500
-        world.unreachable.add(7000)
+        link.down.cut_after = 1500
+        world.network.unreachable.add(7000)
 
-    world.on_connect = cut
+    world.network.on_connect = cut
     follow(replica, 7000)
     world.advance(500)
     assert primary.node.stats.sync_full == 1
@@ -444,6 +447,6 @@ def test_unconfirmed_writes_pause_further_writes_but_not_reads() -> None:
     primary.node.pause.pause_while_unconfirmed(False)
     with pytest.raises(Postponed):
         primary.run("SET", "key", "value")
-    resumed = primary.resumed
+    resume = primary.io.resume_clients = Mock(wraps=primary.io.resume_clients)
     primary.node.pause.unpause_clients()
-    assert primary.run("SET", "key", "value") == resp.OK and primary.resumed > resumed
+    assert primary.run("SET", "key", "value") == resp.OK and resume.called

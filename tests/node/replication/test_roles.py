@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from hashslot.node.engine import resp
 from hashslot.node.engine.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
 from hashslot.node.replication import full_sync
-from tests.support.replication_world import World, follow, pair
+from tests.support.simulated.world import World, follow, pair
 
 
 def test_writes_are_refused_on_a_replica() -> None:
@@ -54,14 +56,14 @@ def test_replica_promoted_during_a_pause_applies_all_it_received() -> None:
 
 def test_stale_data_may_be_refused() -> None:
     world = World()
-    world.unreachable.add(7000)
+    world.network.unreachable.add(7000)
     _, replica = pair(world)
     follow(replica, 7000)
     assert replica.run("GET", "k") is None
     replica.node.config.set_many({"replica-serve-stale-data": "no"})
     assert replica.error("GET", "k") == MASTER_DOWN
     assert replica.run("ROLE")[0] == b"slave"
-    world.unreachable.clear()
+    world.network.unreachable.clear()
     world.settle()
     assert replica.run("GET", "key:1") == b"value:1"
     replica.run("REPLICAOF", "NO", "ONE")
@@ -126,8 +128,9 @@ def test_too_few_replicas_refuse_writes() -> None:
     world.settle()
     assert primary.run("SET", "k", "v") == resp.OK
     assert primary.info("min_slaves_good_slaves") == 1
-    world.unreachable.add(7000)
+    world.network.unreachable.add(7000)
     world.links[0].cut()
+    world.advance(0)
     assert primary.error("SET", "k", "v") == NO_REPLICAS
     primary.node.config.set_many({"min-replicas-to-write": "0"})
     assert primary.run("SET", "k", "v") == resp.OK
@@ -139,7 +142,7 @@ def test_silent_replica_is_disconnected() -> None:
     follow(replica, 7000)
     world.settle()
     link = world.links[0]
-    link._to_primary = lambda data: None  # type: ignore[method-assign]
+    link.up.is_stalled = True
     world.advance(5500)
     assert primary.info("connected_slaves") == 1
     world.advance(1500)
@@ -153,7 +156,7 @@ def test_replica_disconnects_from_a_silent_primary() -> None:
     follow(replica, 7000)
     world.settle()
     world.advance(7500)
-    assert world.connections == 2
+    assert len(world.network.links) == 2
 
 
 def test_the_primary_pings_and_the_replica_acknowledges() -> None:
@@ -247,9 +250,9 @@ def test_snapshot_waits_for_a_slow_replica() -> None:
     most = 0
     for _ in range(3000):
         world.step()
-        most = max([most, *(len(link.down) for link in world.links)])
+        most = max([most, *(link.down.undelivered_bytes for link in world.links)])
     assert most < 4 * full_sync.BYTES_PER_SLICE
-    world.chunk = 1 << 16
+    world.network.chunk = 1 << 16
     world.settle()
     assert replica.content() == primary.content()
 
@@ -268,7 +271,7 @@ def test_replica_authenticates_with_masterauth() -> None:
 
 def test_sub_replicas_of_a_node_that_is_not_in_sync_are_refused() -> None:
     world = World()
-    world.unreachable.add(7000)
+    world.network.unreachable.add(7000)
     _, replica = pair(world)
     follow(replica, 7000)
     assert replica.error("PSYNC", "?", -1) == "NOMASTERLINK Can't SYNC while not connected with my master"
@@ -278,11 +281,11 @@ def test_role_and_info() -> None:
     world = World()
     primary, replica = pair(world)
     assert primary.run("ROLE") == [b"master", 0, []]
-    world.unreachable.add(7000)
+    world.network.unreachable.add(7000)
     follow(replica, 7000)
     assert replica.run("ROLE") == [b"slave", b"127.0.0.1", 7000, b"connect", -1]
     assert replica.info("master_link_down_since_seconds") == -1
-    world.unreachable.clear()
+    world.network.unreachable.clear()
     world.settle()
     world.advance(1500)
     offset = primary.node.replication.offset
@@ -337,12 +340,14 @@ def test_a_fault_while_applying_does_not_shift_the_offset(monkeypatch: pytest.Mo
         return execute(client, args)  # type: ignore[arg-type]
 
     monkeypatch.setattr(replica.node.executor, "execute", faulty)
+    world.on_error = logged = Mock()
     primary.run("SET", "bad", 1)
     primary.run("SET", "good", 1)
     world.settle()
+    assert [type(call.args[0]) for call in logged.call_args_list] == [ZeroDivisionError]
     assert (0, b"bad") not in replica.content()
     assert (0, b"good") in replica.content()
-    assert world.connections == 1
+    assert len(world.network.links) == 1
     assert primary.node.stats.sync_full == 1
 
 
@@ -353,7 +358,7 @@ def test_following_the_same_primary_again_changes_nothing() -> None:
     world.settle()
     replica.node.replication.follow("127.0.0.1", 7000)
     world.advance(100)
-    assert world.connections == 1
+    assert len(world.network.links) == 1
     assert replica.info("master_link_status") == "up"
 
 

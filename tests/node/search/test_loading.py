@@ -18,7 +18,7 @@ from hashslot.node.search.definitions import Definitions, IndexDefinition, decod
 from hashslot.node.search.loading import read_catalog
 from tests.support import aof_nodes
 from tests.support.harness import Harness
-from tests.support.replication_world import World, follow
+from tests.support.simulated.world import World, follow
 
 CATALOG = Catalog(7, encode_definitions(Definitions({b"i": IndexDefinition((b"SCHEMA", b"n", b"NUMERIC"))})))
 

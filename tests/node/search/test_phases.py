@@ -11,8 +11,8 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.search import late_loading
 from hashslot.node.search.selection import Selection
 from tests.support.harness import Harness
-from tests.support.linked_nodes import E, LinkedNodes
 from tests.support.machines import ME, B, C
+from tests.support.simulated.shards import E, ShardsWithoutBus
 
 SCHEMA = ("SCHEMA", "n", "NUMERIC", "t", "TEXT", "g", "TAG")
 SCHEMA += ("v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1, "DISTANCE_METRIC", "L2")
@@ -36,7 +36,7 @@ def write(cluster, *request):
 
 @pytest.fixture
 def cluster():
-    nodes = LinkedNodes()
+    nodes = ShardsWithoutBus()
     nodes.query(ME, "FT.CREATE", "i", *SCHEMA)
     for n in range(60):
         write(nodes, *make_document(n))
@@ -95,7 +95,7 @@ def test_query_fails_if_its_index_is_replaced_before_a_shard_answers(cluster, qu
     io, held = cluster.nodes[B].io, []
     send, io.send_to_peer = io.send_to_peer, lambda *request: held.append(request) or bool
     reply = cluster.start(B, *query)
-    cluster.run_for(10)
+    cluster.advance(10)
     io.send_to_peer = send
     cluster.query(ME, "FT.DROPINDEX", "i")
     cluster.query(ME, "FT.CREATE", "i", "PREFIX", 1, "d1", *SCHEMA)
@@ -122,7 +122,7 @@ def test_cursors_end_with_their_index_on_every_node(cluster, ending):
     cluster.query(ME, "FT.ALTER", "i", "SCHEMA", "ADD", "more", "TAG")
     assert all(cluster.query(ME, "FT.CURSOR", "READ", "i", cursor)[1] for cursor in cursors.values())
     cluster.query(ME, *ending)
-    cluster.run_for(100)
+    cluster.advance(100)
     assert cluster.query(E, "FT._LIST") == []  # A primary without slots learns of changes only when it asks.
     cluster.query(ME, "FT.CREATE", "i", *SCHEMA, "more", "TAG")
     for node_id, cursor in cursors.items():

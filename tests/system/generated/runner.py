@@ -18,11 +18,11 @@ from tests.system.generated.plan import Plan, Result, list_simpler_plans
 
 
 class Runner:
-    """Has a worker for each engine and platform, which starts when it is first needed."""
+    """Has a worker for each engine, which starts when it is first needed."""
 
     def __init__(self) -> None:
         self._directory = tempfile.TemporaryDirectory(prefix="hashslot-certificates-")
-        self._workers: dict[tuple[bool, bool], subprocess.Popen[bytes]] = {}
+        self._workers: dict[bool, subprocess.Popen[bytes]] = {}
         create_certificates(Path(self._directory.name))
 
     def __enter__(self) -> Self:
@@ -35,17 +35,16 @@ class Runner:
 
     def play(self, plan: Plan) -> Result:
         """Play `plan` and return its result."""
-        native, processes = kind = plan.features.native, plan.features.processes
-        if kind not in self._workers:
-            mode = "processes" if processes else "simulated"
-            self._workers[kind] = subprocess.Popen(
-                [sys.executable, "-m", "tests.system.generated.worker", mode, self._directory.name],
+        native = plan.features.native
+        if native not in self._workers:
+            self._workers[native] = subprocess.Popen(
+                [sys.executable, "-m", "tests.system.generated.worker", self._directory.name],
                 cwd=ROOT,
                 env={**os.environ, "HASHSLOT_NATIVE": str(int(native)), "PYTHONHASHSEED": "0"},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
             )
-        worker = self._workers[kind]
+        worker = self._workers[native]
         worker.stdin.write(msgspec.json.encode(plan) + b"\n")
         worker.stdin.flush()
         line = worker.stdout.readline()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 from collections.abc import Callable
@@ -13,7 +14,6 @@ from hashslot.node.persistence import storage
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from tests.support.disk_model import DiskModel, write_files
 from tests.system.generated.patching import replace_everywhere
-from tests.system.generated.simulated_loop import SCHEDULER
 
 _JOB_DURATIONS_S = (0.0002, 0.001, 0.001, 0.02)
 
@@ -36,7 +36,7 @@ class SimulatedDisk:
 
     def submit(self, work: Callable[[], None], then: Callable[[], None] = lambda: None) -> None:
         """Run `work` later, as a thread of the current process would, and `then` later still."""
-        loop, duration_s = SCHEDULER.current, self._random.choice(_JOB_DURATIONS_S) + self.extra_delay_s
+        loop, duration_s = asyncio.get_running_loop(), self._random.choice(_JOB_DURATIONS_S) + self.extra_delay_s
 
         def run() -> None:
             if work in self._jobs:

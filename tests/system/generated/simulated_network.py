@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from random import Random
 from typing import Any
 
-from tests.system.generated.simulated_loop import SCHEDULER, SimulatedLoop
+from tests.system.generated.simulated_loop import Scheduler, SimulatedLoop
 
 Address = tuple[str, int]
 _WINDOW_BYTES = 1 << 17
@@ -25,14 +25,18 @@ _END = b""
 class Network:
     """The listeners, names and conditions that all simulated processes share."""
 
-    def __init__(self, seed: int) -> None:
-        self.seed = seed
+    def __init__(self, scheduler: Scheduler, seed: int) -> None:
+        self.scheduler, self.seed = scheduler, seed
         self.listeners: dict[Address, tuple[NetworkLoop, Callable[[], Any]]] = {}
         self.names: dict[str, str] = {}
         self.get_extra_delay_ms: Callable[[Socket], int] = lambda sender: 0
         self._partitioned: list[set[str]] = []
         self._unplugged: set[str] = set()
         self._stalled: list[tuple[str, str, Callable[[], None]]] = []
+
+    def create_sockets(self, loop: NetworkLoop, own: Address, remote: Address) -> tuple[Socket, Socket]:
+        """Return both ends of a new connection from `own` to the listener at `remote`."""
+        return Socket(loop, own, remote), Socket(self.listeners[remote][0], remote, own)
 
     @contextmanager
     def partition(self, ip: str, other_ips: list[str]) -> Iterator[None]:
@@ -84,7 +88,7 @@ class NetworkLoop(SimulatedLoop):
     """The event loop of a process with the address `ip`."""
 
     def __init__(self, network: Network, ip: str, name: str, on_error: Callable[[dict[str, Any]], None]) -> None:
-        super().__init__(name, on_error)
+        super().__init__(network.scheduler, name, on_error)
         self.network, self.ip = network, ip
         self.sockets: dict[Socket, None] = {}
         self._ports: list[BoundPort] = []
@@ -110,7 +114,7 @@ class NetworkLoop(SimulatedLoop):
         if remote not in network.listeners:
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
         server_loop, create_server_protocol = network.listeners[remote]
-        near, far = Socket(self, own, remote), Socket(server_loop, remote, own)
+        near, far = network.create_sockets(self, own, remote)
         near.peer, far.peer = far, near
         server_loop.call_soon(lambda: far.attach(create_server_protocol()))
         near.attach(protocol_factory())
@@ -138,7 +142,7 @@ class Socket(asyncio.Transport):
     def __init__(self, loop: NetworkLoop, own: Address, remote: Address) -> None:
         super().__init__({"sockname": own, "peername": remote})
         self.loop, self.own, self.remote = loop, own, remote
-        self.opened_ns = SCHEDULER.now_ns
+        self.opened_ns = self.loop.scheduler.now_ns
         self.peer: Socket
         self._random = Random(f"{loop.network.seed} {own} {remote}")
         self._protocol: Any = None
@@ -198,9 +202,9 @@ class Socket(asyncio.Transport):
         network = self.loop.network
         delay_ns = self._random.randrange(50_000, 900_000) + network.get_extra_delay_ms(self) * 1_000_000
         self._unread_bytes += len(segment)
-        self._last_arrival_ns = max(self._last_arrival_ns, SCHEDULER.now_ns + delay_ns)
+        self._last_arrival_ns = max(self._last_arrival_ns, self.loop.scheduler.now_ns + delay_ns)
         self._in_transit.append(segment)
-        SCHEDULER.add(
+        self.loop.scheduler.add(
             self._last_arrival_ns, None, lambda: network.run_when_reachable(self.own[0], self.remote[0], self._deliver)
         )
 

@@ -4,55 +4,25 @@ from __future__ import annotations
 
 import itertools
 import logging
-import os
 import signal
 import traceback
 from collections.abc import Callable
-from pathlib import Path
 from random import Random
 from typing import Any
 
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.gossip.ids import BUS_PORT_OFFSET, random_id
-from hashslot.node.net import sockets
-from hashslot.node.net.server import NodeServer
+from hashslot.gossip.ids import BUS_PORT_OFFSET
 from hashslot.node.runtime import process
-from hashslot.node.settings.process import ProcessIdentity
 from tests.support.engines.fake_time import START_MS
+from tests.support.simulated.server import SimulatedServer, install_simulation
 from tests.system.generated.actors import Actors, Finding
 from tests.system.generated.hosts import Host
 from tests.system.generated.simulated_disk import SimulatedDisk, redirect_disk_access
-from tests.system.generated.simulated_loop import SCHEDULER
-from tests.system.generated.simulated_network import BoundPort, Network, NetworkLoop, Socket
+from tests.system.generated.simulated_loop import Scheduler
+from tests.system.generated.simulated_network import Network, NetworkLoop, Socket
 
 _PORT = 7000
 _CLIENTS_IP = "127.0.0.1"
-
-
-class _SimulatedServer(NodeServer):
-    """A node whose threads, secrets and native engine follow the simulation."""
-
-    def __init__(self, options: list[str], loop: NetworkLoop, disk: SimulatedDisk, random: Random) -> None:
-        config = process.read_config(options)
-        path = Path(config.dir, config.cluster_config_file)
-        cluster = process._load_cluster(config, path, random) if config.cluster_enabled else None
-        identity = ProcessIdentity(run_id=random_id(random), pid=os.getpid())
-        self._disk, self._random = disk, Random(random.random())
-        super().__init__(config, loop, random, cluster=cluster, identity=identity, nodes_conf=path)
-        if self._native is not None:
-            self._native.owns_sockets = False
-            self._native._service.time_slice_factor = 100_000  # The engine measures its slices with the CPU's counter.
-            loop.before_callback = self._set_native_clocks
-
-    def _set_native_clocks(self) -> None:
-        service = self._native._service
-        service.fixed_time_ms, service.fixed_guard_ns = SCHEDULER.wall_ms, SCHEDULER.now_ns
-
-    def generate_secret(self, size: int) -> bytes:
-        return self._random.randbytes(size)
-
-    def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
-        self._disk.submit(work, then)
 
 
 class SimulatedPlatform(logging.Handler):
@@ -62,7 +32,8 @@ class SimulatedPlatform(logging.Handler):
 
     def __init__(self, seed: int) -> None:
         super().__init__()
-        self.network = Network(seed)
+        self._scheduler = Scheduler()
+        self.network = Network(self._scheduler, seed)
         self.loop = NetworkLoop(self.network, _CLIENTS_IP, "test", self._on_loop_error)
         self.actors = Actors(self.loop)
         self.disks: dict[str, SimulatedDisk] = {}
@@ -70,17 +41,17 @@ class SimulatedPlatform(logging.Handler):
         self._seed = seed
         self._ips = (f"127.0.1.{number}" for number in itertools.count(1))
         self._starts = itertools.count()
-        self._nodes: dict[Host, tuple[NetworkLoop, _SimulatedServer]] = {}
+        self._nodes: dict[Host, tuple[NetworkLoop, SimulatedServer]] = {}
         self._log: list[str] = []
-        sockets.bind_socket = BoundPort
-        redirect_disk_access(lambda: self.disks[SCHEDULER.current.name])
+        install_simulation(self._scheduler)
+        redirect_disk_access(lambda: self.disks[self._scheduler.current.name])
         logger = logging.getLogger("hashslot")
         logger.setLevel(logging.INFO + 1)
         logger.addHandler(self)
 
     def emit(self, record: logging.LogRecord) -> None:
-        name = SCHEDULER.current.name if SCHEDULER.current else ""
-        self._log.append(line := f"{SCHEDULER.now_ns / 1e9 - START_MS / 1000:8.3f} {name} {self.format(record)}")
+        name = self._scheduler.current.name if self._scheduler.current else ""
+        self._log.append(line := f"{self._scheduler.now_ns / 1e9 - START_MS / 1000:8.3f} {name} {self.format(record)}")
         if "Failover election won" in line:
             self.on_promotion(name)
         if record.levelno >= logging.ERROR:
@@ -92,7 +63,7 @@ class SimulatedPlatform(logging.Handler):
         self.actors.report(Finding("internal error", f"{context['message']}\n{details}"))
 
     def run_until(self, is_done: Callable[[], object]) -> None:
-        SCHEDULER.run_until(is_done)
+        self._scheduler.run_until(is_done)
 
     def assign_address(self, name: str) -> tuple[str, int]:
         ip = self.network.names[name] = next(self._ips)
@@ -109,7 +80,7 @@ class SimulatedPlatform(logging.Handler):
 
         async def serve() -> None:
             try:
-                server = _SimulatedServer(options, loop, disk, random)
+                server = SimulatedServer(process.read_config(options), loop, disk.submit, random)
             except process.StartError as error:
                 self.actors.report(Finding("lost node", f"{host.name} does not start: {error}"))
                 return
@@ -143,10 +114,10 @@ class SimulatedPlatform(logging.Handler):
         return self._nodes[host][0].is_closed()
 
     def set_wall_clock(self, now_ms: int, run_on_all_nodes: Callable[..., None]) -> None:
-        SCHEDULER.wall_ms = now_ms
+        self._scheduler.wall_ms = now_ms
 
     def delay_data_links(self, delay_ms: int, *, only_new: bool) -> None:
-        since_ns = SCHEDULER.now_ns if only_new else 0
+        since_ns = self._scheduler.now_ns if only_new else 0
 
         def get_delay_ms(sender: Socket) -> int:
             ips, ports = zip(sender.own, sender.remote, strict=True)

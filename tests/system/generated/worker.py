@@ -14,18 +14,14 @@ from pathlib import Path
 
 import msgspec
 
+from tests.support.certificates import CertificateSet
 from tests.system.generated.plan import Plan, Result
-from tests.system.generated.simulated_loop import SCHEDULER
+from tests.system.generated.run import play
 
 _TIMEOUT_S = 600
 
 
-def main(mode: str, certificates_directory: str) -> None:
-    if mode == "simulated":
-        SCHEDULER.install()
-    from tests.support.certificates import CertificateSet
-    from tests.system.generated.run import play
-
+def main(certificates_directory: str) -> None:
     gc.freeze()
     gc.set_threshold(50_000, 20, 20)
     for line in sys.stdin:

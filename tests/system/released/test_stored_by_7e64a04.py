@@ -17,7 +17,7 @@ from hashslot.cli import cluster_dir
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.node.engine.errors import CommandError
 from tests.support.harness import Harness
-from tests.support.replication_world import WorldNode, load
+from tests.support.simulated.world import WorldNode, load
 from tests.support.up import UpProcess
 from tests.system.released.contents import CLUSTER, EXTRA_QUERIES, STANDALONE
 

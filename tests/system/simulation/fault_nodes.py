@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -20,10 +20,13 @@ from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.ids import NodeId
 from hashslot.simulation.serving import ServingNode
 from tests.system.simulation.fault_migrations import SLOTS, FaultRunMigrationHost
-from tests.system.simulation.socket_link import SocketReplicationLink
 
 if TYPE_CHECKING:
     from tests.system.simulation.fault_run import FaultRun
+
+
+_SOCKET_ENTRIES = 8000
+"""The most log entries that can wait in a socket."""
 
 
 def slot_of(value: int) -> int:
@@ -58,6 +61,16 @@ class ScheduledCrash:
     in_write: bool = False
 
 
+@dataclass
+class BufferedStream:
+    """The writes of one process of a primary that wait in the socket of a replica that is too busy to read."""
+
+    primary: FaultRunNode
+    incarnation: int
+    unread: list[int] = field(default_factory=list)
+    reads: bool = False
+
+
 class FaultRunNode(ServingNode):
     """A node of a fault run.
 
@@ -66,7 +79,7 @@ class FaultRunNode(ServingNode):
         disk: Leftover files beside nodes.conf, which must never be read.
         offsets: Its replication offset at recent ticks.
         data_shard: The shard whose data it holds, or "" for none.
-        stream: Its replication link, if that uses a real socket.
+        stream: Its replication link, if input can wait in its socket.
     """
 
     def __init__(self, world: FaultRun, name: str, ip: str, settings: MachineSettings) -> None:
@@ -79,7 +92,7 @@ class FaultRunNode(ServingNode):
         self.replica_of: NodeId | None = None
         self.born_ms = 0
         self.data_shard = ""
-        self.stream: SocketReplicationLink | None = None
+        self.stream: BufferedStream | None = None
         self._replayed: list[int] = []
         """The prefix of the log whose result `_values` caches for each slot."""
         self._values: list[dict[int, None]] = [{} for _ in SLOTS]
@@ -101,7 +114,7 @@ class FaultRunNode(ServingNode):
         """Kill the process. With `silent`, as in a power failure, its peers do not see the connections close."""
         self.scheduled_crash = None
         self.durable = self.durable or self.fault_run.is_last_copy(self)
-        self.close_socket_link()
+        self._close_stream()
         self.queued, self.held = [], []
         self.offsets.clear()
         self.fault_run.forget_unsent(self)
@@ -201,10 +214,14 @@ class FaultRunNode(ServingNode):
     def _copy_writes(self) -> bool:
         """Copy the primary's new writes, and return whether the link is up."""
         node, ip = self.following
-        if self.stream is not None:
-            if self.stream.primary.id == node and self.stream.advance():
+        if (stream := self.stream) is not None:
+            if stream.primary.id == node and stream.primary.running and stream.primary.incarnation == stream.incarnation:
+                applied = len(self.writes)
+                stream.unread += stream.primary.writes[applied + len(stream.unread) : applied + _SOCKET_ENTRIES]
+                if stream.reads and stream.unread:
+                    self.writes, stream.unread = self.writes + stream.unread, []
                 return True
-            self.close_socket_link()
+            self._close_stream()
         primary = self.fault_run.find_host(ip)
         if primary is None or primary.id != node or not primary.running or primary.paused_events is not None:
             return False
@@ -227,17 +244,17 @@ class FaultRunNode(ServingNode):
         return True
 
     def change_role(self, effect: events.RoleChanged) -> None:
-        self.close_socket_link()
+        self._close_stream()
         super().change_role(effect)
 
-    def close_socket_link(self) -> None:
-        """Close the replication link that uses a real socket, however much of it has been read."""
+    def _close_stream(self) -> None:
+        """Close the buffered link. A real node applies the rest too (`tests/node/net/test_unread.py`)."""
         stream, self.stream = self.stream, None
         if stream is not None:
-            stream.end(None)
+            self.writes = self.writes + stream.unread
 
     def drop_silent_link(self, since_ms: int) -> None:
-        if self.stream is None:  # A link on a real socket stays open, and would never report a new connection.
+        if self.stream is None:  # A buffered link stays open, and would never report a new connection.
             super().drop_silent_link(since_ms)
 
     def on_primary_write(self) -> None:

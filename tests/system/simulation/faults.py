@@ -23,9 +23,8 @@ from hashslot.gossip.messages import (
 )
 from hashslot.simulation.network import NetworkFaults
 from tests.system.simulation.fault_migrations import SLOTS, move
-from tests.system.simulation.fault_nodes import FaultRunNode, ScheduledCrash, contents
+from tests.system.simulation.fault_nodes import BufferedStream, FaultRunNode, ScheduledCrash, contents
 from tests.system.simulation.fault_run import FORGED_EPOCH, FaultRun
-from tests.system.simulation.socket_link import SocketReplicationLink
 
 Fault = Callable[[FaultRun, Random], None]
 DURATIONS_MS = (100, 400, 900, 1500, 2200, 3000, 5000, 9000, 15_000)
@@ -219,7 +218,7 @@ def unread(fault_run: FaultRun, random: Random) -> None:
     primary = in_sync[host.following[0]]  # type: ignore[index]
     if primary.writes[: len(host.writes)] != host.writes:
         return
-    stream = host.stream = SocketReplicationLink(host, primary)
+    stream = host.stream = BufferedStream(primary, primary.incarnation)
     if random.random() < 0.7:
         _schedule_crash(fault_run, random, primary)
 

@@ -16,8 +16,8 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.search.aggregation import grouping, ordering
 from hashslot.node.search.aggregation.cursors import CURSORS_PER_INDEX_MAX
 from tests.support.harness import Harness
-from tests.support.linked_nodes import E, LinkedNodes
 from tests.support.machines import ME, B, C, D
+from tests.support.simulated.shards import E, ShardsWithoutBus
 
 DATA = """
 FT.CREATE i PREFIX 1 d SCHEMA n NUMERIC SORTABLE s TEXT SORTABLE t TAG u NUMERIC k TAG SORTABLE
@@ -205,7 +205,7 @@ SHARDED_REQUESTS = (
 
 
 def test_cluster_replies_as_one_node_does_and_any_node_continues_a_cursor(rng):
-    documents, cluster = make_documents(rng, 150), LinkedNodes(rng.random())
+    documents, cluster = make_documents(rng, 150), ShardsWithoutBus(rng.random())
     single = load_documents(Harness(settings={"search-ties-by-key": "yes"}), documents)
     for harness in cluster.nodes.values():
         harness.node.search.install(single.node.search.catalog)
