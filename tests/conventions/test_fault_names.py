@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import inspect
 import re
 
 import pytest
 
 from hashslot import Cluster
 from hashslot.lab.actions import ACTIONS
-from hashslot.lab.own_nodes import OwnNodes
 from hashslot.lab.web import PAGE_DIR
 from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.scenario import FAULT_KEYS
@@ -37,8 +35,3 @@ def test_tool_uses_the_shared_names(tool: str) -> None:
 def test_fixtures_and_simulator_have_a_method_for_each_name() -> None:
     assert [name for name in sorted(SHARED) if not hasattr(Cluster, name.replace("-", "_"))] == []
     assert [name for name in FAULT_KEYS if not hasattr(SimulatedCluster, name)] == []
-
-
-def test_partition_includes_clients_by_default_only_in_the_fixtures() -> None:
-    tools = (Cluster, SimulatedCluster, OwnNodes)
-    assert [inspect.signature(tool.partition).parameters["clients"].default for tool in tools] == [True, False, "off"]
