@@ -44,7 +44,7 @@ def _trust_loaded_catalogs() -> None:
     store = CatalogKeeper.store
 
     def store_unless_older(keeper: CatalogKeeper, new: catalog.Catalog, **options: bool) -> None:
-        if not keeper._node.search.catalog.is_newer_than(new):
+        if not keeper._search.catalog.is_newer_than(new):
             store(keeper, new, **options)
 
     CatalogKeeper.store = store_unless_older
