@@ -302,6 +302,7 @@ def step(
         for link in list(world.links):
             if link.up.loop is chosen.loop and what == "cut":
                 link.cut()
+                world.advance(0)  # A FAILOVER to a replica whose loss is not yet noticed would never end.
             elif link.up.loop is chosen.loop:
                 link.down.cut_after = len(link.down.delivered) + 1 + value % 400
     elif what == "promote":
