@@ -82,7 +82,6 @@ class _MigrateConnection(NodeConnection):
         self._chunks: Iterator[bytes] = iter(())
         self._received = bytearray()
         self._congested = False
-        self._write_scheduled = False
         self._progress_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -109,20 +108,16 @@ class _MigrateConnection(NodeConnection):
         self._chunks = self._memory.exempt_chunks(batch.encode_requests(self.selected, self._version))
         self._progress_s = self._loop.time()
         self._timer = self._loop.call_later(batch.request.timeout_ms / 1000, self._check_timeout)
-        self._write_chunks()
+        self._pool.io.scheduler.start_now(self._write_chunks)
 
-    def _write_chunks(self) -> None:
-        """Write the next part of the current MIGRATE's requests: about 256 KiB or 2 ms of work.
-
-        If more is left, continue in the next event-loop iteration, so that other clients are served in between.
-        """
-        self._write_scheduled = False
+    def _write_chunks(self) -> int | None:
+        """Write the next part of the current MIGRATE's requests: about 256 KiB or 2 ms of work. A `Job`."""
         batch, transport = self._batch, self.transport
         if batch is None or self._congested:
-            return
+            return None
         if transport.is_closing():
             self._retry_or_fail_batch()
-            return
+            return None
         self._pool.io.clock_ms()
         began_s = self._loop.time()
         until_ns = clock.work_ns() + BUDGET_NS
@@ -138,11 +133,9 @@ class _MigrateConnection(NodeConnection):
         self._progress_s = began_s
         if parts:
             transport.write(self._memory.exempt_output(b"".join(parts)))
-        if more and not self._congested:
-            self._write_scheduled = True
-            self._loop.call_soon(self._write_chunks)
-        elif not more and batch.is_complete:
+        if not more and batch.is_complete:
             self._complete_batch()  # All keys had expired, or all replies have already arrived.
+        return 0 if more else None
 
     def pause_writing(self) -> None:
         """Stop writing MIGRATE data, because the transport's write buffer is full."""
@@ -152,8 +145,7 @@ class _MigrateConnection(NodeConnection):
         """Continue writing MIGRATE data now that the write buffer has drained. This restarts the timeout."""
         self._congested = False
         self._progress_s = self._loop.time()
-        if not self._write_scheduled:
-            self._write_chunks()
+        self._pool.io.scheduler.start_now(self._write_chunks)
 
     def data_received(self, data: bytes) -> None:
         """Process the target server's replies to the RESTORE requests of a MIGRATE, and finish the MIGRATE after the last.
