@@ -168,7 +168,9 @@ class NodeServer:
             try:
                 self.node.aof.start()
             except OSError as cause:
-                error = LoadError(f"Cannot write the append-only file: {cause.filename or ''}: {cause.strerror}")
+                error = LoadError(
+                    f"Cannot write the append-only file: {cause.filename or self.config.dir}: {cause.strerror}"
+                )
         if error is not None:
             log.critical("%s", error)
             self.load_error = str(error)
