@@ -88,7 +88,7 @@ def on_update(core: ClusterCore, update: Update) -> None:
     if member.in_handshake:
         return
     roles.set_primary_role(core, member)
-    member.config_epoch = update.config_epoch
+    core.raise_config_epoch(member, update.config_epoch)
     core.outbox.mark_changed()
     apply_claim(core, member, update.config_epoch, int.from_bytes(update.slots, "little"))
 

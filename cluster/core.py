@@ -179,6 +179,18 @@ class ClusterCore:
 
     # Changes ------------------------------------------------------------------------------------------------------
 
+    def raise_current_epoch(self, epoch: int) -> None:
+        """Make `epoch` the current epoch, and have it saved before another node learns of it."""
+        assert epoch >= self.current_epoch, "the current epoch never decreases"
+        self.current_epoch = epoch
+        self.outbox.mark_changed(update_state=False)
+
+    def raise_config_epoch(self, member: Member, epoch: int) -> None:
+        """Make `epoch` the config epoch of `member`, and have it saved before another node learns of it."""
+        assert epoch >= member.config_epoch, "a config epoch never decreases"
+        member.config_epoch = epoch
+        self.outbox.mark_changed(update_state=False)
+
     def assign_slots(self, bits: int, member: Member | None) -> None:
         """Make `member` the owner of the slots in the bitmask `bits`, or unassign them if it is None.
 

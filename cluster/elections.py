@@ -213,8 +213,9 @@ def _request_votes_when_due(core: ClusterCore, primary: Member, is_manual: bool,
 
 def _request_votes(core: ClusterCore, primary: Member, now_ms: int) -> None:
     """Start an election in a new epoch, and ask all members to vote for this replica to replace `primary`."""
+    assert core.myself.is_replica and core.myself.primary is primary, "a replica stands only for its own primary"
     election = core.election
-    core.current_epoch = epochs.next_election_epoch(core)
+    core.raise_current_epoch(epochs.next_election_epoch(core))
     election.enter_stage(ElectionStage.REQUESTED, core.current_epoch)
     election.due_ms = now_ms
     election.is_manual = core.manual_failover.can_start  # False if the primary died before it had agreed.
@@ -226,7 +227,6 @@ def _request_votes(core: ClusterCore, primary: Member, now_ms: int) -> None:
         # again.
         election.attempts = 0
         election.retry_ms = now_ms + 2 * attempt_timeout_ms(core.settings.node_timeout_ms)
-    core.outbox.mark_changed(update_state=False)
     core.outbox.log(Level.NOTICE, f"Starting a failover election for epoch {election.epoch}.")
     if primary.is_failed:
         _broadcast_on_inbound_links(core, Fail(core.build_header(), primary.id))
@@ -335,7 +335,7 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
         return
     core.outbox.log(Level.NOTICE, "Failover election won: I'm the new master.")
     if core.myself.config_epoch < election.epoch:
-        core.myself.config_epoch = election.epoch
+        core.raise_config_epoch(core.myself, election.epoch)
         core.outbox.log(Level.NOTICE, f"configEpoch set to {election.epoch} after successful failover")
     core.rejoining = False  # A majority has just accepted this node, so no rejoin delay is needed.
     core.last_minority_ms = None
@@ -367,6 +367,9 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
 
     The caller must have set the new config epoch. `is_takeover` means that an operator has skipped the election.
     """
+    assert core.myself.primary is primary, "a replica replaces only its own primary"
+    assert is_takeover or len(core.election.voters) >= quorum(core.slotmap.owner_count), "a winner has a majority"
+    assert core.myself.config_epoch >= core.election.epoch, "a winner claims the slots in at least its election's epoch"
     bits = core.slotmap.bits(primary.id)
     # A manual failover pauses only writes, and in a synchronous shard the former primary's reads must not be stale.
     is_synchronous = bool(sync_queries.get_required_epoch(core, core.myself))

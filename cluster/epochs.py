@@ -41,8 +41,7 @@ def update_epoch_and_offset(core: ClusterCore, sender: Member, header: BusHeader
         description = f"implausible epoch {highest} from {sender.display_name} (current epoch {core.current_epoch})"
         verification.log_rejection(core.gossip, description, sender.link, now_ms)
     if core.current_epoch < header.current_epoch and is_plausible(core, header.current_epoch):
-        core.current_epoch = header.current_epoch
-        core.outbox.mark_changed(update_state=False)
+        core.raise_current_epoch(header.current_epoch)
     if header.offset != sender.foreign_offset:
         sender.foreign_offset = None
     sender.offset = header.offset if sender.foreign_offset is None else 0
@@ -60,8 +59,7 @@ def update_config_epoch(core: ClusterCore, sender: Member, header: BusHeader) ->
     # epoch.
     was_primary = header.primary is not None and sender.slot_count
     if sender.config_epoch < header.config_epoch and is_plausible(core, header.config_epoch) and not was_primary:
-        sender.config_epoch = header.config_epoch
-        core.outbox.mark_changed(update_state=False)
+        core.raise_config_epoch(sender, header.config_epoch)
 
 
 def is_plausible(core: ClusterCore, epoch: int) -> bool:
@@ -144,5 +142,5 @@ def bump_config_epoch(core: ClusterCore, reason: str) -> None:
 
 def _take_next_own_epoch(core: ClusterCore) -> None:
     """Give this node a new config epoch above all known epochs, make that the current epoch, and request a save."""
-    core.current_epoch = core.myself.config_epoch = next_own_epoch(core)
-    core.outbox.mark_changed(update_state=False)
+    core.raise_current_epoch(next_own_epoch(core))
+    core.raise_config_epoch(core.myself, core.current_epoch)

@@ -150,6 +150,7 @@ def update_members(core: ClusterCore) -> None:
         if replica.membership is Membership.JOINING and _has_committed_data(core, replica):
             replica.membership, replica.epoch, sync.must_announce = Membership.IN_SYNC, sync.won, True
             core.outbox.log(Level.NOTICE, f"Replica {core.members[node].display_name} has joined the in-sync set.")
+        assert replica.membership is Membership.JOINING or replica.acked >= sync.committed, "a member has the committed data"
 
 
 def _get_usable_link(core: ClusterCore, member: Member) -> int:
@@ -178,7 +179,8 @@ def _stop_counting(core: ClusterCore, nodes: list[NodeId]) -> None:
     """Stop waiting for the replicas `nodes`, and commit what the others have acknowledged."""
     sync = core.sync
     for node in nodes:
-        del sync.counted[node]
+        replica = sync.counted.pop(node)
+        assert replica.membership is Membership.JOINING or replica.epoch < sync.confirmed, "an electable replica is awaited"
     if sync.counted:
         sync.committed = max(sync.committed, min(replica.acked for replica in sync.counted.values()))
 

@@ -186,7 +186,7 @@ class ClusterMachine(ClusterCore):
         flags = int(node.flags)
         if node.flags & NodeFlag.MYSELF:
             member = self.myself
-            member.flags = flags & ~FAIL
+            member.flags = flags & ~FAIL | (0 if node.flags & NodeFlag.REPLICA else PRIMARY)  # The file may name no role.
             self.refresh_myself()
         else:
             member = Member(
@@ -665,7 +665,7 @@ class ClusterMachine(ClusterCore):
             id=member.id,
             address=member.address,
             flags=node_flags(member.flags),
-            primary=None if member.primary is None else member.primary.id,
+            primary=None if member.primary is None or member.primary.in_handshake else member.primary.id,
             config_epoch=member.config_epoch,
             shard_id=member.shard_id,
             slots=self.slotmap.bitmap(member.id),

@@ -225,10 +225,10 @@ class ExportJob(MigrationJob):
         if status.owner == self.target:
             self._finish_and_resume(Stage.SUCCESS, "", now_ms)
         elif status.owner != self.source or not status.is_primary:
-            self._abort(Stage.FAILED, "Slots are no longer owned by myself", now_ms)
+            self._finish_and_resume(Stage.FAILED, "Slots are no longer owned by myself", now_ms)
         elif self._reclaim_reason:
             if status.majority_answered:
-                self._abort(Stage.FAILED, self._reclaim_reason, now_ms)
+                self._finish_and_resume(Stage.FAILED, self._reclaim_reason, now_ms)
             elif now_ms - self._polled_ms >= ACK_INTERVAL_MS:
                 self._poll_primaries(now_ms)
         elif self.stage is Stage.FAILOVER_GRANTED and now_ms - self.updated_ms >= 2 * TAKEOVER_WINDOW_MS:
@@ -282,7 +282,8 @@ class ExportJob(MigrationJob):
             self._send_ack_if_due(now_ms)
 
     def _abort(self, stage: Stage, message: str, now_ms: int) -> None:
-        """End the export as FAILED or CANCELLED (`stage`) with the reason `message`, and resume any paused writes."""
+        """End the export before its grant, as FAILED or CANCELLED (`stage`) with `message`, and resume any paused writes."""
+        assert self.stage is not Stage.FAILOVER_GRANTED, "writes stay paused while the target can claim the slots"
         self._finish_and_resume(stage, message, now_ms)
 
     def _finish_and_resume(self, stage: Stage, message: str, now_ms: int) -> None:
@@ -431,6 +432,7 @@ class ImportJob(MigrationJob):
             if not self._can_bump_epoch:
                 self.abort(Stage.FAILED, CANNOT_CLAIM_ERROR, now_ms)
                 return
+            assert self._replicated, "the target takes only slots that its replicas have"
             self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)
             self._claim_known = False
             self._polled_ms = now_ms

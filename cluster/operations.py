@@ -198,8 +198,13 @@ class ClusterOperations:
     # Slots --------------------------------------------------------------------------------------------------------
 
     def add_slots(self, slots: Iterable[int], now_ms: int) -> list[Effect]:
-        """CLUSTER ADDSLOTS: assign unowned `slots` to this node, which also clears their importing state."""
+        """CLUSTER ADDSLOTS: assign unowned `slots` to this node, which also clears their importing state.
+
+        Raises: ClusterError on a replica, which could not load the resulting nodes.conf.
+        """
         core = self._core
+        if core.myself.is_replica:
+            raise ClusterError("ERR A replica cannot own slots. Send this command to a primary.")
         core.assign_slots(slots_to_bits(slots), core.myself)
         return self._finish_step(now_ms)
 
@@ -378,9 +383,9 @@ class ClusterOperations:
     def _require_primary(member: Member) -> Member:
         """Return `member`.
 
-        Raises: ClusterError if it is a replica.
+        Raises: ClusterError if it is a replica, or is in handshake and so has a temporary ID.
         """
-        if member.is_replica:
+        if member.is_replica or member.in_handshake:
             raise ClusterError("ERR Target node is not a master")
         return member
 
@@ -429,8 +434,7 @@ class ClusterOperations:
         """
         core = self._core
         epoch = epochs.next_own_epoch(core)
-        core.current_epoch = epoch + 1
-        core.outbox.mark_changed(update_state=False)
+        core.raise_current_epoch(epoch + 1)
         return epoch, self._finish_step(now_ms)
 
     def take_slots(self, grant: SlotGrant, epoch: int, now_ms: int) -> list[Effect]:
@@ -443,7 +447,7 @@ class ClusterOperations:
         core.slotmap.accepted_grants[grant.job] = grant
         core.slotmap.mirrored_imports.pop(grant.job, None)
         core.assign_slots(grant.bits, core.myself)
-        core.myself.config_epoch = max(core.myself.config_epoch, epoch)
+        core.raise_config_epoch(core.myself, max(core.myself.config_epoch, epoch))
         core.outbox.log(Level.NOTICE, f"configEpoch is {core.myself.config_epoch} after taking over slots")
         core.gossip.broadcast_pong(now_ms)
         return self._finish_step(now_ms)
@@ -455,7 +459,7 @@ class ClusterOperations:
         comes back. Returns the effects.
         """
         core = self._core
-        core.current_epoch = epochs.max_known_epoch(core) + len(core.members) + 1
+        core.raise_current_epoch(epochs.max_known_epoch(core) + len(core.members) + 1)
         epochs.bump_config_epoch_if_needed(core)
         core.gossip.broadcast_pong(now_ms)
         return self._finish_step(now_ms)
@@ -550,8 +554,8 @@ class ClusterOperations:
             raise ClusterError("ERR The user can assign a config epoch only when the node does not know any other node.")
         if core.myself.config_epoch:
             raise ClusterError("ERR Node config epoch is already non-zero")
-        core.myself.config_epoch = epoch
-        core.current_epoch = max(core.current_epoch, epoch)
+        core.raise_config_epoch(core.myself, epoch)
+        core.raise_current_epoch(max(core.current_epoch, epoch))
         core.outbox.log(Level.NOTICE, f"configEpoch set to {epoch} via CLUSTER SET-CONFIG-EPOCH")
         core.outbox.mark_changed()
         return self._finish_step(now_ms)

@@ -21,6 +21,8 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
         set_primary_role(core, sender)
         return
     primary = core.members.get(header.primary)
+    if primary is not None and primary.in_handshake:  # Its ID is temporary.
+        primary = None
     if not sender.is_replica:
         _demote_member(core, sender, primary, header)
     if primary is not None and primary is not sender and sender.primary is not primary:
@@ -90,7 +92,7 @@ def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, he
                 moved |= core.slotmap.bits(primary.id)  # What it owned before is outdated too.
             core.slotmap.unclaimed |= moved  # Until it claims them itself: it may have taken fewer, or lost some since.
             set_primary_role(core, primary)
-            primary.config_epoch = max(primary.config_epoch, header.config_epoch)
+            core.raise_config_epoch(primary, max(primary.config_epoch, header.config_epoch))
             core.outbox.log(
                 Level.NOTICE,
                 f"A failover occurred in shard {sender.shard_id}; node {sender.display_name} lost its slots to node "

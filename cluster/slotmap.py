@@ -208,6 +208,7 @@ class SlotMap:
             touched.add(node)
             self.assigned_count += (bits & ~self._bits.get(node, 0)).bit_count()
             self._set_bits(node, self._bits.get(node, 0) | bits)
+        assert self.owner_count <= self.assigned_count <= SLOT_COUNT, "a slot has at most one owner"
         self.unclaimed &= ~bits
         self.version += 1
         return touched

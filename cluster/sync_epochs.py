@@ -262,6 +262,7 @@ def _may_open_round(core: ClusterCore, now_ms: int) -> bool:
 def _open_round(core: ClusterCore) -> None:
     """Start the election for a sync epoch above all that this node knows of, and promise it to itself."""
     sync, shard = core.sync, core.shard_name
+    assert sync.is_loaded and not sync.asked and not sync.answers, "a round starts with the data loaded, and no answers"
     above = max(sync.get_record(shard).promised, sync.won, sync.held)
     sync.phase, sync.must_announce = RoundPhase.ELECTION, True
     sync.asked = sync_state.next_sync_epoch(above, core.myself.id, is_synchronous=sync_queries.is_wanted(core))
@@ -296,7 +297,7 @@ def _find_record(status: SyncStatus, shard: str) -> ShardRecord:
 def _advance_round(core: ClusterCore, now_ms: int) -> bool:
     """Give up the open round if it has been outbid, or end its phase if a majority agrees. Return whether it ended."""
     sync = core.sync
-    if not _may_confirm(sync.get_record(core.shard_name), sync.asked):
+    if sync.won > sync.asked or not _may_confirm(sync.get_record(core.shard_name), sync.asked):
         sync.close_round()
         sync.retry_ms = now_ms + int(core.random.random() * RETRY_MS)
         return False
@@ -391,6 +392,8 @@ def _find_latest_epoch(shard: str, answers: Collection[SyncStatus]) -> int:
 def _win_election(core: ClusterCore) -> None:
     """Take the sync epoch that a majority has promised, name the replicas that stay in the set, and seek confirmation."""
     sync = core.sync
+    assert core.myself.is_primary and sync.stage is not SyncStage.FENCED, "only a primary that passes the fence wins"
+    assert sync.confirmed <= sync.won <= sync.asked, "a primary's sync epochs never decrease"
     sync.preceding = sync.get_record(core.shard_name).accepted
     sync.held = sync.won = sync.asked
     sync.phase, sync.must_announce = RoundPhase.CONFIRMATION, True
@@ -473,6 +476,7 @@ def _inherit_standing(core: ClusterCore, status: SyncStatus) -> None:
 def establish(core: ClusterCore, epoch: int) -> None:
     """Let this primary answer for its shard alone, until a sync epoch after `epoch` and after its own last one is won."""
     sync = core.sync
+    assert core.myself.is_primary, "only a primary answers for its shard"
     sync.is_established = sync.must_announce = True
     sync.won = max(sync.won, epoch)
     core.outbox.mark_changed()

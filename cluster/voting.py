@@ -94,6 +94,7 @@ def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, lin
     core.votes[primary.id] = Vote(candidate.id, now_ms, core.current_epoch, now_ms + vote_validity_ms(core, is_manual))
     if primary is not core.myself or not is_manual:  # A primary that paused for a manual failover has its own timeout.
         block_lease(core, primary, now_ms)
+    assert core.last_vote_epoch < core.current_epoch, "a voter votes once per epoch"
     core.last_vote_epoch = core.current_epoch
     core.outbox.mark_changed(update_state=False)
     core.outbox.log(Level.NOTICE, f"Failover auth granted to {candidate.display_name} for epoch {core.current_epoch}")
@@ -240,6 +241,9 @@ def _send_vote(core: ClusterCore, candidate: Member, link: BusLink) -> None:
 
     The vote goes on a link already associated with the candidate if one is open, and otherwise on `link`.
     """
+    vote = candidate.primary and core.votes.get(candidate.primary.id)
+    assert vote and vote.candidate == candidate.id, "a vote is recorded before it is sent"
+    assert vote.epoch == core.last_vote_epoch == core.current_epoch, "a vote is sent only in its own epoch"
     # If the request certainly came from the candidate, prefer the link that it opened: there it trusts the vote at
     # once.
     preferred_link = (

@@ -234,6 +234,7 @@ class GossipCore:
 
     def set_failed(self, member: Member, now_ms: int) -> None:
         """Mark `member` as FAIL and clear its PFAIL flag."""
+        assert member is not self.myself, "a node never flags itself as failed"
         member.flags = member.flags & ~PFAIL | FAIL
         member.fail_since_ms = now_ms
         self.outbox.mark_changed()

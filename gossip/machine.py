@@ -151,6 +151,7 @@ class Gossip(GossipCore):
             sender = self._identify_sender(link, message.header, now_ms)
         treatment = TREATMENTS[link.state][type(message)]
         if treatment is Treatment.TRUST:
+            assert not link.is_inbound, "only messages on a link that this node opened are trusted"
             self._on_verified_message(link, sender, message, now_ms)
         elif treatment is Treatment.VERIFY:
             inbound.on_unverified_message(self, link, sender, message, now_ms)

@@ -252,6 +252,7 @@ class MemberTable:
 
     def remove(self, member: Member) -> None:
         """Remove `member`, detach it from its primary and its replicas, and drop its failure reports about other members."""
+        assert member is not self.myself, "a node never forgets itself"
         del self.by_id[member.id]
         last = self.all_members.pop()
         if last is not member:

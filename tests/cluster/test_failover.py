@@ -232,6 +232,7 @@ def test_promoted_replica_inherits_the_votes_of_its_primary(known_to_follow: Nod
         assert not cluster.members[C].lease_blocked_until_ms and not cluster.votes, "a node that cannot vote records no vote"
         if knows:
             cluster.members[D].acked_ping_ms = NOW + T + 1  # D was still a replica after its votes had expired.
+        cluster.election.voters.update((B, C))
         elections.promote(cluster, cluster.members[B], NOW + 10)
         assert cluster.members[C].lease_blocked_until_ms == (0 if knows else NOW + 10 + max_wait_ms(T))
 

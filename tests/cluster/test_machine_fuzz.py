@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import suppress
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
+from hashslot.cluster import in_sync_set
 from hashslot.cluster.events import (
     ClusterError,
     Connect,
@@ -18,8 +22,10 @@ from hashslot.cluster.events import (
     Tick,
 )
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slotmap import slots_to_bits
+from hashslot.cluster.sync_state import next_sync_epoch
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL, PRIMARY, REPLICA
 from hashslot.gossip.messages import (
@@ -41,7 +47,8 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
-from tests.support.machines import ME, NOW, B, C, D, slots_to_bitmap, three_shard_machine
+from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
+from tests.support.machines import ME, NOW, B, C, D, OutboundPeer, header, ping, slots_to_bitmap, three_shard_machine
 from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node
 
 POOL = [ME, B, C, D, *(NodeId(digit * 40) for digit in "16789af")]
@@ -159,6 +166,77 @@ class MachineFuzzer:
             return []
 
 
+class MemberFuzzer(MachineFuzzer):
+    """Adds trusted members that mostly agree, so that elections and sync rounds complete, and edits of nodes.conf."""
+
+    EDITS = (("", ""), ("myself,master", "myself"), (" master ", " noflags "), ("lastVoteEpoch ", "lastVoteEpoch 9"))
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        self.cluster = three_shard_machine(sync_eligible=bool(seed % 3))
+        self._oddity = self.random.choice((0.01, 0.05, 0.2))
+
+    def _distort(self, value, **fields):
+        """Return `value` with a few of `fields`."""
+        return replace(value, **{name: odd for name, odd in fields.items() if self.random.random() < self._oddity})
+
+    def _status(self, member) -> SyncStatus:
+        random, cluster, sync = self.random, self.cluster, self.cluster.sync
+        epoch = next_sync_epoch(random.choice((0, sync.won, sync.asked)), member.id, is_synchronous=random.random() < 0.8)
+        shard = cluster.get_shard_name(member)
+        won, records = sync.get_record(shard).accepted, tuple(sync.records.values())
+        status = SyncStatus(shard, SyncStage.ACTIVE, True, member.is_voter, held=won, won=won, link=1, records=records)
+        return self._distort(
+            replace(status, heir=cluster.myself.id, members=((cluster.myself.id, sync.link),)),
+            shard=cluster.shard_name, stage=random.choice(list(SyncStage)), is_forced=True, held=epoch, won=epoch,
+            asked=epoch, link=2, records=(ShardRecord(cluster.shard_name, epoch, random.choice((0, epoch))),),
+        )  # fmt: skip
+
+    def _send_from(self, member) -> list[object]:
+        random, cluster = self.random, self.cluster
+        owner, epoch = cluster.shard_primary(member), cluster.current_epoch
+        head = header(
+            member.id, owner.config_epoch, current_epoch=epoch, slots=cluster.slotmap.bitmap(owner.id),
+            primary=member.primary and member.primary.id, message_flags=MessageFlag(cluster.capabilities),
+        )  # fmt: skip
+        if member.is_replica and random.random() < 0.05:
+            head = replace(head, primary=None, current_epoch=epoch + 1, config_epoch=epoch + 1)
+        head = self._distort(
+            head, current_epoch=random.choice((0, epoch + 1, 2**64 - 1)), config_epoch=epoch + 2, slots=self._slots(),
+            primary=random.choice((None, *cluster.members)), offset=99, message_flags=MessageFlag(random.randrange(256)),
+        )  # fmt: skip
+        pong = ping(head, kind=MessageType.PONG, extensions=Extensions(sync=self._status(member)))
+        request = FailoverAuthRequest(replace(head, current_epoch=epoch + 1, message_flags=MessageFlag.FORCE_VOTE))
+        other = self._message()
+        other = other if isinstance(other, LightPublish) else replace(other, header=head)
+        (message,) = random.choices((pong, FailoverAuthAck(head), request, other), (30, 8, 1, 30 * self._oddity))
+        return list(cluster.step(MessageReceived(OutboundPeer(cluster, member.id).link, message), self.now_ms))
+
+    def _restart(self) -> None:
+        text = format_nodes_conf(self.cluster.saved_state()).decode().replace(*self.random.choice(self.EDITS))
+        self.cluster = ClusterMachine.from_saved(
+            parse_nodes_conf(text.encode()), self.cluster.settings, self.random, now_ms=self.now_ms
+        )
+        self.cluster.on_loading_done(())
+
+    def random_step(self) -> list[object]:
+        random, cluster, kind = self.random, self.cluster, self.random.randrange(100)
+        self.now_ms += random.choice((1, 50))
+        if kind < 70 and (others := [member for member in cluster.gossip.members.others() if not member.in_handshake]):
+            return self._send_from(random.choice(others))
+        if kind < 80:
+            cluster.stream_end += 1
+            in_sync_set.on_ack(cluster, 1, cluster.stream_end - random.randrange(2))
+        elif kind < 84:
+            with suppress(ClusterError):
+                return list(cluster.operations.failover(random.choice(list(FailoverMode)), self.now_ms))
+        elif kind < 90:
+            return self._random_operation()
+        elif kind == 90:
+            self._restart()
+        return list(self.cluster.step(Tick(), self.now_ms))
+
+
 def check_invariants(cluster: ClusterMachine) -> None:
     """Assert the invariants of the machine's member table and slot map."""
     table, members = cluster.slotmap, cluster.members
@@ -207,3 +285,38 @@ def test_invariants_hold_under_random_messages(seed: int) -> None:
     check_invariants(fuzzer.cluster)
     state = fuzzer.cluster.saved_state()
     assert parse_nodes_conf(format_nodes_conf(state)).current_epoch >= state.current_epoch
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("HASHSLOT_FUZZ_ROUNDS", 20))))
+def test_no_assertion_fails_under_odd_members_commands_and_files(seed: int) -> None:
+    fuzzer = MemberFuzzer(seed)
+    for _ in range(400):
+        fuzzer.random_step()
+    check_invariants(fuzzer.cluster)
+
+
+def test_replica_refuses_slots_so_that_its_nodes_conf_stays_loadable() -> None:
+    cluster = three_shard_machine()
+    cluster.operations.flush_slots(False, NOW)
+    cluster.operations.replicate(B, False, NOW)
+    with pytest.raises(ClusterError, match="cannot own slots"):
+        cluster.operations.add_slots([0], NOW)
+    assert len(parse_nodes_conf(format_nodes_conf(cluster.saved_state())).nodes) == 4
+
+
+def test_node_whose_nodes_conf_names_no_role_is_a_primary() -> None:
+    cluster = three_shard_machine()
+    saved = parse_nodes_conf(format_nodes_conf(cluster.saved_state()).replace(b"myself,master", b"myself"))
+    with pytest.raises(ClusterError, match="without assigned slots"):
+        ClusterMachine.from_saved(saved, cluster.settings, Random(1), now_ms=NOW).operations.replicate(B, False, NOW)
+
+
+def test_temporary_id_of_a_handshake_stays_out_of_nodes_conf() -> None:
+    cluster = three_shard_machine()
+    cluster.operations.meet("10.0.0.99", 7000, 17000, NOW)
+    (temporary,) = (member.id for member in cluster.members.values() if member.in_handshake)
+    with pytest.raises(ClusterError, match="not a master"):
+        set_slot_migrating(cluster.operations, 0, temporary, NOW)
+    cluster.operations.flush_slots(False, NOW)
+    cluster.operations.replicate(temporary, False, NOW)
+    assert len(parse_nodes_conf(format_nodes_conf(cluster.saved_state())).nodes) == 4

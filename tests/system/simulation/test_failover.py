@@ -587,6 +587,9 @@ def test_a_voter_that_votes_twice_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
     rival = next(peer for peer in voter.cluster.members.values() if peer.is_replica and peer is not member)
     link = rival.inbound_link or rival.link
     assert link is not None
+    with pytest.raises(AssertionError, match="votes once per epoch"):
+        voting.on_vote_request(voter.cluster, rival, asks_again, link, world.now_ms)
+    voter.cluster.last_vote_epoch = 0  # Only the simulation can catch a voter that has forgotten its vote.
     voting.on_vote_request(voter.cluster, rival, asks_again, link, world.now_ms)
     with pytest.raises(AssertionError, match="votes twice in epoch"):
         voter.apply_effects(voter.cluster.step(Tick(), world.now_ms))

@@ -297,7 +297,7 @@ class HastyExport(ExportJob):
 
     def _tick(self, now_ms: int) -> None:
         if self.stage is Stage.FAILOVER_GRANTED and now_ms - self.updated_ms > 300:
-            self._abort(Stage.FAILED, "time is over", now_ms)
+            self._finish_and_resume(Stage.FAILED, "time is over", now_ms)
         else:
             super()._tick(now_ms)
 

@@ -45,12 +45,21 @@ def returning(owner, name, value):
 
 def without(owner, name, old, new):
     """Replace the text `old` in the source of the function `name`, for a rule that is one condition in it."""
-    function = getattr(owner, name)
-    source = "if True:\n" * inspect.isclass(owner) + inspect.getsource(function)
+    source = inspect.getsource(getattr(owner, name))
     assert source.count(old) == 1, f"{name} no longer contains {old!r}"
-    scope = {}
-    exec("from __future__ import annotations\n" + source.replace(old, new), function.__globals__, scope)
+    return _recompile(owner, name, source.replace(old, new))
+
+
+def _recompile(owner, name, source, optimize=0):
+    function, scope = getattr(owner, name), {}
+    code = compile("if True:\n" * inspect.isclass(owner) + source, f"<{name}>", "exec", optimize=optimize)
+    exec(code, function.__globals__, scope)
     return patch.object(owner, name, scope[name])
+
+
+def unchecked(owner, name):
+    """Remove the assertions of the function `name`, which would stop a test before it can notice the missing rule."""
+    return _recompile(owner, name, inspect.getsource(getattr(owner, name)), optimize=1)
 
 
 def granting(condition):
@@ -60,7 +69,10 @@ def granting(condition):
 
 DISABLED = {
     # Elections and leases
-    "test_only_one_vote_per_epoch_even_after_a_restart": [granting("core.last_vote_epoch >=")],
+    "test_only_one_vote_per_epoch_even_after_a_restart": [
+        granting("core.last_vote_epoch >="),
+        unchecked(voting, "on_vote_request"),
+    ],
     "test_inherited_vote_is_not_sent_as_a_second_vote_in_its_epoch": [
         without(voting, "_has_voted_for", "last.granted_ms > 0", "True")
     ],
@@ -103,7 +115,8 @@ DISABLED = {
     ],
     # Slot migration
     "test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind": [
-        without(migration.ImportJob, "_request_failover_if_ready", "self._replicated", "True")
+        without(migration.ImportJob, "_request_failover_if_ready", "self._replicated", "True"),
+        unchecked(migration.ImportJob, "_on_peer_message"),
     ],
     "test_promoted_replica_takes_the_slots_of_a_target_that_restarted_empty": [
         without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if self._claim_epoch < 0 or")
@@ -120,9 +133,13 @@ DISABLED = {
     # Synchronous replication
     "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],
     "test_replica_is_waited_for_until_a_majority_has_removed_it": [
-        without(in_sync_set, "_start_removal", "replica.membership is Membership.JOINING", "True")
+        without(in_sync_set, "_start_removal", "replica.membership is Membership.JOINING", "True"),
+        unchecked(in_sync_set, "_stop_counting"),
     ],
-    "test_replica_joins_only_with_the_committed_data": [returning(in_sync_set, "_has_committed_data", True)],
+    "test_replica_joins_only_with_the_committed_data": [
+        returning(in_sync_set, "_has_committed_data", True),
+        unchecked(in_sync_set, "update_members"),
+    ],
     "test_removed_replica_is_not_elected": [returning(sync_queries, "is_in_sync", True)],
     "test_primary_that_lost_its_data_waits_without_limit": [returning(sync_epochs, "_passes_fence", True)],
     "test_node_that_restarts_without_its_data_leaves_the_set": [
@@ -189,6 +206,8 @@ def test_fails_without_its_rule(name):
     with ExitStack() as stack:
         for disabled in DISABLED[name]:
             stack.enter_context(disabled)
-        with pytest.raises(AssertionError):
+        with pytest.raises(AssertionError) as failure:
             run_test(name)
     CheckedWorld.instances.clear()
+    module = failure.traceback[-1].frame.f_globals["__name__"]
+    assert not module.startswith(("hashslot.cluster", "hashslot.gossip")), f"only an assertion in {module} has failed"
