@@ -10,8 +10,6 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from hashslot.node.access.launcher_login import CONTROL_USER
-
 if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
 
@@ -74,6 +72,8 @@ def choose_replication_login(config: Config, arguments: Sequence[str], secret: s
     `config` is the result of the user's `arguments`. An included `masterauth` without `masteruser` is the password of
     another cluster's default user, which the arguments may have replaced.
     """
+    from hashslot.node.access.launcher_login import CONTROL_USER  # Imported late, because it delays `hashslot --help`.
+
     if config.masteruser or (config.masterauth and list_option_names(arguments) & {"masterauth", "primaryauth"}):
         return {}
     if may_restrict_default_user(config):
