@@ -4,6 +4,7 @@
 #include <string.h>
 #include "algorithms/hnsw.h"
 #include "algorithms/vectors.h"
+#include "store/check.h"
 
 enum { CONSIDERED = 3, INITIAL_LINKS = 8, INITIAL_POINTS = 16, CACHE_LINE = 64, LINES_MAX = 8 };
 
@@ -334,6 +335,23 @@ static bool relink(Graph *g, Point *p, uint32_t level, const Links *around) {
 
 /* Points ---------------------------------------------------------------------------------------------------------------- */
 
+#ifndef NDEBUG
+/* Assert that the links are symmetric, that the entry point is in the top layer, and that the totals match the points. */
+static void check_graph(const Graph *g) {
+    size_t bytes = 0, top_layer_counts[LAYERS_MAX] = {0};
+    for (size_t i = 0; i < g->count; i++) {
+        const Point *p = g->points[i];
+        assert(p->index == i && p->layers <= g->entry->layers);
+        top_layer_counts[p->layers - 1]++;
+        bytes += point_bytes(g, p->layers);
+        for (uint32_t level = 0; level < p->layers; level++)
+            if (p->links[level]) bytes += links_bytes(p->links[level]->capacity);
+    }
+    assert(bytes == g->bytes && !memcmp(top_layer_counts, g->top_layer_counts, sizeof top_layer_counts));
+    assert(graph_is_consistent(g));
+}
+#endif
+
 Point *graph_add_unlinked(Graph *g, uint64_t id, const char *vector, uint32_t layers) {
     if (g->count == g->capacity) {
         size_t capacity = g->capacity ? 2 * g->capacity : INITIAL_POINTS;
@@ -374,6 +392,7 @@ Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, siz
         }
     for (uint32_t level = 0; level < common; level++) free(found[level].items);
     free(next.items);
+    CHECK_STRUCTURE(check_graph(g), g->count * g->width);
     return p;
 }
 
@@ -412,6 +431,7 @@ bool graph_remove(Graph *g, Point *p) {
     }
     if (p == g->entry) g->entry = choose_entry_point(g, p);
     free_point(g, p);
+    CHECK_STRUCTURE(check_graph(g), g->count * g->width);
     return !failed;
 }
 

@@ -1,5 +1,8 @@
 # Runs a single fast-path handler without a connection, for tests.
 
+cdef extern from "net/contract.h":
+    int call_handler_alone(Call *call, Request *request)
+
 DEFAULT_LIMITS = {
     "hash_entries": 128, "hash_value": 64, "set_intset": 512, "set_entries": 128, "set_value": 64, "zset_entries": 128,
     "zset_value": 64, "list_size": -2, "stream_entries": 100, "stream_bytes": 4096, "bulk_max": 512 << 20,
@@ -31,7 +34,7 @@ def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict
         list_to_request(args[:BATCH_ARGS_MAX], request, engine.batch.arguments)
         request.command = lookup_command(request.argv, request.argc)
         locate_first_key(call.slots, request)
-        if not can_run_alone(call, request) or request.command.handler(call, request) == DECLINED:
+        if not can_run_alone(call, request) or call_handler_alone(call, request) == DECLINED:
             return None
         return describe_call(call)
     finally:

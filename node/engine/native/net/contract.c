@@ -1,7 +1,10 @@
 /* The checks of the sanitizer build. net/contract.h documents the public functions. */
 #include "commands/journal.h"
 #include "net/contract.h"
+#include "store/check.h"
 #include "store/fields.h"
+#include "store/packed_sequence.h"
+#include "store/packed_stream.h"
 #include <structmember.h>
 
 enum { HASHED_BYTES_MAX = 4096, HASHED_ARGS_MAX = 64 };
@@ -56,6 +59,51 @@ static uint64_t hash_fields(const SlotTables *fields, const Request *r) {
     return hash;
 }
 
+#ifndef NDEBUG
+/* Assert that `packed` starts and ends with `delimiter`, and return the number of elements in it. */
+static size_t count_delimited(Slice packed, char delimiter) {
+    assert(packed.size && packed.data[0] == delimiter && packed.data[packed.size - 1] == delimiter);
+    return count_byte(packed.data, packed.size, delimiter) - 1;
+}
+
+/* Assert that the delimiters, counts and sizes of a collection that is stored in its entry agree (store/packed.h). */
+static void check_packed(unsigned kind, Slice value) {
+    if (kind == HASH) assert(count_delimited(value, '\xc1') == count_byte(value.data, value.size, '\xc0'));
+    if (kind == SET) assert(count_delimited(value, 0));
+    if (kind == INTSET) assert((value.size - 1) % (*value.data == 'h' ? 2 : *value.data == 'i' ? 4 : 8) == 0);
+    if (kind == LIST || kind == ZSET) {
+        size_t count = load4(value.data) & ~FLOAT_SCORES;
+        size_t start = kind == LIST ? 8 : 4 + count * (load4(value.data) & FLOAT_SCORES ? 4 : 8);
+        assert(start < value.size && count_delimited((Slice){value.data + start, value.size - start}, 0) == count);
+    }
+    if (kind == STREAM) {
+        PackedStream stream;
+        memcpy(&stream, value.data, sizeof stream);
+        assert(value.size == sizeof stream + stream.head + stream.body + 4 * stream.entries);
+    }
+}
+
+/* Assert that the count of a list matches its packed elements or its blocks, none of which is empty. */
+static void check_list(PyObject *list) {
+    PyObject *packed = attr_get(list, &LIST_CLASS, LIST_PACKED), *blocks = attr_get(list, &LIST_CLASS, LIST_BLOCKS);
+    int64_t total = packed == Py_None ? 0 : (int64_t)count_delimited(bytes_as_slice(packed), 0);
+    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(blocks); i++) {
+        PyObject *block = PyList_GET_ITEM(blocks, i), *items = attr_get(block, &BLOCK_CLASS, BLOCK_ITEMS);
+        int64_t count = items == Py_None ? attr_get_int(block, &BLOCK_CLASS, BLOCK_COUNT) : PyList_GET_SIZE(items);
+        assert(count > 0);
+        total += count;
+    }
+    assert(total == attr_get_int(list, &LIST_CLASS, LIST_COUNT));
+}
+
+/* Check a value that handlers change directly. Tables and graphs check themselves. This must not allocate. */
+static void check_value(const Entry *e) {
+    PyObject *list = LIST_CLASS.type && BLOCK_CLASS.type ? entry_instance(e, &LIST_CLASS) : NULL;
+    if (list) check_list(list);
+    else check_packed(entry_kind(e), field_value(e));
+}
+#endif
+
 Fingerprint fingerprint_keys(const Request *r) {
     Fingerprint state = {r->table ? r->table->count : 0, 0};
     for (int i = 1; r->table && i < r->argc && i < HASHED_ARGS_MAX; i++) {
@@ -63,6 +111,7 @@ Fingerprint fingerprint_keys(const Request *r) {
         const uint64_t *bucket = table_find(r->table, hash_bytes(key->data, key->size), key->data, key->size);
         if (!bucket) continue;
         const Entry *e = bucket_entry(*bucket);
+        CHECK_STRUCTURE(check_value(e), entry_value_size(e) / 16);
         const SlotTables *fields = entry_field_table(e);
         state.hash = combine(combine(state.hash, hash_entry(e)), fields ? hash_fields(fields, r) : 0);
         state.objects += entry_kind(e) == OBJECT;
@@ -71,17 +120,17 @@ Fingerprint fingerprint_keys(const Request *r) {
 }
 
 /* Return whether the keys of a request have changed since their state was `before`. */
-static int have_keys_changed(const Request *r, Fingerprint before) {
-    Fingerprint after = fingerprint_keys(r);
+static int have_keys_changed(Fingerprint before, Fingerprint after) {
     return after.hash != before.hash && after.objects >= before.objects;
 }
 
 void check_contract(const Call *call, const Request *r, int status, Fingerprint before) {
     int may_write = r->command->flags & (CMD_WRITE | CMD_SCRIPT) || r->command->traits & MAY_REPLICATE;
+    Fingerprint after = PyErr_Occurred() ? before : fingerprint_keys(r);
     const char *breach = NULL;
     if (PyErr_Occurred()) breach = "has left a Python exception set";
     else if (journal.size) breach = "has left changes in the journal";
-    else if (status == DECLINED && have_keys_changed(r, before)) breach = "has declined after changing a key";
+    else if (status == DECLINED && have_keys_changed(before, after)) breach = "has declined after changing a key";
     else if (status != DECLINED && call->changes && !may_write) breach = "has written without CMD_WRITE";
     if (!breach) return;
     fprintf(stderr, "The native handler of %s %s.\n", r->command->name, breach);

@@ -2,6 +2,7 @@
 #include "search/containers.h"
 #include <string.h>
 #include "store/table.h"
+#include "store/check.h"
 
 enum { BLOCK_ENTRIES_MAX = 256 };
 
@@ -71,6 +72,21 @@ ListCursor sorted_seek(const SortedList *list, ListCursor from, SortKey key, int
         from.index += is_below(block, from.index + count / 2, key, width) ? count / 2 : 0;
     return (ListCursor){from.block, from.index + 1};
 }
+
+#ifndef NDEBUG
+size_t sorted_check(const SortedList *list, int width) {
+    size_t count = 0;
+    for (uint32_t n = 0; n < list->count; n++) {
+        const SortedBlock *block = sorted_blocks(list)[n];
+        assert(block->count && block->count <= block->capacity && block->capacity <= BLOCK_ENTRIES_MAX);
+        for (uint32_t i = 0; i < block->count; i++, count++) {
+            SortKey key = {block->words[i * width], block->words[i * width + width - 1]};
+            assert(i ? is_below(block, i - 1, key, width) : !n || ends_below(sorted_blocks(list)[n - 1], key, width));
+        }
+    }
+    return count;
+}
+#endif
 
 static size_t block_bytes(uint32_t capacity, int width) { return sizeof(SortedBlock) + capacity * 8u * (size_t)width; }
 
@@ -187,6 +203,22 @@ int64_t names_find(const NameTable *names, const char *data, size_t size) {
     return -1;
 }
 
+#ifndef NDEBUG
+/* Assert that each row is either found by its name or in the free list. */
+static void check_names(const NameTable *names) {
+    uint32_t count = 0;
+    for (uint32_t number = 0; number < names->end; number++) {
+        const Name *name = get_row(names, number)->name;
+        assert(!name || names_find(names, name->data, name->size) == number);
+        count += name != NULL;
+    }
+    assert(count == names->count);
+    for (uint32_t next = names->free; next; next = get_row(names, next - 1)->next, count++)
+        assert(!get_row(names, next - 1)->name && count < names->end);
+    assert(count == names->end);
+}
+#endif
+
 /* Put a row at the head of its chain. */
 static void link_row(NameTable *names, uint32_t number) {
     NameRow *row = get_row(names, number);
@@ -224,6 +256,7 @@ int64_t names_add(NameTable *names, const char *data, size_t size, size_t *bytes
     *row = (NameRow){name, 0, (uint32_t)hash_bytes(data, size)};
     link_row(names, number);
     names->count++;
+    CHECK_STRUCTURE(check_names(names), names->end);
     return number;
 }
 
@@ -236,4 +269,5 @@ void names_remove(NameTable *names, uint32_t number, size_t *bytes) {
     *row = (NameRow){NULL, names->free, 0};
     names->free = number + 1;
     names->count--;
+    CHECK_STRUCTURE(check_names(names), names->end);
 }

@@ -80,6 +80,9 @@ static inline ListCursor sorted_next(const SortedList *list, ListCursor at) {
 /* Return the position of the first entry from `from` on that is not below `key`. */
 ListCursor sorted_seek(const SortedList *list, ListCursor from, SortKey key, int width);
 
+/* Assert that the list is valid, and return the number of its entries (store/check.h). */
+size_t sorted_check(const SortedList *list, int width);
+
 /* Add an entry, unless it exists. Return false if out of memory. */
 bool sorted_insert(SortedList *list, SortKey key, int width, size_t *bytes);
 

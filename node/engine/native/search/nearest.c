@@ -6,6 +6,7 @@
 #include <math.h>
 #include <stdlib.h>
 #include <string.h>
+#include "store/check.h"
 
 enum { FLOAT32, FLOAT64, FLOAT16, BFLOAT16, INT8, UINT8 };
 
@@ -163,6 +164,24 @@ static ListCursor find_unlinked(const Vectors *v, uint32_t number) {
     return entry && *entry == number ? at : (ListCursor){v->unlinked.count, 0};
 }
 
+#ifndef NDEBUG
+/* Assert that each vector belongs to its document, and is either in the graph or waits to be linked. */
+static void check_vectors(const Vectors *v) {
+    size_t documents = 0, linked = 0;
+    for (uint32_t number = 0; number < v->points.page_count * COLUMN_PAGE; number++) {
+        bool waits = false;
+        for (const Point *p = get_first(v, number); p; p = get_next(v, p)) {
+            assert((uint32_t)p->id == number && (!p->layers || v->graph.points[p->index] == p));
+            linked += p->layers > 0;
+            waits |= !p->layers && v->graph.width;
+        }
+        assert(waits == (find_unlinked(v, number).block < v->unlinked.count));
+        documents += get_first(v, number) != NULL;
+    }
+    assert(documents == v->count && linked == v->graph.count && sorted_check(&v->unlinked, 1) == v->unlinked_count);
+}
+#endif
+
 bool vectors_put(Vectors *v, uint32_t number, const char *const *vectors, size_t count) {
     const Point *p = get_first(v, number);
     size_t same = 0;
@@ -187,6 +206,7 @@ bool vectors_put(Vectors *v, uint32_t number, const char *const *vectors, size_t
     v->count += (size_t)(first != NULL) - (size_t)(*cell != 0);
     free_points(v, (Point *)(uintptr_t)*cell);
     *cell = (uintptr_t)first;
+    CHECK_STRUCTURE(check_vectors(v), v->points.page_count * COLUMN_PAGE);
     return true;
 }
 
@@ -210,6 +230,7 @@ bool vectors_link_next(Vectors *v) {
     if (get_next(v, linked)) return true;
     sorted_remove_at(&v->unlinked, (ListCursor){0, 0}, 1, &v->bytes);
     v->unlinked_count--;
+    CHECK_STRUCTURE(check_vectors(v), v->points.page_count * COLUMN_PAGE);
     return true;
 }
 

@@ -1,6 +1,7 @@
 /* The numbers of a field. search/tables.h documents the public functions. */
 #include "search/tables.h"
 #include <string.h>
+#include "store/check.h"
 
 #define SIGN (1ull << 63)
 
@@ -42,7 +43,23 @@ static void remove_values(Numbers *n, uint32_t number) {
     n->count--;
 }
 
+#ifndef NDEBUG
+/* Assert that each entry of `order` is a value of its document, and that every document's first value is among them. */
+static void check_numbers(const Numbers *n) {
+    size_t documents = 0, count;
+    ListCursor at = {0, 0};
+    for (size_t left = sorted_check(&n->order, 2); left--; at = sorted_next(&n->order, at)) {
+        const uint64_t *entry = sorted_entry(&n->order, at, 2), *values = find_values(n, (uint32_t)entry[1], &count);
+        while (count && values[count - 1] != entry[0]) count--;
+        assert(count);
+        documents += column_get(&n->first, (uint32_t)entry[1]) == entry[0];
+    }
+    assert(documents == n->count);
+}
+#endif
+
 bool numbers_put(Numbers *n, uint32_t number, const double *values, size_t count) {
+    CHECK_STRUCTURE(check_numbers(n), n->count);
     size_t old_count, same = 0;
     const uint64_t *old = find_values(n, number, &old_count);
     while (same < count && same < old_count && old[same] == encode(values[same])) same++;

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "generated/constants.h"
+#include "store/check.h"
 
 #define HEADER 0x80000000u      /* | field << 16 | weight */
 #define ALTERNATIVE 0x40000000u /* | term */
@@ -228,6 +229,29 @@ static bool store_record(Terms *t, uint64_t *cell, Record record) {
     return true;
 }
 
+#ifndef NDEBUG
+/* Assert that each term is in `order` and has postings, and that their documents exist and match the counts. */
+static void check_terms(const Terms *t) {
+    size_t total = 0;
+    const uint64_t *entry;
+    assert(sorted_check(&t->order, 2) == t->names.count);
+    for (ListCursor term = FIRST; (entry = sorted_entry(&t->order, term, 2)); term = sorted_next(&t->order, term)) {
+        const TermRow *row = get_term(t, (uint32_t)entry[1]);
+        SortKey key = make_order_key(row->term.name->data, row->term.name->size, 0, (uint32_t)entry[1]);
+        assert(key.high == entry[0] && key.low == entry[1] && sorted_check(&row->postings, 1));
+        uint64_t count = 0, last = UINT64_MAX;
+        for (ListCursor at = FIRST; (entry = sorted_entry(&row->postings, at, 1)); at = sorted_next(&row->postings, at)) {
+            count += *entry >> 32 != last;
+            last = *entry >> 32;
+            assert(column_get(&t->records, (uint32_t)last));
+        }
+        assert(count == row->document_count);
+        total += count;
+    }
+    assert(total == t->record_count);
+}
+#endif
+
 int terms_put(Terms *t, uint32_t number, PyObject *parts, uint32_t *length, uint32_t *frequency_max) {
     Py_ssize_t count = count_items(parts);
     uint32_t space[2];
@@ -252,6 +276,7 @@ int terms_put(Terms *t, uint32_t number, PyObject *parts, uint32_t *length, uint
         }
     }
     if (result < 0) drop_unused_terms(t, record);
+    CHECK_STRUCTURE(check_terms(t), t->record_count);
     free(scratch);
     return result < 0 ? (PyErr_NoMemory(), -1) : result;
 }

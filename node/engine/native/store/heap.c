@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include "store/check.h"
 #include "store/heap.h"
 #include "store/poison.h"
 
@@ -233,9 +234,20 @@ static inline void *take_block(size_t size, int pinned) {
     return block;
 }
 
+#ifndef NDEBUG
+/* Assert that each block of a chunk that has ever been allocated is either live or in its free list. */
+__attribute__((no_sanitize_address)) static void check_chunk(const Chunk *chunk) {
+    uint32_t count = chunk->live;
+    for (void **block = chunk->free_list; block; block = *block, count++)
+        assert(containing_chunk(block) == chunk && count < chunk->capacity);
+    assert(CHUNK_HEADER + count * chunk->size == chunk->touched);
+}
+#endif
+
 /* Put a block back into its chunk. */
 static inline void return_block(Chunk *chunk, void *block) {
     assert(chunk->live && block != chunk->free_list && ((char *)block - (char *)chunk - CHUNK_HEADER) % chunk->size == 0);
+    CHECK_STRUCTURE(check_chunk(chunk), chunk->touched / chunk->size - chunk->live);
     UNPOISON(block, sizeof block);
     memcpy(block, &chunk->free_list, sizeof block);
     POISON(block, chunk->size);

@@ -132,7 +132,8 @@ enum { OWN_MAPPING_MIN = 1 << 20 };
 /* Reallocate a block of the original allocator. One that grows gradually past OWN_MAPPING_MIN gets a mapping of its own.
  *
  * glibc resizes a mapping without copying it, but may keep a block below HUGE_MIN in its heap, where each growth can copy
- * it and pause the node. A huge allocation gets a mapping, and keeps it when it shrinks. */
+ * it and pause the node. A huge allocation gets a mapping, unless the heap has a gap of that size, and keeps it when it
+ * shrinks. A block that is created larger than OWN_MAPPING_MIN is left where it is. */
 static void *resize_block(PyMemAllocatorEx *origin, void *block, size_t old_size, size_t size) {
     bool is_passing = pinned_limit && old_size < OWN_MAPPING_MIN && size >= OWN_MAPPING_MIN && size < 2 * old_size;
     void *huge = is_passing ? origin->malloc(origin->ctx, 2 * HUGE_MIN) : NULL;

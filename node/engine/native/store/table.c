@@ -1,6 +1,7 @@
 /* Entries, hashing and hash tables. store/table.h documents the public functions. */
 #include <Python.h>
 #include <stdlib.h>
+#include "store/check.h"
 #include "store/heap.h"
 #include "store/table.h"
 
@@ -229,6 +230,43 @@ static inline Table *subtable_for(Table *t, uint64_t *hash) {
     return t;
 }
 
+#ifndef NDEBUG
+/* Assert the counts, order and flags of `t`, which is `root` or below it. Return the number of its keys that expire. */
+static uint64_t check_table(Table *root, const Table *t) {
+    uint64_t count = 0, expiring = 0, tag = 0;
+    for (int i = 0; t->size == TABLE_DIRECTORY && i < 16; i++) {
+        count += ((Table *)t->buckets)[i].count;
+        expiring += check_table(root, (Table *)t->buckets + i);
+    }
+    for (uint32_t i = 0; t->size != TABLE_DIRECTORY && i < t->size; i++) {
+        const Entry *e = bucket_entry(t->buckets[i]);
+        if (!e) continue;
+        size_t size = entry_key_size(e);
+        assert(i + 1 < t->size && t->buckets[i] >> 48 >= tag);
+        assert(table_find(root, hash_bytes(entry_key(e), size), entry_key(e), size) == t->buckets + i);
+        assert(!(t->buckets[i] & BUCKET_HAS_EXPIRY) == !(e->meta & HAS_EXPIRY));
+        tag = t->buckets[i] >> 48;
+        count++;
+        expiring += t->buckets[i] & BUCKET_HAS_EXPIRY;
+    }
+    assert(count == t->count);
+    return expiring;
+}
+
+/* Assert that all tables are valid, and that the totals match them. */
+static void check_slots(const SlotTables *s) {
+    uint64_t count = 0, expiring = 0, in_groups = 0;
+    for (uint32_t slot = 0; slot < s->count; slot++) {
+        expiring += check_table(s->tables + slot, s->tables + slot);
+        count += s->tables[slot].count;
+        if (slot % 128 < 127) continue;
+        in_groups += s->group_counts[slot / 128];
+        assert(in_groups == count);
+    }
+    assert(count == s->key_count && expiring == s->expiring_count);
+}
+#endif
+
 bool table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
     uint64_t has_expiry = e->meta & HAS_EXPIRY ? BUCKET_HAS_EXPIRY : 0, leaf_hash = hash;
     Table *leaf = table_leaf(t, &leaf_hash);
@@ -248,6 +286,7 @@ bool table_insert(SlotTables *s, Table *t, uint64_t hash, Entry *e) {
     s->expiring_count += has_expiry;
     if (s->group_counts) s->group_counts[(t - s->tables) >> 7]++;
     for (; t != leaf; t = subtable_for(t, &hash)) t->count++;
+    CHECK_STRUCTURE(check_slots(s), s->key_count + s->count);
     return true;
 }
 
@@ -297,6 +336,7 @@ void table_remove(SlotTables *s, Table *t, uint64_t hash, uint64_t *bucket) {
         resize(t, size_for_count(t->count));
     }
     if (to_merge) merge_directory(to_merge);
+    CHECK_STRUCTURE(check_slots(s), s->key_count + s->count);
 }
 
 size_t table_bytes(const Table *t) {

@@ -1,5 +1,6 @@
 /* The members of a large sorted set. store/zset_table.h documents the public functions. */
 #include "store/zset_table.h"
+#include "store/check.h"
 
 #define GENERATION_RESET (1u << 23) /* half of the range of an access clock */
 
@@ -124,6 +125,21 @@ void zset_snapshot_end(ZsetSnapshot *snapshot) {
 
 /* Changes --------------------------------------------------------------------------------------------------------------- */
 
+#ifndef NDEBUG
+/* Assert that the tree is valid and, unless changes are staged, has the same entries as the hash table. */
+static void check_zset(const ZsetTable *t) {
+    int64_t count = tree_check(&t->tree);
+    assert(journal.size || count == zset_table_count(t));
+    if (journal.size || !count) return;
+    TreeCursor cursor;
+    tree_seek(&t->tree, 0, &cursor);
+    do {
+        Slice member = entry_member(tree_entry(&cursor));
+        assert(zset_table_find(t, &member) == tree_entry(&cursor));
+    } while (tree_step(&cursor, 1));
+}
+#endif
+
 static void remove_from_tree(ZsetTable *t, const Entry *e) {
     TreeCursor cursor;
     tree_find(&t->tree, e, &cursor);
@@ -148,6 +164,7 @@ static void finish_put(const Change *change, int keep) {
 }
 
 Entry *zset_table_stage_put(ZsetTable *t, const Slice *member, double score, size_t payload_size) {
+    CHECK_STRUCTURE(check_zset(t), zset_table_count(t));
     SlotTables *members = t->members;
     Entry *e = journal_reserve() ? entry_new(member->data, member->size, STRING, sizeof score + payload_size, -1) : NULL;
     if (!e) return NULL;
@@ -173,6 +190,7 @@ void zset_table_remove(ZsetTable *t, Entry *e) {
     replace_in_members(t, e, NULL);
     remove_from_tree(t, e);
     release_entry(t, e);
+    CHECK_STRUCTURE(check_zset(t), zset_table_count(t));
 }
 
 static void finish_removal(const Change *change, int keep) {
@@ -205,4 +223,5 @@ void zset_table_remove_ranks(ZsetTable *t, int64_t rank, int64_t count) {
         tree_remove(&t->tree, &cursor, size);
         count -= size;
     }
+    CHECK_STRUCTURE(check_zset(t), zset_table_count(t));
 }

@@ -182,6 +182,32 @@ int tree_step_to_leaf(TreeCursor *cursor, int step) {
     return 1;
 }
 
+#ifndef NDEBUG
+/* Assert the order and the branches of a subtree whose entries follow *last, which is advanced. Return its bytes. */
+static size_t check_subtree(const TreeNode *node, const Entry **last) {
+    size_t bytes = node_size(node->is_leaf);
+    assert(node->count > 0 && node->count <= capacity(node->is_leaf));
+    for (int i = 0; node->is_leaf && i < node->count; *last = node->items[i++]) {
+        Slice member = entry_member(node->items[i]);
+        SortKey key = {entry_score(node->items[i]), &member, (uintptr_t)node->items[i]};
+        assert(!*last || (*last != node->items[i] && is_at_or_before(entry_score(*last), *last, &key)));
+    }
+    for (int i = 0; !node->is_leaf && i < node->count; i++) {
+        Branch stored = branches(node)[i], actual = make_branch(stored.node);
+        assert(stored.first == actual.first && stored.score == actual.score && stored.total == actual.total);
+        assert(stored.node->is_leaf == branches(node)->node->is_leaf);
+        bytes += check_subtree(stored.node, last);
+    }
+    return bytes;
+}
+
+int64_t tree_check(const ZsetTree *tree) {
+    const Entry *last = NULL;
+    assert(tree->bytes == (tree->root ? check_subtree(tree->root, &last) : 0));
+    return tree->root ? make_branch(tree->root).total : 0;
+}
+#endif
+
 /* Inserting ------------------------------------------------------------------------------------------------------------- */
 
 /* Allocate the nodes that an insertion at the cursor needs: one for each full node from the leaf up, and a new root if

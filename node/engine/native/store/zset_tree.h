@@ -42,6 +42,9 @@ static inline int compare_slices(const Slice *a, const Slice *b) {
     return order ? order : (a->size > b->size) - (a->size < b->size);
 }
 
+/* Assert that the tree is valid, and return the number of its entries (store/check.h). */
+int64_t tree_check(const ZsetTree *tree);
+
 /* Insert an entry. Return false if out of memory (nothing is changed). */
 int tree_insert(ZsetTree *tree, Entry *e);
 
