@@ -4,6 +4,8 @@ They speak Valkey's protocol. The state machine in `cluster/migration.py` decide
 """
 
 from __future__ import annotations
+from hashslot.node.engine.scheduler import Scheduler
+from hashslot.node.engine.scheduler import BUDGET_NS
 
 import asyncio
 import logging
@@ -38,8 +40,8 @@ log = logging.getLogger("hashslot")
 _WRITE_HIGH_BYTES = 1 << 20
 _RECEIVE_BYTES = 32 * 1024
 """The socket receive buffer of an import, which the kernel doubles. It bounds how much is read at once."""
-_APPLIED_BYTES, _SLICE_NS = 4 * 1024, 2_000_000
-"""An import is applied in pieces of this size, and other clients are served after this time."""
+_APPLIED_BYTES = 4 * 1024
+"""An import is applied in pieces of this size."""
 _CHUNKS_OFFER = [b"CLUSTER", b"SYNCSLOTS", b"CAPA", CHUNKS_CAPABILITY]
 """A target accepts by repeating it. Valkey and older versions of hashslot do not reply."""
 _DRAIN_ITERATIONS = 64
@@ -94,7 +96,7 @@ class MigrationLinks:
             sock = transport.get_extra_info("socket")
             if sock is not None:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
-            transport.set_protocol(_ImportLink(connection, self._loop, self._migrations))
+            transport.set_protocol(_ImportLink(connection, self._core.io.scheduler, self._migrations))
 
     # Control requests -------------------------------------------------------------------------------------------------
 
@@ -161,13 +163,13 @@ class _ImportLink(asyncio.Protocol):
     loop.
     """
 
-    def __init__(self, connection: Connection, loop: asyncio.AbstractEventLoop, migrations: SlotMigrations) -> None:
+    def __init__(self, connection: Connection, scheduler: Scheduler, migrations: SlotMigrations) -> None:
         """Wrap `connection`, which carries an incoming slot migration, so that it yields to clients after each read.
 
         The bytes received are counted in `migrations`.
         """
         self._connection = connection
-        self._loop = loop
+        self._scheduler = scheduler
         self._migrations = migrations
         self._unread = UnreadInput(connection.transport)
         self._unapplied = b""
@@ -176,26 +178,24 @@ class _ImportLink(asyncio.Protocol):
         """Start running the commands in `data` from the migration's source, and pause reading until that is done."""
         self._connection.transport.pause_reading()
         self._migrations.import_bytes += len(data)
-        is_idle = not self._unapplied
         self._unapplied += data
-        if is_idle:
-            self._apply_slice()
+        self._scheduler.start_now(self._apply_slice)
 
-    def _apply_slice(self) -> None:
-        """Run some of the received commands and continue in the next iteration, or resume reading if none are left."""
+    def _apply_slice(self) -> int | None:
+        """Run some of the received commands, or resume reading if none are left. A `Job`."""
         transport = self._connection.transport
         if transport.is_closing():
-            return
+            return None
         if not self._unapplied:
             transport.resume_reading()
-            return
-        end_ns = clock.work_ns() + _SLICE_NS
+            return None
+        end_ns = clock.work_ns() + BUDGET_NS
         while self._unapplied and not transport.is_closing():
             data, self._unapplied = self._unapplied[:_APPLIED_BYTES], self._unapplied[_APPLIED_BYTES:]
             self._connection.data_received(data)
             if clock.work_ns() >= end_ns:
                 break
-        self._loop.call_soon(self._apply_slice)
+        return 0
 
     def pause_writing(self) -> None:
         """Notify the wrapped client connection that the transport's write buffer is full."""
