@@ -4,8 +4,6 @@ They speak Valkey's protocol. The state machine in `cluster/migration.py` decide
 """
 
 from __future__ import annotations
-from hashslot.node.engine.scheduler import Scheduler
-from hashslot.node.engine.scheduler import BUDGET_NS
 
 import asyncio
 import logging
@@ -25,6 +23,7 @@ from hashslot.node.engine import resp
 from hashslot.node.engine.core import NodeCore
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
+from hashslot.node.engine.scheduler import BUDGET_NS, Scheduler
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.net import clock

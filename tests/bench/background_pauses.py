@@ -86,7 +86,9 @@ def measure(uses_cpu_time: bool) -> tuple[float, float, float]:
     slots, settings, stop = ((0, 16382), (16383, 16383)), {"enable-debug-command": "yes"}, threading.Event()
     with (
         tempfile.TemporaryDirectory(prefix="hashslot-background-") as directory,
-        ProcessCluster(Path(directory), ["hashslot"] * 2, primaries=2, slots=slots, timeout_ms=15_000, settings=settings) as cluster,
+        ProcessCluster(
+            Path(directory), ["hashslot"] * 2, primaries=2, slots=slots, timeout_ms=15_000, settings=settings
+        ) as cluster,
         ThreadPoolExecutor(1) as pool,
     ):
         source, target = cluster.servers
@@ -110,7 +112,10 @@ def main() -> None:
     has_failed = False
     for _ in range(options.rounds):
         pause_ms, overlap_s, total_s = measure(options.cpu)
-        print(f"Longest pause: {pause_ms:.1f} ms. All four jobs ran together for {overlap_s:.1f} of {total_s:.1f} s.", flush=True)
+        print(
+            f"Longest pause: {pause_ms:.1f} ms. All four jobs ran together for {overlap_s:.1f} of {total_s:.1f} s.",
+            flush=True,
+        )
         has_failed |= pause_ms >= LIMIT_MS or overlap_s < OVERLAP_MIN_S
     sys.exit(has_failed)
 

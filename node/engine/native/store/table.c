@@ -205,19 +205,26 @@ static bool split_table(Table *t, int used) {
 }
 
 /* Merge a directory with few keys into one leaf table. Its buckets are in hash order already. Does nothing if out of
- * memory or if a subtable is itself a directory. */
+ * memory, if a subtable is itself a directory, or if the keys would overflow the end. Deleting in hash order leaves such
+ * keys, and only a table as large as the original would spread them. Fewer than TABLE_TAIL keys always fit. */
 static void merge_directory(Table *t) {
     Table *subtables = (Table *)t->buckets, merged = {0};
     for (int i = 0; i < 16; i++)
         if (subtables[i].size == TABLE_DIRECTORY) return;
     if (!resize(&merged, size_for_count(t->count))) return;
+    uint32_t next = 0;
     for (uint64_t part = 0; part < 16; part++)
         for (uint32_t i = 0; i < subtables[part].size; i++) {
             uint64_t bits = subtables[part].buckets[i];
-            if (bits && !leaf_insert(&merged, with_tag(bits, part << 60 | bits >> 52 << 48))) {
+            if (!bits) continue;
+            bits = with_tag(bits, part << 60 | bits >> 52 << 48);
+            next = Py_MAX(next, table_home(bits >> 48, merged.size));
+            if (next + 1 >= merged.size) {
                 free_buckets(&merged);
                 return;
             }
+            merged.buckets[next++] = bits;
+            merged.count++;
         }
     free_subtables(subtables);
     *t = merged;
@@ -321,7 +328,7 @@ void table_remove(SlotTables *s, Table *t, uint64_t hash, uint64_t *bucket) {
     s->expiring_count -= *bucket & BUCKET_HAS_EXPIRY;
     if (s->group_counts) s->group_counts[(t - s->tables) >> 7]--;
     for (; t->size == TABLE_DIRECTORY; t = subtable_for(t, &hash))
-        if (--t->count < TABLE_MERGE) to_merge = t;
+        if (--t->count < TABLE_MERGE && (t->count % 16 == 15 || t->count < TABLE_TAIL)) to_merge = t; /* it may fail */
     t->count--;
     /* Shift the following buckets back unless they are at their home position. */
     for (; bucket[1] && t->buckets + table_home(bucket[1] >> 48, t->size) <= bucket; bucket++) bucket[0] = bucket[1];

@@ -272,3 +272,14 @@ def test_native_key_search_agrees_with_the_python_matcher(clustered: bool) -> No
         ):
             expected = visible if pattern == b"*" else filter(compile_glob(pattern), visible)
             assert sorted(database.find_keys(pattern, 10)) == sorted(expected), pattern
+
+
+def test_table_shrinks_while_its_keys_are_deleted_in_hash_order() -> None:
+    """Slot cleaning, active expiry and SCAN use this order. It leaves keys that would crowd the end of a merged table."""
+    keys = Keyspace(1).by_slot[0]
+    for number in range(50_000):
+        keys[b"%d" % number] = b"v"
+    for key in list(keys):
+        del keys[key]
+        assert len(keys) > 1000 or keys.__sizeof__() < 50_000
+    assert keys.__sizeof__() < 100
