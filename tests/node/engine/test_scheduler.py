@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from random import Random
+from threading import Event
+from unittest.mock import Mock
 
 import pytest
 
 from hashslot.node.engine.scheduler import BUDGET_NS, MAX_SHARE_NS, MAX_URGENT_SHARE_NS, REST_AFTER_NS, Job, Scheduler
+from hashslot.node.net.server import NodeServer
+from hashslot.node.settings.config import Config
 from tests.support import aof_nodes
 from tests.support.simulated.world import World
 
@@ -175,3 +180,19 @@ def test_loading_an_aof_an_rdb_file_and_a_full_sync_is_urgent(tmp_path, monkeypa
     world.settle()
     aof_nodes.close_all_nodes()
     assert loaders == {"AofLoader", "RdbLoader", "DiskLoad"}
+
+
+def test_server_rests_its_jobs_until_its_thread_has_finished(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the AOF's thread does not get the GIL, and all replies wait until a long eviction has ended."""
+    monkeypatch.setattr("hashslot.node.engine.scheduler.REST_AFTER_NS", 0)
+    monkeypatch.setattr("hashslot.node.net.server.NATIVE", False)
+    loop, written = Mock(), Event()
+    server = NodeServer(Config(), loop, Random(1))
+    server.run_in_thread(written.wait, lambda: None)
+    server.scheduler.start(lambda: None)
+    written.set()
+    server._threads.shutdown()
+    delay_s, run_turn, *args = loop.call_later.call_args.args
+    run_turn(*args)
+    server.scheduler.start(lambda: None)
+    assert (delay_s, loop.call_later.call_args.args[0]) == (0.001, 0)
