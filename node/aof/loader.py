@@ -258,7 +258,6 @@ class AofLoader:
         if self._file.read(5) in _RDB_MAGIC:
             self._rdb = RdbReader(relaxed=self._core.config.rdb_version_check == "relaxed")
             self._rdb.bulk_loader = make_native_key_loader(self._core.databases)
-            self._records = RecordLoader(self._replication.dataset)
         self._file.seek(0)
 
     @property

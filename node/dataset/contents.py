@@ -100,6 +100,7 @@ class RecordLoader:
             self._dataset.load_libraries(self._library_sources)
         except CommandError as error:
             raise RdbError(f"a function library cannot be loaded ({error.text})") from None
+        self._library_sources = []  # Another RDB preamble of the same AOF has its own.
 
     def install_catalog(self) -> None:
         """Replace the node's catalog, and index all keys again, because loading them has not notified the indexes."""

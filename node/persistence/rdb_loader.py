@@ -48,7 +48,7 @@ _METADATA_RECORDS = (RdbHeader, AuxField, FunctionRecord, ModuleAux, ResizeDb, S
 def loading_info_fields(
     started_ms: int, now_ms: int, total_bytes: int, bytes_read: int, aux_fields: dict[bytes, bytes]
 ) -> dict[str, object]:
-    """Return the `loading_*` fields of INFO persistence. `used_memory` is the file's `used-mem` aux field."""
+    """Return the `loading_*` fields of INFO persistence. `aux_fields` are those of the file's header."""
     elapsed_s, used_memory = max(0, now_ms - started_ms) / 1000, aux_fields.get(b"used-mem", b"")
     fraction = bytes_read / total_bytes if total_bytes else 0.0
     return {
@@ -218,7 +218,7 @@ class RdbLoader:
     def _store_records(self, records: list[RdbRecord]) -> None:
         """Store keys in the databases, and collect aux fields and function libraries. A primary skips expired keys.
 
-        Raises: LoadError for a duplicate key or a database that does not exist.
+        Raises: LoadError for a duplicate key, or RdbError for an invalid database, catalog or function library.
         """
         for record in records:
             if type(record) is not KeyRecord:

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.resp import EncodedReply, Reply
 from hashslot.node.engine.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, decode_reply, is_reachable
-
-if TYPE_CHECKING:
-    pass
 
 TAG_LIMIT = 1 << 20
 CURSOR_NOT_FOUND = "Cursor not found"

@@ -181,11 +181,6 @@ class _FieldExpiryOptions:
 # Changing expiry times ------------------------------------------------------------------------------------------------
 
 
-def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """Send the keyspace notification `event` for `key`, without adding to the count of changes since the last save."""
-    ctx.notify(event, key)
-
-
 def _expire_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[bytes], expires_at_ms: int) -> None:
     """Set the expiry time of existing hash `fields`, or delete them if that time has passed.
 
@@ -230,7 +225,7 @@ def _delete_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Sequence[
     ctx.propagate(b"HDEL", key, *deleted)
     if hash_value.is_empty:
         ctx.discard(key)
-        _notify(ctx, "del", key)
+        ctx.notify("del", key)
 
 
 def _is_condition_met(condition: bytes, current_ms: int | None, expires_at_ms: int) -> bool:

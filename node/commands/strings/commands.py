@@ -46,14 +46,6 @@ def _read_string(ctx: Context, key: bytes) -> bytes | None:
     raise CommandError(WRONG_TYPE)
 
 
-def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """Report `event` on `key` to keyspace notifications, WATCH, tracking and blocked clients.
-
-    Unlike `ctx.modified`, this does not count as another change to the data.
-    """
-    ctx.notify(event, key)
-
-
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
@@ -261,7 +253,7 @@ def store_string(ctx: Context, key: bytes, text: bytes, expires_at_ms: int | Non
     ctx.modified("set", key)
     if expires_at_ms is not None:
         ctx.set_expiry(key, expires_at_ms)
-        _notify(ctx, "expire", key)
+        ctx.notify("expire", key)
 
 
 @group.command(

@@ -233,20 +233,12 @@ def _store_result(ctx: Context, key: bytes, key_exists: bool, number: Any, reque
     ctx.modified(request.arithmetic.event, key)
     if expires_at_ms is not None:
         ctx.set_expiry(key, expires_at_ms)
-        _notify(ctx, "expire", key)
+        ctx.notify("expire", key)
         ctx.propagate(b"SET", key, text, b"PXAT", b"%d" % expires_at_ms)
     elif b"PERSIST" in request.options:
         if current_expiry_ms is not None:
             ctx.set_expiry(key, None)
-            _notify(ctx, "persist", key)
+            ctx.notify("persist", key)
         ctx.propagate(b"SET", key, text)
     else:
         ctx.propagate(b"SET", key, text, b"KEEPTTL")
-
-
-def _notify(ctx: Context, event: str, key: bytes) -> None:
-    """Report `event` on `key` to keyspace notifications, WATCH, tracking and blocked clients.
-
-    Unlike `ctx.modified`, this does not count as another change to the data.
-    """
-    ctx.notify(event, key)

@@ -305,3 +305,15 @@ def test_loading_is_not_measured_as_load_on_a_slot(tmp_path: Path) -> None:
     close_all_nodes()
     write(start(tmp_path, MeteredWorld()), "INCR", "a")
     assert measured == [[b"INCR", b"a"]]
+
+
+def test_second_rdb_preamble_without_indexes_keeps_those_of_the_base(tmp_path: Path) -> None:
+    server = start(tmp_path)
+    directory = server.node.aof.directory
+    assert directory.manifest.base is not None
+    empty = directory.file_path(directory.manifest.base).read_bytes()
+    server.run("FT.CREATE", "index", "SCHEMA", "title", "TEXT")
+    rewrite(server)
+    catalog = server.node.search.catalog
+    directory.file_path(directory.manifest.increments[-1]).write_bytes(empty)
+    assert catalog.data and start(tmp_path).node.search.catalog == catalog

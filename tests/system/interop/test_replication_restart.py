@@ -140,9 +140,7 @@ from hashslot.__main__ import main
 from hashslot.node.persistence.rdb_loader import RdbLoader
 
 hold_path, load_slice = sys.argv.pop(1), RdbLoader._load_slice
-RdbLoader._load_slice = lambda self: (
-    self._node.io.call_later(5, self._load_slice) if os.path.exists(hold_path) else load_slice(self)
-)
+RdbLoader._load_slice = lambda self: 5 if os.path.exists(hold_path) else load_slice(self)
 main()
 """
 """A node that does not get on with loading its RDB file while the file named by its first argument exists."""
