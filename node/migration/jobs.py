@@ -37,6 +37,7 @@ from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.expiry import ActiveExpiry
 from hashslot.node.engine.memory_accounts import MemoryAccount
 from hashslot.node.engine.registry import Args, Command
+from hashslot.node.engine.reply_tracker import ReplyPolicy
 from hashslot.node.memory.limit import MemoryLimiter
 from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
@@ -584,7 +585,9 @@ class SlotMigrations:
 
         def is_safe() -> bool:
             """Return whether the import still runs, and the AOF and every replica that could be elected have its data."""
-            is_stored = replication.held_replies.tracker.offset >= offset and not aof.is_awaiting_fsync(aof_position)
+            limits = replication.held_replies.tracker.limits  # SENT is updated only while replies wait for it.
+            stored_offset = min(limits[ReplyPolicy.ON_DISK], limits[ReplyPolicy.COMMITTED])
+            is_stored = stored_offset >= offset and not aof.is_awaiting_fsync(aof_position)
             return job.in_progress and not job.tracking and is_stored and self._have_candidates_reached(offset)
 
         replication.waits.start(job, is_safe, lambda: self.step(job, migration.ReplicasSynced()))

@@ -57,6 +57,7 @@ class MigrationLinks:
         transports: TransportFactory,
         peers: PeerPool,
         connections: dict[int, Connection],
+        is_stream_congested: Callable[[], bool],
     ) -> None:
         """Register this object with `migrations` as the opener of the connections that atomic slot migrations need.
 
@@ -64,7 +65,7 @@ class MigrationLinks:
         """
         self._core, self._transports, self._peers = core, transports, peers
         self._loop = transports.loop
-        self._connections = connections
+        self._connections, self._is_stream_congested = connections, is_stream_congested
         self._jobs_being_queried: set[str] = set()
         self._migrations = migrations
         self._migrations.network = self
@@ -95,7 +96,9 @@ class MigrationLinks:
             sock = transport.get_extra_info("socket")
             if sock is not None:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
-            transport.set_protocol(_ImportLink(connection, self._core.io.scheduler, self._migrations))
+            transport.set_protocol(
+                _ImportLink(connection, self._core.io.scheduler, self._migrations, self._is_stream_congested)
+            )
 
     # Control requests -------------------------------------------------------------------------------------------------
 
@@ -159,16 +162,22 @@ class _ImportLink(asyncio.Protocol):
     """Wraps the connection from a migration source so that other clients are served after each read.
 
     libuv reads up to 32 times in a row while data is available, so a fast source would otherwise monopolize the event
-    loop.
+    loop. Nor may it outrun this node's replicas, because replies wait while the replication stream is unsent.
     """
 
-    def __init__(self, connection: Connection, scheduler: Scheduler, migrations: SlotMigrations) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        scheduler: Scheduler,
+        migrations: SlotMigrations,
+        is_stream_congested: Callable[[], bool],
+    ) -> None:
         """Wrap `connection`, which carries an incoming slot migration, so that it yields to clients after each read.
 
         The bytes received are counted in `migrations`.
         """
         self._connection = connection
-        self._scheduler = scheduler
+        self._scheduler, self._is_stream_congested = scheduler, is_stream_congested
         self._migrations = migrations
         self._unread = UnreadInput(connection.transport)
         self._unapplied = b""
@@ -188,6 +197,8 @@ class _ImportLink(asyncio.Protocol):
         if not self._unapplied:
             transport.resume_reading()
             return None
+        if len(self._unapplied) > _APPLIED_BYTES and self._is_stream_congested():  # The handover's messages are short.
+            return 1
         end_ns = clock.work_ns() + BUDGET_NS
         while self._unapplied and not transport.is_closing():
             data, self._unapplied = self._unapplied[:_APPLIED_BYTES], self._unapplied[_APPLIED_BYTES:]

@@ -27,6 +27,7 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError, UnexpectedTlsError
 from hashslot.node.engine.gate import LeaseGuard
 from hashslot.node.engine.node_io import PeerReply
+from hashslot.node.engine.reply_tracker import ReplyPolicy
 from hashslot.node.engine.scheduler import BUDGET_NS, Scheduler
 from hashslot.node.memory.clients import evict_clients
 from hashslot.node.memory.process import trim_heap
@@ -100,7 +101,7 @@ class NodeServer:
             self.bus = ClusterBus(self.node, transports, nodes_conf or Path("nodes.conf"), self.guard)
         self._migrate_pool = MigrateConnectionPool(node.core, node.key_transit, node.memory.transfers, transports)
         self._peer_pool = PeerPool(node.core, node.memory.working, transports)
-        MigrationLinks(node.core, node.migrations, transports, self._peer_pool, self.connections)
+        MigrationLinks(node.core, node.migrations, transports, self._peer_pool, self.connections, self._is_stream_congested)
         self._debug_sessions = DebugSessions(self.node, self.connections)
         self.restart = False
         self.exit_status = 0
@@ -600,6 +601,11 @@ class NodeServer:
             ]
             sent = all(link is None or is_output_sent(link.transport) for link in links)
             self.node.replication.held_replies.set_stream_sent(sent=sent)
+
+    def _is_stream_congested(self) -> bool:
+        """Return whether replies have to wait until a replica has read more of the replication stream."""
+        self._update_stream_sent()
+        return self.node.replication.held_replies.tracker.is_limited_by(ReplyPolicy.SENT, self.node.replication.offset)
 
     def _run_expire_cycle(self) -> int | None:
         """Run one time slice of active expiry. A `Job`, which continues while many keys are expiring."""
