@@ -20,7 +20,7 @@ def main() -> None:
     except KeyboardInterrupt:  # Ctrl-C while the imports are still running.
         sys.exit(130)
     except ImportError as error:
-        if error.name != "hashslot.node.engine.native.core":
+        if error.name != "hashslot.node.native.core":
             raise
         sys.exit(f"hashslot: {error}")  # HASHSLOT_NATIVE=1 is set, but the native engine is not built.
 

@@ -8,7 +8,7 @@ import pytest
 import redis.utils
 
 from deploy.build_native import is_outdated
-from hashslot.node.engine.choice import ENGINE, NATIVE
+from hashslot.node.native.choice import ENGINE, NATIVE
 from hashslot.node.types.json import OPEN_DOCUMENTS
 from tests.support.certificates import good
 from tests.support.scheduling import UnitScheduling, get_start_rank

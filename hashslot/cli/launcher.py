@@ -45,9 +45,9 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local.messages import LaunchOptions
 from hashslot.node.access.launcher_login import CONTROL_USER
-from hashslot.node.engine.choice import preload_engine
 from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.engine.rehearse_dir import RehearseDirectory
+from hashslot.node.native.choice import preload_engine
 from hashslot.node.persistence.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.runtime.hidden_passwords import mask_passwords
 from hashslot.node.runtime.node import warm_command_reply

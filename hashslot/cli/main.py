@@ -70,7 +70,7 @@ class _LazyGroup(click.Group):
 
 def _format_versions() -> str:
     """Return the `--version` details: hashslot's version, the Redis version that it implements, and the engine in use."""
-    from hashslot.node.engine.choice import ENGINE
+    from hashslot.node.native.choice import ENGINE
 
     return f"v={HASHSLOT_VERSION} redis_version={REDIS_VERSION} engine={ENGINE}"
 

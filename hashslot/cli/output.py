@@ -11,7 +11,7 @@ import click
 
 from hashslot.cli.tls_setup import REDIS_PY_ARGUMENTS, get_client_files
 from hashslot.gossip.ids import Address
-from hashslot.node.engine.choice import FALLBACK_REASON
+from hashslot.node.native.choice import FALLBACK_REASON
 
 if TYPE_CHECKING:
     from hashslot.cli.children import ChildNode

@@ -1,4 +1,4 @@
-# Types for the compiled form of blocking.py (see node/engine/compiled_modules.py).
+# Types for the compiled form of blocking.py (see node/native/compiled_modules.py).
 
 cdef class BlockedClients:
     cdef readonly dict observed_keys

@@ -1,4 +1,4 @@
-# Types for the compiled form of tracking_table.py (see node/engine/compiled_modules.py).
+# Types for the compiled form of tracking_table.py (see node/native/compiled_modules.py).
 
 cdef class TrackingTable:
     cdef readonly object readers

@@ -1,4 +1,4 @@
-# Types for the compiled form of transactions.py (see node/engine/compiled_modules.py).
+# Types for the compiled form of transactions.py (see node/native/compiled_modules.py).
 
 cdef class TransactionManager:
     cdef readonly dict observed_keys

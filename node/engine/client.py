@@ -12,9 +12,9 @@ from enum import Enum, IntFlag
 from typing import TYPE_CHECKING
 
 from hashslot.node.engine import resp
-from hashslot.node.engine.choice import prefer_native
-from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.registry import Args, Command
+from hashslot.node.native.boundary import shared_slots
+from hashslot.node.native.choice import prefer_native
 
 if TYPE_CHECKING:
     from hashslot.node.engine.deferred import Deferred

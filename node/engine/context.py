@@ -19,9 +19,9 @@ from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import WRONG_TYPE, CommandError
 from hashslot.node.engine.keyspace import Database, Keys, Value
 from hashslot.node.engine.lazy_free import is_slow_to_free
-from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.registry import Args
 from hashslot.node.engine.resp import Reply
+from hashslot.node.native.boundary import shared_slots
 
 if TYPE_CHECKING:
     from hashslot.node.runtime.node import Node

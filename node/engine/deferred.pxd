@@ -1,4 +1,4 @@
-# Types for the compiled form of deferred.py (see node/engine/compiled_modules.py).
+# Types for the compiled form of deferred.py (see node/native/compiled_modules.py).
 
 cdef class Deferred:
     cdef readonly object blocks_client, ready, value

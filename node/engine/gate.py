@@ -16,8 +16,8 @@ from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
 from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.resp import Reply
+from hashslot.node.native.boundary import shared_slots
 
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine

@@ -11,8 +11,8 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import accumulate
 
-from hashslot.node.engine.choice import prefer_native
-from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
 
 _STEP_BITS = shared_constant("HISTOGRAM_STEP_BITS", 5)
 _FINE_BITS = _STEP_BITS + 1

@@ -16,11 +16,11 @@ from typing import Any, Protocol
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.dict_keyspace import DictKeyspace
 from hashslot.node.engine.field_expiry_queue import Check, FieldExpiryQueue
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
 from hashslot.node.engine.scan import DictScanner
+from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.text.glob import compile_glob
 from hashslot.node.types import EncodingSettings
 from hashslot.node.types.field_tables import AnyFieldTable

@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from sys import getrefcount
 from typing import Any
 
-from hashslot.node.engine.choice import prefer_native
-from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.types import VALUE_TYPES
 
 _FREED_WHILE_SHARED = (prefer_native("Keyspace", None), prefer_native("KeyspaceSnapshot", None))

@@ -10,8 +10,8 @@ from collections.abc import Callable, Generator
 from contextlib import closing
 from typing import TypeVar, cast
 
-from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.reachable import estimate_reachable_bytes
+from hashslot.node.native.choice import prefer_native
 
 Yielded = TypeVar("Yielded")
 Result = TypeVar("Result")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.native.boundary import shared_slots
+from hashslot.node.native.boundary import shared_slots
 
 
 @shared_slots("NODE_FLAGS", "mask")

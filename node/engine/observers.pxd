@@ -1,4 +1,4 @@
-# Types for the compiled form of observers.py (see node/engine/compiled_modules.py).
+# Types for the compiled form of observers.py (see node/native/compiled_modules.py).
 
 cdef class KeyspaceObservers(list):
     pass

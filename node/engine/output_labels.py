@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from enum import IntEnum
 from typing import ClassVar
 
-from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.native.boundary import shared_constant
 
 UNCOMMITTED = (
     b"-UNCOMMITTED The in-sync replicas did not confirm the data in time. "

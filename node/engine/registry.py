@@ -22,12 +22,12 @@ from typing import Any
 from msgspec import Struct
 
 from hashslot.node.engine.changes import Change
-from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.errors import CommandError, arity_error
 from hashslot.node.engine.histogram import LatencyHistogram
-from hashslot.node.engine.native.boundary import shared_slots
 from hashslot.node.engine.output_labels import Reveals
 from hashslot.node.engine.resp import Reply
+from hashslot.node.native.boundary import shared_slots
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.runtime.version import Version, is_later
 
 _CALLS = attrgetter("calls")

@@ -35,7 +35,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.native.boundary import shared_slots
+from hashslot.node.native.boundary import shared_slots
 from hashslot.node.text.numbers import LongDouble, format_double, format_double_human, format_long_double
 
 Reply = Any

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field, fields
 
-from hashslot.node.engine.native.boundary import shared_slots
+from hashslot.node.native.boundary import shared_slots
 
 _SAMPLES = 16
 _SAMPLE_MS = 100

@@ -17,12 +17,12 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.keyspace import Database
 from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.engine.size_ledger import SizeLedger
 from hashslot.node.memory.clients import estimate_client_memory
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
 _UNSETTLED_MAX = 256

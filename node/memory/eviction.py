@@ -12,8 +12,8 @@ from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.memory.key_access import KeyAccessTracker
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.settings.config import Config
 
 _POOL_SIZE = 16

@@ -9,9 +9,9 @@ from typing import Any, cast
 from hashslot.node.engine.client import Client, list_busy_clients
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.native import core
 from hashslot.node.memory.eviction import EvictionPolicy
 from hashslot.node.memory.key_access import INITIAL_FREQUENCY, MS_PER_MINUTE, is_lrm_policy
+from hashslot.node.native import core
 from hashslot.node.settings.config import Config
 from hashslot.node.text.numbers import LLONG_MAX
 

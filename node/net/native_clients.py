@@ -17,7 +17,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.native import core
+from hashslot.node.native import core
 from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.sockets import set_client_options

@@ -22,7 +22,6 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.ids import NodeId, RandomSource
 from hashslot.node.aof.loader import AofLoader
-from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.errors import CommandError, ProtocolError, UnexpectedTlsError
 from hashslot.node.engine.gate import LeaseGuard
@@ -32,6 +31,7 @@ from hashslot.node.engine.scheduler import BUDGET_NS, Scheduler
 from hashslot.node.memory.clients import evict_clients
 from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.net import clock
 from hashslot.node.net.bus import ClusterBus
 from hashslot.node.net.clock import monotonic_ms

@@ -8,7 +8,7 @@ from __future__ import annotations
 import warnings
 from typing import Protocol
 
-from hashslot.node.engine.choice import prefer_native
+from hashslot.node.native.choice import prefer_native
 
 
 class Crc64(Protocol):

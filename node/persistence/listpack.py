@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from struct import Struct
 
-from hashslot.node.engine.choice import prefer_native
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.primitives import parse_canonical_int
 

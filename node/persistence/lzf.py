@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hashslot.node.engine.choice import prefer_native
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.errors import RdbError
 
 _MAX_EXPANSION = 88

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from struct import Struct
 
-from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.persistence.encodings import CHUNKED_SAVERS, LOADERS, SAVERS, VALKEY_LOADERS, describe_unsupported_type
 from hashslot.node.persistence.encodings.base import ValueChunks

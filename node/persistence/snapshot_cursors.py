@@ -11,12 +11,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.dict_keyspace import DictKeyspace
 from hashslot.node.engine.keyspace import Database, Keys
+from hashslot.node.native.choice import prefer_native
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.native.core import KeyspaceSnapshot
+    from hashslot.node.native.core import KeyspaceSnapshot
 
 _KeyspaceSnapshot: type[KeyspaceSnapshot] | None = prefer_native("KeyspaceSnapshot", None)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.native.boundary import shared_slots
+from hashslot.node.native.boundary import shared_slots
 
 
 @shared_slots("BACKLOG", "_ring _write_index end_offset length size")

@@ -35,7 +35,6 @@ from hashslot.node.dataset.contents import Dataset
 from hashslot.node.engine import resp
 from hashslot.node.engine.adjustable_clock import AdjustableClock, ClockState
 from hashslot.node.engine.baseline import Baselines
-from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client, SlowPathFlags
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.core import NodeCore
@@ -61,6 +60,7 @@ from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.key_migration import KeyMigrator
 from hashslot.node.migration.setslot_batch import SetslotBatch
 from hashslot.node.migration.slot_cleaner import SlotCleaner
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.errors import LoadError
 from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.persistence.rdb_loader import RdbLoader

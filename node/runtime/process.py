@@ -27,9 +27,9 @@ from hashslot.cluster.nodes_conf import NodesConfError, is_complete, parse_nodes
 from hashslot.gossip.ids import random_id
 from hashslot.node.access.file import AclFileError
 from hashslot.node.access.users import validate_user_directive
-from hashslot.node.engine.choice import ENGINE
 from hashslot.node.memory.accounting import exclude_imports
 from hashslot.node.memory.collector import CollectorPolicy
+from hashslot.node.native.choice import ENGINE
 from hashslot.node.net.bus import build_cluster_settings
 from hashslot.node.net.bus_protection import validate_bus_protection
 from hashslot.node.net.clock import monotonic_ms

@@ -2,7 +2,7 @@
 
 lupa provides Lua 5.1. `lua/sandbox.lua` builds the scripts' environment from functions and plain values only, because a
 script could reach every Python object through any one of them. The libraries in that environment are C functions on the
-native engine (`engine/native/lua/`). On the Python engine, or if lupa does not export Lua's C API, they are the modules
+native engine (`native/lua/`). On the Python engine, or if lupa does not export Lua's C API, they are the modules
 that `lua/libraries.lua` lists.
 """
 
@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lupa import lua51
 
-from hashslot.node.engine.choice import prefer_native
 from hashslot.node.engine.registry import Args
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.scripts import limits
 from hashslot.node.scripts.rewriting import prepare_source
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.native.core import NativeLua
+    from hashslot.node.native.core import NativeLua
 
 _NativeLua: type[NativeLua] | None = prefer_native("NativeLua", None)
 
@@ -114,7 +114,7 @@ class Interpreter:
 
     def _find_native_libraries(self) -> Any:
         """Return the Lua function that opens the native libraries, or None if they cannot be used."""
-        from hashslot.node.engine.native import core
+        from hashslot.node.native import core
 
         if core.prepare_native_lua(os.fsencode(lua51.__file__)):
             found = self._lua.execute(b"return (package.loadlib(..., 'hashslot_open_lua'))", os.fsencode(core.__file__))

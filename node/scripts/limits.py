@@ -1,10 +1,10 @@
-"""The limits of a script. `engine/native/lua/` repeats those that it enforces."""
+"""The limits of a script. `native/lua/` repeats those that it enforces."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.native.boundary import shared_constant
 
 MEMORY_MAX: Final = shared_constant("LUA_MEMORY_MAX", 512 << 20)
 """The most that Lua may hold after a garbage collection. It is checked every few thousand instructions, and before each call

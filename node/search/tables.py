@@ -1,6 +1,6 @@
 """The data structures of an index. Documents have small numbers, which are reused.
 
-These classes define the behaviour, and the Python engine uses them. `engine/native/search/` has the same classes in C,
+These classes define the behaviour, and the Python engine uses them. `native/search/` has the same classes in C,
 with sorted blocks and columns instead of dicts. `kernels.py` selects between them.
 """
 
@@ -15,7 +15,7 @@ from heapq import nlargest, nsmallest
 from operator import itemgetter, mul, sub
 from typing import Any, TypeAlias
 
-from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.vector_graph import round_to_float32
 
 VALUE_GAP = shared_constant("VALUE_GAP", 100)

@@ -13,11 +13,11 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.choice import FALLBACK_REASON
 from hashslot.node.engine.client import WatchedKey, list_busy_clients
 from hashslot.node.engine.resp import ReusedArray
 from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.node.memory.report import build_memory_report
+from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.runtime.version import HASHSLOT_VERSION, MODULES_SINCE, is_later
 from hashslot.node.settings.compound_types import format_trimmed_float
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
 
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 
 SLICE_BITS = shared_constant("ARRAY_SLICE_BITS", 12)
 INDEX_MAX = (1 << 64) - 2

@@ -16,7 +16,7 @@ import sys
 from collections.abc import Iterator
 from struct import Struct, error
 
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
 DEFAULT_ERROR_RATE = 0.01

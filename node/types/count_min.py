@@ -13,7 +13,7 @@ import sys
 from array import array
 from collections.abc import Sequence
 
-from hashslot.node.engine.native.boundary import shared_slots
+from hashslot.node.native.boundary import shared_slots
 from hashslot.node.types.murmur import compute_legacy_hashes, murmur32
 
 COUNTER_MAX = (1 << 32) - 1

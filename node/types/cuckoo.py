@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from struct import Struct, error
 
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.bloom import CHUNK_BYTES, BadDump, FilterFull, FilterTooLarge
 from hashslot.node.types.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 

@@ -1,7 +1,7 @@
 """The field expiry times of a large hash on the native engine, in the table that also stores large sorted sets.
 
 A field is a member whose score is its expiry time. Its payload is the same time as an integer, which is exact.
-`node/engine/native/commands/hash_value.c` reads and changes the table directly, unless a snapshot refers to it.
+`node/native/commands/hash_value.c` reads and changes the table directly, unless a snapshot refers to it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from struct import Struct
 from typing import Any
 from weakref import ref
 
-from hashslot.node.engine.native.core import ZsetTable
+from hashslot.node.native.core import ZsetTable
 
 _TIME = Struct("=q")
 _ITERATION_BATCH = 256

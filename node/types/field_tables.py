@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.native.core import FieldTable
+    from hashslot.node.native.core import FieldTable
 
 AnyFieldTable: TypeAlias = "dict[bytes, Any] | FieldTable"
 

@@ -16,7 +16,7 @@ from operator import itemgetter
 from typing import Any, Protocol, TypeAlias, cast
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.field_tables import AnyFieldTable, to_table
 from hashslot.node.types.random_members import RandomSampling, shuffle_front
 

@@ -16,7 +16,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import accumulate, chain, islice
 
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.list_blocks import (
     ABOVE_INTEGERS,
     ENTRY_OVERHEAD_ESTIMATE,

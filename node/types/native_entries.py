@@ -1,6 +1,6 @@
 """Converts small collections to and from the bytes that the native keyspace stores inline, without a Python object.
 
-`node/engine/native/store/packed.h` defines the formats. Each type has a `pack_*` function and an `unpack_*` function.
+`node/native/store/packed.h` defines the formats. Each type has a `pack_*` function and an `unpack_*` function.
 Packing returns None if the value needs more than the inline format can hold, such as field expiry times, consumer
 groups or a large encoding. A value loaded from a file is first converted to the encoding that the settings require.
 """
@@ -11,8 +11,8 @@ from array import array
 from struct import Struct
 from typing import cast
 
-from hashslot.node.engine.native import core
-from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.native import core
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types import field_tables, murmur, native_tables, vector_set
 from hashslot.node.types.expiry_tables import NativeExpiryTable
 from hashslot.node.types.hash import Hash, HashLimits, set_expiry_table_class
@@ -32,7 +32,7 @@ _ZSET_HEAD = Struct("=I")
 _FLOAT32_FLAG = 1 << 31
 _SCORE_BYTES = 8
 _STREAM_HEAD = Struct("=9Q6I")
-"""The `PackedStream` struct of `node/engine/native/store/packed_stream.h`: four IDs, entry counts and sizes."""
+"""The `PackedStream` struct of `node/native/store/packed_stream.h`: four IDs, entry counts and sizes."""
 _STREAM_MAX = shared_constant("STREAM_PACKED_MAX", 8192)
 """The maximum size of an inline stream, because every append copies it."""
 _JSON_VALUES_MAX = 256

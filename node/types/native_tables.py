@@ -1,4 +1,4 @@
-"""Large sorted sets and pending entries lists on the native engine, stored in `node/engine/native/store/zset_table.h`.
+"""Large sorted sets and pending entries lists on the native engine, stored in `node/native/store/zset_table.h`.
 
 Native handlers read and modify these tables directly. No member is a Python object.
 """
@@ -9,8 +9,8 @@ from collections.abc import ItemsView, Iterator, Mapping
 from struct import Struct
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.engine.native.boundary import shared_slots
-from hashslot.node.engine.native.core import ZsetTable, ZsetTableSnapshot
+from hashslot.node.native.boundary import shared_slots
+from hashslot.node.native.core import ZsetTable, ZsetTableSnapshot
 from hashslot.node.types import pending_entries, score_tables
 from hashslot.node.types.pending_entries import ID_BATCH, Delivery
 from hashslot.node.types.stream_id import ID_MAX, MS_SHIFT
@@ -103,7 +103,7 @@ class _NativeScoreSnapshot:
 
 @shared_slots("PENDING", "")
 class NativePendingEntries(ZsetTable):
-    """The `PendingEntries` of the native engine, in the format of `node/engine/native/commands/stream_groups.h`.
+    """The `PendingEntries` of the native engine, in the format of `node/native/commands/stream_groups.h`.
 
     A member is an ID in big-endian order. Its score is the ID's milliseconds, which decides most comparisons.
     """

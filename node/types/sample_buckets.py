@@ -9,7 +9,7 @@ from enum import IntEnum
 from itertools import compress
 from typing import TypeAlias
 
-from hashslot.node.engine.choice import prefer_native
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.types.sample_chunks import Samples
 
 Sample: TypeAlias = tuple[int, float]

@@ -11,7 +11,7 @@ from array import array
 from struct import Struct
 from typing import TypeAlias
 
-from hashslot.node.engine.choice import prefer_native
+from hashslot.node.native.choice import prefer_native
 
 Chunk: TypeAlias = bytes | bytearray
 """At least one sample. Only a bytearray can grow."""

@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Any, Protocol, TypeAlias
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.engine.native.boundary import shared_slots
+from hashslot.node.native.boundary import shared_slots
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.field_tables import AnyFieldTable, to_table
 from hashslot.node.types.random_members import RandomSampling, shuffle_front

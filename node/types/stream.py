@@ -15,7 +15,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Protocol
 
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.stream_groups import UNKNOWN, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, MS_SHIFT, format_id
 from hashslot.node.types.stream_node import Render, StreamNode

@@ -14,7 +14,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable
 
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.listpack import (
     SHORT_HEADS,

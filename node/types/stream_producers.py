@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Sequence
 
-from hashslot.node.engine.native.boundary import shared_constant
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.stream_id import MS_SHIFT
 from hashslot.node.types.xxh3 import digest128
 

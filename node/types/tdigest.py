@@ -16,7 +16,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
 
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 
 DEFAULT_COMPRESSION = 100
 COMPRESSION_MAX = shared_constant("DIGEST_COMPRESSION_MAX", 1 << 22)

@@ -17,7 +17,7 @@ import math
 from array import array
 from collections.abc import Iterable
 
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.murmur import compute_legacy_hashes, murmur32
 
 DEFAULT_WIDTH = 8

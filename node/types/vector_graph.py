@@ -7,7 +7,7 @@ approximate nearest neighbor search using Hierarchical Navigable Small World gra
 Distances are cosine distances: 0 for the same direction, 1 for a right angle and 2 for the opposite. Vectors are
 normalized to length 1 and stored as floats, as signed bytes (multiples of 1/127 of the largest component, which is
 stored after them), or as bits (whether each component is positive). This module is the reference implementation;
-`node/engine/native/algorithms/hnsw.h` does the same in C.
+`node/native/algorithms/hnsw.h` does the same in C.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from struct import Struct
 from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.engine.native.boundary import shared_constant, shared_slots
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.score_tables import DictScoreTable, ScoreSnapshot, ScoreTable, create_score_table
 
 _SAMPLE_FROM_LIST_MAX = 128

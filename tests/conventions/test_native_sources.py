@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.tools import ROOT
 
-NATIVE = ROOT / "node" / "engine" / "native"
+NATIVE = ROOT / "node" / "native"
 
 PRIVATE = re.compile(
     r"\b(_Py\w+|_PY\w+|PyUnstable_\w+|Py_BUILD_CORE\w*|ob_[a-z]+|ma_[a-z]+|d_member|PyObject_VAR_HEAD"

@@ -87,7 +87,7 @@ def test_foreign_assignments_are_detected(text: str, found: list[str]) -> None:
 def test_cython_uses_no_private_attribute_of_a_python_object() -> None:
     found = {
         f"{path.name}: {use}"
-        for path in (ROOT / "node" / "engine" / "native").rglob("*.pxi")
+        for path in (ROOT / "node" / "native").rglob("*.pxi")
         for use in re.findall(r"[\w.>)]+\._[a-z]\w*", path.read_text(encoding="utf-8"))
         if not re.fullmatch(r"(self|SocketTransport)\.\w+", use)
     }
@@ -96,4 +96,4 @@ def test_cython_uses_no_private_attribute_of_a_python_object() -> None:
 
 def test_only_the_node_and_its_server_test_for_the_engine() -> None:
     found = {source.name for source in sources() for name in walk(source.tree) if getattr(name, "id", "") == "NATIVE"}
-    assert found == {"hashslot.node.engine.choice", "hashslot.node.runtime.node", "hashslot.node.net.server"}
+    assert found == {"hashslot.node.native.choice", "hashslot.node.runtime.node", "hashslot.node.net.server"}

@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 from deploy import build_native
-from hashslot.node.engine import choice
+from hashslot.node.native import choice
 from hashslot.node.runtime.version import HASHSLOT_VERSION
 from tests.support.builds import hatchling
 from tests.support.tools import ROOT
@@ -28,7 +28,7 @@ from tests.support.tools import ROOT
 pytest.importorskip("hatchling", reason="pip install hatchling")
 
 pytestmark = pytest.mark.timeout(600)  # One test compiles the whole engine.
-NATIVE = "hashslot/node/engine/native/"
+NATIVE = "hashslot/node/native/"
 
 
 def version_of(wheel: Path, directory: Path) -> str:
@@ -57,7 +57,7 @@ def test_an_sdist_becomes_a_native_wheel_without_git_and_cython(tmp_path: Path) 
     with tarfile.open(archive) as packed:
         packed.extractall(tmp_path, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
     source = tmp_path / archive.name.removesuffix(".tar.gz")
-    assert (source / "node/engine/native/core.c").exists()
+    assert (source / "node/native/core.c").exists()
 
     environment = without_tools(tmp_path / "bin")
     for tool in ("cc", "as", "ld"):

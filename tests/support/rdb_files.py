@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from tests.support.harness import Harness

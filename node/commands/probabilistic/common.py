@@ -9,8 +9,8 @@ from typing import TypeVar
 
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.engine.resp import Reply
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.text.numbers import parse_double
 
 T = TypeVar("T")

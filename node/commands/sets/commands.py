@@ -7,7 +7,6 @@ from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.commands.lists.commands import parse_numkeys
 from hashslot.node.engine.context import Context
 from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.native.boundary import shared_constant
 from hashslot.node.engine.registry import (
     KEY_ACCESS_DELETE,
     KEY_DELETE,
@@ -20,6 +19,7 @@ from hashslot.node.engine.registry import (
     KeySpec,
 )
 from hashslot.node.engine.resp import OrderedSet, Reply
+from hashslot.node.native.boundary import shared_constant
 from hashslot.node.text.numbers import LONG_MAX, parse_int
 from hashslot.node.types.set import Set, difference, intersection, union
 

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from msgspec import Struct
 
-from hashslot.node.engine.choice import prefer_native
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.primitives import RdbCursor
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.native.core import FieldTable, FieldTableSnapshot
+    from hashslot.node.native.core import FieldTable, FieldTableSnapshot
 
 _FieldTable: type[FieldTable] | None = prefer_native("FieldTable", None)
 _FieldTableSnapshot: type[FieldTableSnapshot] | None = prefer_native("FieldTableSnapshot", None)

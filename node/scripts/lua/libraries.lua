@@ -1,4 +1,4 @@
--- The libraries that a script uses, written in Lua. The native engine has the same table in C (`engine/native/lua/`).
+-- The libraries that a script uses, written in Lua. The native engine has the same table in C (`native/lua/`).
 --
 --   base, table, string, math      functions that replace those of the standard library
 --   bit, cmsgpack, struct          complete libraries

@@ -8,7 +8,7 @@ import redis
 from hashslot import Server
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.replies import NodeReplyError
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.hashslot.testing.checks import ONCE
 
 pytestmark = pytest.mark.real

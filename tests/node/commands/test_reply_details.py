@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.support.engines.connections import ServedNode
 from tests.support.harness import Harness
 

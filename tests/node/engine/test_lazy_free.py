@@ -78,7 +78,7 @@ def test_contents_that_are_still_referenced_stay_intact(make: Any) -> None:
 
 
 def test_a_table_of_the_native_engine_is_freed_in_slices() -> None:
-    core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
+    core = pytest.importorskip("hashslot.node.native.core", reason="the native engine is not compiled here")
     queue = LazyFreeQueue()
     value = Hash(core.FieldTable({b"%d" % at: b"" for at in range(SIZE)}))
     held = value.as_mapping()

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.types import VALUE_TYPES

@@ -6,14 +6,14 @@ import gc
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.memory.clients import estimate_client_memory, evict_clients
 from hashslot.node.memory.limit import compute_eviction_budget_ns
+from hashslot.node.native.choice import NATIVE
 from tests.support.harness import Harness, RecordingObserver
 
 if NATIVE:
-    from hashslot.node.engine.native.core import heap_usage
+    from hashslot.node.native.core import heap_usage
 
 VALUE = "v" * 1000
 HEADROOM = 100_000

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.encodings import hashes
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import KeyChunks

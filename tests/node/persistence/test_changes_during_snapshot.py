@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from hashslot.node.engine import resp
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.rdb import RdbReader
@@ -18,7 +18,7 @@ from hashslot.node.types.set import Set
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
 
 if NATIVE:
-    from hashslot.node.engine.native import core
+    from hashslot.node.native import core
 
 OPTIONS = SaveOptions()
 COUNT = 6000

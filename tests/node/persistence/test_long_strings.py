@@ -7,7 +7,7 @@ import tracemalloc
 import pytest
 
 from hashslot.node.engine import resp
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
@@ -15,7 +15,7 @@ from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
 
 if NATIVE:
-    from hashslot.node.engine.native.core import heap_usage
+    from hashslot.node.native.core import heap_usage
 
 SIZE = 8 << 20
 TEXT = bytes(range(256)) * (SIZE >> 8)

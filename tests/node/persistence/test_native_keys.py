@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence import listpack
 from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
@@ -18,7 +18,7 @@ from tests.support.rdb_files import make_filled_node, save_to_bytes
 from tests.support.seeds import FUZZ_SEED
 
 if NATIVE:
-    from hashslot.node.engine.native.core import decode_listpack, load_rdb_keys
+    from hashslot.node.native.core import decode_listpack, load_rdb_keys
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="it is about the native engine")
 

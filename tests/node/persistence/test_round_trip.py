@@ -12,7 +12,7 @@ import sys
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.support.harness import Harness
 from tests.support.tools import ROOT
 

@@ -18,7 +18,7 @@ from click.testing import CliRunner
 
 from hashslot.cli import certificates, supervisor
 from hashslot.cli.main import main
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit
 from hashslot.node.runtime.process import read_config
 from hashslot.node.settings.config_file import ConfigFileError

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from hashslot import Server, simulate
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.runtime import subprocesses
 from hashslot.node.runtime.subprocesses import IMPORT_ROOT, build_hashslot_command, build_python_command
 from tests.support.sources import sources

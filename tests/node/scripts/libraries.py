@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypeVar
 from unittest.mock import patch
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.support.harness import Harness
 
 LIBRARY_KINDS = ("c", "lua") if NATIVE else ("lua",)
@@ -17,7 +17,7 @@ def start_lua(harness: AnyHarness, kind: str) -> AnyHarness:
     """Start Lua on `harness` and return it. The native engine falls back to the kind "lua" without Lua's C API."""
     runner = harness.node.script_runner
     if NATIVE and kind == "lua":
-        with patch("hashslot.node.engine.native.core.prepare_native_lua", return_value=False):
+        with patch("hashslot.node.native.core.prepare_native_lua", return_value=False):
             assert runner.interpreter.native is None
     assert (runner.interpreter.native is not None) == (kind == "c")
     return harness

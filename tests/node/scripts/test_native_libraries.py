@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.node.scripts import random_calls
 from tests.node.scripts.libraries import start_lua
 from tests.support.harness import Harness

@@ -6,13 +6,13 @@ import random
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.types import hyperloglog as hll
 
 if not NATIVE:
     pytest.skip("there is no native engine", allow_module_level=True)
 
-from hashslot.node.engine.native import core
+from hashslot.node.native import core
 
 SEED = 20261218
 

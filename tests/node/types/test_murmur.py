@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.types import murmur
 
 IMPLEMENTATIONS = [(murmur._murmur32, murmur._murmur64)]
 if NATIVE:
-    from hashslot.node.engine.native import core
+    from hashslot.node.native import core
 
     IMPLEMENTATIONS.append((core.murmur32, core.murmur64))
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.types import vector_graph, vector_set
 from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, HnswGraph
@@ -18,7 +18,7 @@ from hashslot.node.types.vector_set import VectorSet
 from tests.support.seeds import FUZZ_SEED
 
 if NATIVE:
-    from hashslot.node.engine.native import core
+    from hashslot.node.native import core
 
 _DIMENSIONS = 12
 

@@ -18,18 +18,18 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.client import Client
 from hashslot.node.engine.errors import ProtocolError
 from hashslot.node.engine.gate import LeaseGuard
 from hashslot.node.engine.resp import encode_request
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection
 from hashslot.node.settings.compound_types import BufferLimit
 from tests.support.connection_fakes import FakeTransport
 from tests.support.harness import START_MS, Harness
 
-core = pytest.importorskip("hashslot.node.engine.native.core", reason="the native engine is not compiled here")
+core = pytest.importorskip("hashslot.node.native.core", reason="the native engine is not compiled here")
 
 _SILENCE_S = 5.0
 

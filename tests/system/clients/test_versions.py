@@ -8,7 +8,7 @@ import pytest
 import redis
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.support import admin_tool
 from tests.support.polling import until
 from tests.support.servers import start

@@ -11,7 +11,7 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.system.generated.plan import generate_overlapping_plan, generate_plan
 from tests.system.generated.runner import Runner, describe_failure, reduce_plan
 from tests.system.generated.safeguards import REMOVALS

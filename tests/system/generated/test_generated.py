@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from hashslot.node.engine.choice import NATIVE
 from hashslot.node.engine.registry import Flag
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.runtime.node import COMMANDS
 from tests.support.harness import Harness
 from tests.system.generated.clients import BLOCKING_COMMANDS

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.system.generated.plan import Features, Plan, Step
 from tests.system.generated.runner import Runner
 from tests.system.generated.safeguards import REMOVALS

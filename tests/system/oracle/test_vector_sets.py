@@ -8,7 +8,7 @@ from array import array
 import pytest
 
 from hashslot.node.commands.vector_sets import commands as vectors
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.payload import restore
 from hashslot.node.types.vector_set import VectorSet
 from tests.support.oracle.command_metadata import fetch_metadata

@@ -16,7 +16,7 @@ import hiredis
 import psutil
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.support.command_work import setup_requests
 from tests.support.eviction_run import Connection
 from tests.support.servers import ServerProcess, start

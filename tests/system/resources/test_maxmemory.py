@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.support.eviction_run import Connection, run_eviction
 from tests.support.servers import start
 from tests.support.value_shapes import SHAPES

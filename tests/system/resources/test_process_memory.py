@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine.choice import NATIVE
+from hashslot.node.native.choice import NATIVE
 from tests.support.servers import start
 
 MIB = 1 << 20

@@ -1,0 +1,97 @@
+"""Select the engine for this process: the native engine if it was built, otherwise the Python engine. Performs I/O: files.
+
+Both give the same replies, and every command is defined in Python. `HASHSLOT_NATIVE=0` forces the Python engine.
+`HASHSLOT_NATIVE=1` requires the native engine and fails without it.
+
+Only `Node` and `NodeServer`, which put the parts of a node together, test `NATIVE`. Other modules use `prefer_native`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+from importlib import import_module
+from pathlib import Path
+from typing import TypeVar
+
+from hashslot.node.native.boundary import bind_engine
+from hashslot.node.native.compiled_modules import use_compiled_modules
+
+_T = TypeVar("_T")
+
+_MODULE = "hashslot.node.native.core"
+_NATIVE_DIRECTORY = Path(__file__).parent
+NOT_BUILT = "not_built.txt"
+"""The file in the native engine's directory in which the build records why it produced no extension."""
+
+
+def find_fallback_reason(environ: Mapping[str, str], directory: Path = _NATIVE_DIRECTORY, module: str = _MODULE) -> str:
+    """Try to import the native engine. Return why the Python engine must be used instead, or "" on success.
+
+    HASHSLOT_NATIVE=0 in `environ` selects the Python engine without trying. `directory` and `module` locate the native
+    extension.
+
+    Raises: ImportError if HASHSLOT_NATIVE=1 and the native engine is unavailable.
+    """
+    requested = environ.get("HASHSLOT_NATIVE", "")
+    if requested == "0":
+        return "HASHSLOT_NATIVE=0 is set"
+    try:
+        import_module(module)
+        return ""
+    except ImportError as error:
+        reason = _explain_import_failure(directory, error)
+    if requested == "1":
+        raise ImportError(
+            f"HASHSLOT_NATIVE=1 is set, but the native engine is unavailable: {reason}. Install again with "
+            "HASHSLOT_NATIVE=1 to see the build error, or unset it to use the Python engine",
+            name=module,
+        )
+    return reason
+
+
+def _explain_import_failure(directory: Path, error: ImportError) -> str:
+    """Return a message that says why the native extension in `directory` failed to import."""
+    if not isinstance(error, ModuleNotFoundError):
+        return f"it cannot be loaded: {error}"
+    if "t" in getattr(sys, "abiflags", ""):  # Whatever the build recorded, installing again would not help.
+        return "it does not support free-threaded Python"
+    if (reason_file := directory / NOT_BUILT).exists():
+        return reason_file.read_text(encoding="utf-8").strip()
+    if others := sorted(path.name for path in directory.glob("core.*") if path.suffix in (".so", ".pyd")):
+        return f"it was built for another Python than {sys.implementation.cache_tag}: {', '.join(others)}"
+    return "it has not been built (see CONTRIBUTING.md for the build command)"
+
+
+FALLBACK_REASON = find_fallback_reason(os.environ)
+"""Why the Python engine is in use; "" if the native engine is."""
+
+NATIVE = not FALLBACK_REASON
+"""Whether the native engine is in use."""
+
+if NATIVE:
+    _core = import_module(_MODULE)
+    bind_engine(getattr(_core, "BOUNDARY", "OLDER_BUILD=1"))
+    use_compiled_modules(frozenset(getattr(_core, "COMPILED_MODULES", ())), str(_core.__file__))
+
+ENGINE = "native" if NATIVE else f"python ({FALLBACK_REASON})"
+"""The engine's name for display: `native`, or `python` with the reason."""
+
+
+def prefer_native(name: str, fallback: _T) -> _T:
+    """Return the native engine's function or class `name`, or `fallback` on the Python engine.
+
+    Raises: ImportError if the native engine was built before it had `name`.
+    """
+    if NATIVE and not hasattr(_core, name):
+        raise ImportError(f"The native engine was built without {name}. Rebuild it with: python deploy/build_native.py")
+    chosen: _T = getattr(_core, name) if NATIVE else fallback
+    return chosen
+
+
+def preload_engine() -> None:
+    """Import the modules that the engine would import when it is first used, so that forked nodes share them."""
+    if NATIVE:
+        for name in ("types.native_entries", "memory.native_memory", "net.native_clients"):
+            import_module(f"hashslot.node.{name}")

@@ -1,0 +1,52 @@
+"""A class or constant that disagrees with the native engine fails its import, by name."""
+
+from __future__ import annotations
+
+import pytest
+
+from deploy.build_native import generate_headers
+from hashslot.node.native import boundary
+
+
+@pytest.fixture(autouse=True)
+def engine_with_one_class_and_one_constant(monkeypatch):
+    monkeypatch.setattr(boundary, "_declared", {})
+    monkeypatch.setattr(boundary, "_compiled", {})
+    boundary.bind_engine(f"PAIR_CLASS={__name__} Pair left _right\nPAIR_MAX=8")
+
+
+def define_pair(declared: str, *slots: str, **options: bool) -> type:
+    return boundary.shared_slots("PAIR", declared, **options)(type("Pair", (), {"__slots__": slots}))
+
+
+def test_matching_class_and_constant_are_unchanged():
+    assert define_pair("left _right", "left", "_right", "other").__name__ == "Pair"
+    assert boundary.shared_constant("PAIR_MAX", 8) == 8
+
+
+def test_slot_that_is_renamed_only_in_its_class_fails():
+    with pytest.raises(ImportError, match=r"Pair\._right, which does not exist"):
+        define_pair("left _right", "left", "_second")
+
+
+def test_slot_that_is_renamed_in_both_places_needs_a_rebuild():
+    with pytest.raises(ImportError, match=r"left _second.*left _right.*Rebuild"):
+        define_pair("left _second", "left", "_second")
+
+
+def test_new_slot_of_a_class_that_c_creates_fails():
+    with pytest.raises(ImportError, match="must also set the slot other"):
+        define_pair("left _right", "left", "_right", "other", is_created_in_c=True)
+
+
+def test_changed_constant_fails_also_if_it_was_imported_before_the_engine(monkeypatch):
+    with pytest.raises(ImportError, match="PAIR_MAX is now '9'"):
+        boundary.shared_constant("PAIR_MAX", 9)
+    with pytest.raises(ImportError, match="PAIR_MAX is now '9'"):
+        boundary.bind_engine("PAIR_MAX=8")
+
+
+def test_headers_have_the_names_that_c_uses():
+    headers = generate_headers()
+    assert "enum { HASH_STORE, HASH_TABLE, HASH_EXPIRIES, HASH_SAMPLING_INDEX, HASH_ATTRS };" in headers["layouts.h"]
+    assert f"#define NACKED_BASE_MS ({-(1 << 62)}ll)" in headers["constants.h"]

@@ -1,0 +1,52 @@
+"""Long arguments that arrive in chunks. On the native engine, the receive buffer becomes the value without a copy."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.node.engine import resp
+from hashslot.node.native.choice import NATIVE
+from tests.support.engines.socketless import ClientTransport, ReplicaTransport, SocketlessServer
+
+LONG = bytes(range(251)) * 10_000
+OTHER = LONG[::-1]
+CHUNK_SIZE = 200_000
+
+
+def send(stage: SocketlessServer, client: ClientTransport, data: bytes) -> bytes:
+    """Send `data` in chunks and return the replies."""
+    for at in range(0, len(data), CHUNK_SIZE):
+        client.protocol.data_received(data[at : at + CHUNK_SIZE])
+    stage.fake_loop.run_pending()
+    return client.take()
+
+
+@pytest.mark.parametrize("follows", [False, True], ids=["standalone", "with a replica"])
+@pytest.mark.parametrize(
+    ("requests", "copied"),
+    [
+        ([[b"SET", b"k", LONG]], False),
+        ([[b"SET", b"k", LONG, b"PX", b"100000", b"NX"]], False),
+        ([[b"SETNX", b"k", LONG]], False),
+        ([[b"MSET", b"l", b"x", b"k", LONG, b"m", b"y"]], False),
+        ([[b"MSET", b"l", OTHER, b"k", LONG]], True),
+        ([[b"SET", b"k", LONG], [b"APPEND", b"k", b""], [b"SET", b"l", b"x"]], True),
+        ([[b"SET", b"l", OTHER], [b"SET", b"k", LONG]], False),
+        ([[b"SET", b"k", LONG], [b"SET", b"l", LONG[:-9]]], True),
+    ],
+)
+def test_long_values_are_stored_as_sent(requests: list[list[bytes]], copied: bool, follows: bool) -> None:
+    stage = SocketlessServer(None, 1_000)
+    client = ClientTransport(stage)
+    replica = ReplicaTransport(stage) if follows else None
+    stage.fake_loop.run_pending()
+    replies = send(stage, client, b"".join(map(resp.encode_request, requests)))
+    assert replies.count(b"\r\n") == len(requests) and b"-" not in replies
+    value = stage.node.databases[0].get_mapping(b"k")[b"k"]
+    if NATIVE:
+        exact_size = bytearray(len(value)).__alloc__()
+        assert (value.__alloc__() == exact_size) == copied, "an adopted receive buffer has spare capacity"
+    for expected in (LONG, LONG + b"more"):
+        stages = [stage] if replica is None else [stage, replica.stage]
+        assert [bytes(one.node.databases[0].get_mapping(b"k")[b"k"]) == expected for one in stages] == [True] * len(stages)
+        send(stage, client, resp.encode_request([b"APPEND", b"k", b"more"]))
