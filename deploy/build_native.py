@@ -216,7 +216,7 @@ def _declare_layout(prefix: str, module: str, class_name: str, slots: Sequence[s
 
 def count_usable_cpus() -> int:
     """Return how many compilers to run at once. The package cannot be imported while it is being built."""
-    count: int = runpy.run_path(str(ROOT / "node" / "runtime" / "cpu_affinity.py"))["count_usable_cpus"]()
+    count: int = runpy.run_path(str(ROOT / "node" / "base" / "cpu_affinity.py"))["count_usable_cpus"]()
     return count
 
 

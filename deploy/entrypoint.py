@@ -37,8 +37,8 @@ from hashslot.cluster.saved_state import SavedNode
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress
 from hashslot.gossip.messages import NodeFlag
-from hashslot.node.persistence.files import write_atomically
-from hashslot.node.runtime.hidden_passwords import hide_passwords
+from hashslot.node.base.files import write_atomically
+from hashslot.node.base.hidden_passwords import hide_passwords
 
 FIRST_START_WAIT_S = 60.0
 """The initial nodes.conf needs every member's address, so the first start waits for the slowest container."""

@@ -8,8 +8,8 @@ import sys
 def main() -> None:
     """Run the `hashslot` command line. Exit with status 130 on Ctrl-C during startup."""
     try:
-        from hashslot.node.runtime.hidden_passwords import restore_hidden_arguments
-        from hashslot.node.runtime.subprocesses import raise_gc_thresholds, restart_if_passwords_are_visible
+        from hashslot.node.base.hidden_passwords import restore_hidden_arguments
+        from hashslot.node.base.subprocesses import raise_gc_thresholds, restart_if_passwords_are_visible
 
         raise_gc_thresholds()
         if not restore_hidden_arguments():

@@ -29,7 +29,7 @@ jobs:
           python-version: "3.14"
       - run: python -m pip install --constraint .ci/constraints.txt uv
       - run: .ci/build_packages dist
-      - name: Check that the tag names the version in node/runtime/version.py
+      - name: Check that the tag names the version in node/base/version.py
         if: github.ref_type == 'tag'
         run: ls "dist/hashslot-${GITHUB_REF_NAME#v}.tar.gz"
       - uses: actions/upload-artifact@v6

@@ -12,10 +12,10 @@ import click
 
 from hashslot.formats.aof_files import list_aof_files
 from hashslot.node.aof.file_format import CorruptAofError
-from hashslot.node.engine.errors import ProtocolError
-from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.files import LockHeldError, acquire_lock, lock_file_path, truncate_with_backup
+from hashslot.node.base.files import LockHeldError, acquire_lock, lock_file_path, truncate_with_backup
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.replication.stream_parser import StreamParser
 
 _READ_BYTES = 1 << 20

@@ -11,7 +11,7 @@ from pathlib import Path
 from hashslot.cli.readiness import format_address
 from hashslot.cli.supervisor import SupervisedProcess
 from hashslot.gossip.ids import Address
-from hashslot.node.runtime.hidden_passwords import mask_passwords
+from hashslot.node.base.hidden_passwords import mask_passwords
 
 LOG_FILE = "node.log"
 

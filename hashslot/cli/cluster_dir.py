@@ -19,7 +19,7 @@ from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import bitmap_to_ranges
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import NodeFlag
-from hashslot.node.persistence.files import write_atomically
+from hashslot.node.base.files import write_atomically
 from hashslot.node.settings.config_file import INPUT_PATH
 from hashslot.node.text.encodings import normalize_text
 

@@ -21,18 +21,18 @@ from hashslot.cli.launcher import Launcher, LaunchError
 from hashslot.cli.readiness import format_address
 from hashslot.gossip.ids import Address
 from hashslot.local.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
+from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server.rehearse import ANSWER_SUMMARY, ANSWER_SYNTAX, UNKNOWN_FAULT, parse_fault
-from hashslot.node.engine import resp
-from hashslot.node.engine.adjustable_clock import apply_clock_command, parse_seconds_as_ms
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.protocol import RequestParser
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.node.net.sockets import is_loopback
-from hashslot.node.runtime.version import REDIS_VERSION
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.parser import RequestParser
+from hashslot.node.protocol.registry import Args
+from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.node.settings.setting_types import to_bytes
+from hashslot.node.state.adjustable_clock import apply_clock_command, parse_seconds_as_ms
 from hashslot.testing.cluster import Cluster
 from hashslot.testing.servers import ManagedServers, Server
 from hashslot.testing.state import RequestFault

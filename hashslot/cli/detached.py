@@ -24,8 +24,8 @@ from pathlib import Path
 from typing import Any
 
 from hashslot.cli.supervisor import STOP_TIMEOUT_S
-from hashslot.node.persistence.files import LockHeldError, acquire_lock
-from hashslot.node.runtime.subprocesses import build_hashslot_command
+from hashslot.node.base.files import LockHeldError, acquire_lock
+from hashslot.node.base.subprocesses import build_hashslot_command
 
 RUN_DIRECTORY_VARIABLE = "HASHSLOT_RUN_DIR"
 _POLL_INTERVAL_S = 0.01

@@ -45,19 +45,19 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local.messages import LaunchOptions
 from hashslot.node.access.launcher_login import CONTROL_USER
-from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
-from hashslot.node.engine.rehearse_dir import RehearseDirectory
-from hashslot.node.native.choice import preload_engine
-from hashslot.node.persistence.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
-from hashslot.node.runtime.hidden_passwords import mask_passwords
-from hashslot.node.runtime.node import warm_command_reply
-from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
-from hashslot.node.runtime.subprocesses import (
+from hashslot.node.assembly.node import warm_command_reply
+from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
+from hashslot.node.base.hidden_passwords import mask_passwords
+from hashslot.node.base.subprocesses import (
     build_hashslot_command,
     build_node_command,
     build_python_command,
     can_fork_without_exec,
 )
+from hashslot.node.net.server import preload_engine
+from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
+from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
+from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import ConfigFileError
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
+from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
 
 if TYPE_CHECKING:
     from hashslot.cli.launcher import Launcher

@@ -15,7 +15,7 @@ from hashslot.cli.input_file import STANDARD_INPUT, InputFile, UnreadableFileErr
 from hashslot.cli.output import format_table
 from hashslot.cli.rdb_json import key_to_json
 from hashslot.cli.rdb_summary import RdbSummary
-from hashslot.node.persistence.errors import RdbError
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord, RdbRecord
 

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from heapq import heappush, heappushpop
 
-from hashslot.node.engine.keyspace import Value
+from hashslot.node.keyspace.database import Value
 from hashslot.node.persistence.records import AuxField, EndOfFile, FunctionRecord, KeyRecord, RdbHeader, RdbRecord
 from hashslot.node.types import get_type_name
 from hashslot.node.types.string import STRING_TYPES

@@ -28,7 +28,7 @@ from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.local.messages import NotStarted
-from hashslot.node.runtime.subprocesses import build_hashslot_command
+from hashslot.node.base.subprocesses import build_hashslot_command
 
 _REQUEST_TIMEOUT_S = 5.0
 _ZONE_ACTIONS: dict[str, Callable[..., Awaitable[str]]] = {

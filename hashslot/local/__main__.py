@@ -1,6 +1,6 @@
 """The entry point of a launcher that another process controls: `python -m hashslot.local`."""
 
-from hashslot.node.runtime.subprocesses import raise_gc_thresholds
+from hashslot.node.base.subprocesses import raise_gc_thresholds
 
 
 def main() -> None:

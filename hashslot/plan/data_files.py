@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Iterator
 from itertools import chain
 
-from hashslot.node.engine.errors import ProtocolError
-from hashslot.node.engine.keyspace import Database
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.keyspace.database import Database
 from hashslot.node.memory.sizes import estimate_key_size
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord
+from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.plan.operations import find_command
 from hashslot.plan.records import LoggedRequest, PlanError, SourceRecord, StoredKey

@@ -11,8 +11,8 @@ from functools import cache
 
 from msgspec import Struct
 
-from hashslot.node.engine.registry import Command, CommandTable
 from hashslot.node.persistence.records import FunctionRecord
+from hashslot.node.protocol.registry import Command, CommandTable
 from hashslot.plan.records import (
     SCRIPT_CLIENT,
     KeyCount,

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import cache
 from typing import NamedTuple
 
-from hashslot.node.engine.registry import Command, Flag
+from hashslot.node.protocol.registry import Command, Flag
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation
 
 CROSS_SLOT = "cross-slot"

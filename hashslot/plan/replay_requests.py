@@ -13,7 +13,7 @@ from typing import Any
 from hashslot.client.replies import NodeReplyError, Request
 from hashslot.client.retrying import RequestUnit
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.registry import Flag
+from hashslot.node.protocol.registry import Flag
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation
 from hashslot.plan.problems import CROSS_SLOT, NO_CLUSTER, UNDECLARED_KEYS, is_for_whole_database
 from hashslot.plan.tags import TagRules

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from hashlib import sha1
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.scripts.source import ScriptFlag, parse_shebang
 
 _FUNCTION_NAME = re.compile(rb"""function_name\s*=\s*["'](\w+)["']|^\s*\(\s*["'](\w+)["']""")

@@ -7,7 +7,7 @@ from msgspec import to_builtins
 
 from hashslot.local.__main__ import main
 from hashslot.local.messages import LauncherAction, LauncherCommand, LauncherReply, LaunchOptions, NotStarted
-from hashslot.node.runtime.subprocesses import build_python_command
+from hashslot.node.base.subprocesses import build_python_command
 from hashslot.testing.launcher_process import PYTHON_ARGS, LauncherProcess
 
 COMMAND = tuple(build_python_command(PYTHON_ARGS)[0])

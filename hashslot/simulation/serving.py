@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from hashslot.cluster import events, in_sync_set
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
-from hashslot.node.engine.gate import GuardVerdict, LeaseGuard
-from hashslot.node.engine.held_replies import HeldReplies
+from hashslot.node.replies.gate import GuardVerdict, LeaseGuard
+from hashslot.node.replies.held_replies import HeldReplies
 from hashslot.simulation.nodes import SimNode
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from typing import Any
 
-from hashslot.node.runtime.cpu_affinity import count_usable_cpus
-from hashslot.node.runtime.subprocesses import build_python_command
+from hashslot.node.base.cpu_affinity import count_usable_cpus
+from hashslot.node.base.subprocesses import build_python_command
 from hashslot.simulation.scenario import Scenario, ScenarioRun, load_scenario
 from hashslot.simulation.values import ScenarioError
 

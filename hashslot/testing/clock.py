@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from msgspec.structs import replace
 
 from hashslot.client.replies import Request
-from hashslot.node.engine.adjustable_clock import LATEST_MS, ClockState, seconds_to_ms
+from hashslot.node.state.adjustable_clock import LATEST_MS, ClockState, seconds_to_ms
 from hashslot.testing.mocked_time import MockedTime, Motion, listen_to_mocked_time, read_mocked_time
 from hashslot.testing.report import ReportingServers
 

@@ -11,7 +11,7 @@ from typing import Protocol
 from msgspec import convert
 
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NotStarted, encode_message
-from hashslot.node.runtime.subprocesses import build_python_command
+from hashslot.node.base.subprocesses import build_python_command
 
 PYTHON_ARGS = ("-m", "hashslot.local")
 

@@ -17,8 +17,8 @@ from hashslot.client.replies import Address, Request, parse_info_fields
 from hashslot.lab.faults import InjectedFaults
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted
 from hashslot.node.access.launcher_login import CONTROL_USER
-from hashslot.node.engine.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.node.net.clock import ticks_ns
+from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.testing.endpoints import ClientEndpoint
 from hashslot.testing.launcher_process import LauncherChannel, LauncherProcess
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hashslot.client.replies import Request
-from hashslot.node.engine.adjustable_clock import ClockState
+from hashslot.node.state.adjustable_clock import ClockState
 
 _DATA_COMMANDS = (b"FUNCTION", b"FT._SETCATALOG", b"REHEARSE")
 

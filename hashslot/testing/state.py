@@ -12,8 +12,8 @@ from hashslot.client.replies import NodeReplyError, Request
 from hashslot.lab.faults import InjectedFaults
 from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
-from hashslot.node.engine.adjustable_clock import ClockState
-from hashslot.node.engine.rehearse_dir import CATALOG_RESTORED, RehearseDirectory
+from hashslot.node.rehearse.rehearse_dir import CATALOG_RESTORED, RehearseDirectory
+from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.testing.clock import ClockedServers
 from hashslot.testing.endpoints import close_client
 from hashslot.testing.processes import Key, NodeName

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 from weakref import WeakValueDictionary
 
-from hashslot.node.engine.registry import Command, CommandTable
+from hashslot.node.protocol.registry import Command, CommandTable
 
 CATEGORIES = (
     "keyspace",

@@ -10,7 +10,7 @@ from pathlib import Path
 from hashslot.node.access.catalog import CommandCatalog
 from hashslot.node.access.selectors import UNKNOWN, AclRuleError, has_spaces
 from hashslot.node.access.user import User, merge_selector_args
-from hashslot.node.persistence.files import write_atomically
+from hashslot.node.base.files import write_atomically
 from hashslot.node.text.encodings import explain_invisible_character, normalize_text
 
 

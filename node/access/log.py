@@ -6,7 +6,7 @@ from collections import deque
 
 from msgspec import Struct
 
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.resp import Reply
 
 _GROUPING_WINDOW_MS = 60_000
 _GROUPING_DEPTH = 10

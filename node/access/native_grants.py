@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from hashslot.node.access.permissions import CHANNEL_ARGS, parse_access_flags
 from hashslot.node.access.selectors import Selector
-from hashslot.node.engine.registry import Command
+from hashslot.node.protocol.registry import Command
 
 NO_KEYS: Final = -1
 _GLOB_CHARACTERS = frozenset(b"*?[\\")

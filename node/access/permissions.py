@@ -8,8 +8,8 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from hashslot.node.access.selectors import READ, WRITE, Selector
-from hashslot.node.engine.key_flags import find_keys_and_flags
-from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.protocol.key_flags import find_keys_and_flags
+from hashslot.node.protocol.registry import Args, Command, Flag
 from hashslot.node.text.glob import Matcher, compile_glob
 from hashslot.node.text.numbers import parse_int
 

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from hashslot.node.access.catalog import CommandCatalog
-from hashslot.node.engine.registry import Command
+from hashslot.node.protocol.registry import Command
 from hashslot.node.text.numbers import INT_MAX
 
 READ: Final = 1

@@ -14,13 +14,13 @@ from hashslot.node.access.selectors import AclRuleError, has_spaces
 from hashslot.node.access.user import DEFAULT_USER, User, merge_selector_args
 from hashslot.node.clients.disconnect import disconnect_client
 from hashslot.node.clients.pubsub import PubSub
-from hashslot.node.engine import errors
-from hashslot.node.engine.client import NATIVE_SAFE_FLAGS, Client, SlowPathFlags, SubscriptionKind
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Command, CommandTable
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command, CommandTable
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.setting_types import to_bytes, to_text
+from hashslot.node.state.client import NATIVE_SAFE_FLAGS, Client, SlowPathFlags, SubscriptionKind
+from hashslot.node.state.core import NodeCore
 from hashslot.node.text.numbers import parse_int
 
 _UNAUTHENTICATED, _RESTRICTED = int(SlowPathFlags.UNAUTHENTICATED), int(SlowPathFlags.RESTRICTED)

@@ -21,17 +21,17 @@ from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import ReplicationPosition
 from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
 from hashslot.node.aof.writer import AofWriter, IncrementFile
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.gate import ReplyGate
-from hashslot.node.engine.reply_tracker import UNLIMITED
-from hashslot.node.persistence.errors import LoadError
-from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.binary.errors import LoadError
+from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_written_aof_storage
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.replication.state import Replication
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.replies.gate import ReplyGate
+from hashslot.node.replies.reply_tracker import UNLIMITED
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.aof.manifest import BASE, INCREMENT, Manifest, ManifestEntry, ManifestError, parse_manifest
 from hashslot.node.aof.writer import IncrementFile
-from hashslot.node.persistence.files import fsync_directory, write_atomically
+from hashslot.node.base.files import fsync_directory, write_atomically
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import BinaryIO
 
 from msgspec import Struct
 
-from hashslot.node.engine.errors import ProtocolError
+from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.replication.stream_parser import StreamParser
 
 POSITION_PREFIX = b"#AT:"

@@ -18,16 +18,16 @@ from collections.abc import Callable
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.manifest import BASE, ManifestEntry
 from hashslot.node.aof.writer import IncrementFile
+from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.dataset.contents import Dataset
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.core import NodeCore
+from hashslot.node.dataset.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE, write_rdb_blocking
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN
 from hashslot.node.persistence.rdb import build_aux_fields
-from hashslot.node.persistence.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE, write_rdb_blocking
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.replication.state import Replication
-from hashslot.node.runtime.version import REDIS_VERSION
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 _SLICES_PER_WRITE = 32
 """Snapshot slices, of about 24 KB each, that are handed to a thread at a time."""

@@ -2,7 +2,7 @@
 
 What an event-loop iteration appended is written at its end, on the loop, because a write only copies to the page cache.
 Operations that may be slow run in a thread: fsync, and writes during an fsync. Replies that depend on data that is not
-yet safe are held: `safe_offset` is the limit of the policy "on disk" (`engine/reply_tracker.py`).
+yet safe are held: `safe_offset` is the limit of the policy "on disk" (`replies/reply_tracker.py`).
 
 With `appendfsync always`, data is safe once it is fsynced, so a power loss takes no acknowledged write. Otherwise it is
 safe once it is written, so a process crash takes none. With `everysec` the disk is at most two seconds behind: if an
@@ -21,11 +21,11 @@ from pathlib import Path
 from threading import Event
 from typing import TYPE_CHECKING
 
-from hashslot.node.persistence.files import open_descriptor, sync_file
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.base.files import open_descriptor, sync_file
+from hashslot.node.base.logs import NOTICE
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.node_io import NodeIO
+    from hashslot.node.state.node_io import NodeIO
 
 log = logging.getLogger("hashslot")
 

@@ -20,16 +20,16 @@ from msgspec import Struct
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.routing import DOWN
 from hashslot.node.clients.pubsub import PubSub
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.context import STILL_BLOCKED, Context
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError, make_refusal
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.observers import KeyspaceObservers
-from hashslot.node.engine.output_labels import Reveals
-from hashslot.node.engine.registry import Args, Command
-from hashslot.node.engine.resp import EncodedReply, Reply, append_messages
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.observers import KeyspaceObservers
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError, make_refusal
+from hashslot.node.protocol.output_labels import Reveals
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.protocol.resp import EncodedReply, Reply, append_messages
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.context import STILL_BLOCKED, Context
+from hashslot.node.state.node_io import NodeIO
 from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.list import List
 from hashslot.node.types.stream import Stream

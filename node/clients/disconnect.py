@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.clients.pubsub import PubSub
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError, make_refusal
-from hashslot.node.engine.gate import ReplyGate
+from hashslot.node.protocol.errors import CommandError, make_refusal
+from hashslot.node.replies.gate import ReplyGate
+from hashslot.node.state.client import Client
+from hashslot.node.state.core import NodeCore
 
 UNBLOCKED_BY_ROLE_CHANGE = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 

@@ -27,10 +27,10 @@ from hashslot.cluster.views import ClientProfile, ClusterView, client_endpoint, 
 from hashslot.gossip.ids import NodeId
 from hashslot.node.clients.moving_slots import SlotMoveTracker, SlotNotification, SlotsMigrating
 from hashslot.node.clients.pubsub import PubSub
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.redirection import get_viewer
-from hashslot.node.engine.resp import Push, Reply
+from hashslot.node.protocol.resp import Push, Reply
+from hashslot.node.state.client import Client
+from hashslot.node.state.core import NodeCore
+from hashslot.node.state.redirection import get_viewer
 
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine

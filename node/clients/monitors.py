@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.node_flags import NodeFlags
-from hashslot.node.engine.output_labels import add_label
-from hashslot.node.engine.registry import Args, CommandTable
+from hashslot.node.protocol.output_labels import add_label
+from hashslot.node.protocol.registry import Args, CommandTable
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.context import Context
+from hashslot.node.state.node_flags import NodeFlags
 from hashslot.node.text.quoting import quote_bytes
 
 

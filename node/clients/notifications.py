@@ -1,6 +1,6 @@
 """Keyspace notifications: publish key events as pub/sub messages. No I/O.
 
-The notifier is a `KeyspaceObserver` (`node/engine/observers.py`) only while `notify-keyspace-events` enables something.
+The notifier is a `KeyspaceObserver` (`node/keyspace/observers.py`) only while `notify-keyspace-events` enables something.
 Every event belongs to a class. The setting selects the classes, and whether events are published by key
 (`__keyspace@0__:key`, with the event as the message) or by event (`__keyevent@0__:event`, with the key as the message).
 Hash events can also be published with the affected fields, in four further formats (`notify_fields_changed`). Messages
@@ -15,11 +15,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from hashslot.node.clients.pubsub import PubSub
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.keyspace import Database, Value
-from hashslot.node.engine.observers import KeyspaceObservers
+from hashslot.node.keyspace.database import Database, Value
+from hashslot.node.keyspace.observers import KeyspaceObservers
 from hashslot.node.settings.compound_types import KEYSPACE_CLASSES
 from hashslot.node.settings.config import Config
+from hashslot.node.state.context import Context
 from hashslot.node.types import get_type_name
 
 _EVENTS_BY_CLASS: Final = {

@@ -12,11 +12,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
-from hashslot.node.engine.held_replies import HeldReplies
-from hashslot.node.engine.node_flags import NodeFlags
-from hashslot.node.engine.output_labels import Reveals, add_label
-from hashslot.node.engine.resp import EncodedReply, MultiReply, Push, encode2, encode3
+from hashslot.node.protocol.output_labels import Reveals, add_label
+from hashslot.node.protocol.resp import EncodedReply, MultiReply, Push, encode2, encode3
+from hashslot.node.replies.held_replies import HeldReplies
+from hashslot.node.state.client import Client, SlowPathFlags, SubscriptionKind, Subscriptions
+from hashslot.node.state.node_flags import NodeFlags
 from hashslot.node.text.glob import Matcher, compile_glob
 
 _SUBSCRIBED = SlowPathFlags.SUBSCRIBED

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.core import NodeCore
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 _REPLICA = int(SlowPathFlags.REPLICA)
 

@@ -15,14 +15,14 @@ from typing import Final
 
 from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.clients.tracking_table import PrefixTable, TrackingFilter, TrackingTable
-from hashslot.node.engine.client import Client, SlowPathFlags, TrackingOptions
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.observers import KeyspaceObservers
-from hashslot.node.engine.registry import Args, Command, Flag
-from hashslot.node.engine.resp import Push
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.observers import KeyspaceObservers
+from hashslot.node.protocol.registry import Args, Command, Flag
+from hashslot.node.protocol.resp import Push
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client, SlowPathFlags, TrackingOptions
+from hashslot.node.state.context import Context
+from hashslot.node.state.node_io import NodeIO
 
 INVALIDATION_CHANNEL: Final = b"__redis__:invalidate"
 """The channel on which a RESP2 client receives invalidations redirected from another client."""

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from hashslot.node.engine.client import Client, SlowPathFlags, Transaction, WatchedKey
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.observers import KeyspaceObservers
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.observers import KeyspaceObservers
+from hashslot.node.state.client import Client, SlowPathFlags, Transaction, WatchedKey
+from hashslot.node.state.context import Context
 
 
 class TransactionManager:

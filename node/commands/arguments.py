@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from hashslot.node.engine.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, CommandError
+from hashslot.node.protocol.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.text.glob import Matcher, compile_glob
 from hashslot.node.text.numbers import (
     INT_MAX,

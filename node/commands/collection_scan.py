@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from hashslot.node.commands.arguments import OptionReader, parse_scan_count, parse_scan_cursor, parse_scan_pattern
-from hashslot.node.engine.context import Context, T
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.state.context import Context, T
 from hashslot.node.types.field_tables import AnyFieldTable
 
 _DEFAULT_COUNT = 10

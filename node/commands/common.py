@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine import errors
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.keyspace.database import Database, Value
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, EncodingLimits, SaveOptions
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.time_series import TimeSeries
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
+    from hashslot.node.state.context import Context
 
 
 def get_database(node: Node, index: int) -> Database:

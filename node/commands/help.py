@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.registry import Args, Command, CommandGroup, Flag
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.registry import Args, Command, CommandGroup, Flag
+from hashslot.node.protocol.resp import Reply
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 _WIDTH = 74
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hashslot.node.commands.generic import migrate
-from hashslot.node.engine.registry import Args
+from hashslot.node.protocol.registry import Args
 from hashslot.node.settings.config import BY_NAME
 
 _SENSITIVE_SETTINGS = frozenset(name for name, setting in BY_NAME.items() if setting.sensitive)

@@ -1,4 +1,4 @@
-"""The commands whose arguments can repeat a value, and how each is checked against the limit of `engine/repeats.py`.
+"""The commands whose arguments can repeat a value, and how each is checked against the limit of `protocol/repeats.py`.
 
 The checks run before the handlers, so a request is refused before it has allocated or changed anything.
 """
@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterable
 from functools import wraps
 from typing import Any
 
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Command, CommandGroup
-from hashslot.node.engine.repeats import FREE_USES, REPEATED_BYTES_MAX, check_repeats
-from hashslot.node.engine.resp import Reply
 from hashslot.node.memory.sizes import estimate_key_size
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command, CommandGroup
+from hashslot.node.protocol.repeats import FREE_USES, REPEATED_BYTES_MAX, check_repeats
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set

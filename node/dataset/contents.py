@@ -7,20 +7,20 @@ from collections.abc import Callable, Iterable, Sequence
 from msgspec import Struct
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.expiry import ActiveExpiry
-from hashslot.node.engine.keyspace import Database
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.keyspace.database import Database
 from hashslot.node.memory.key_access import KeyAccessTracker
 from hashslot.node.memory.limit import MemoryLimiter
 from hashslot.node.memory.transfers import ExemptSnapshot
 from hashslot.node.persistence.catalog import build_catalog_fields
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, EncodingLimits, SaveOptions
 from hashslot.node.persistence.records import AuxField, FunctionRecord, KeyRecord, RdbRecord, SlotImport
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.loading import read_catalog
 from hashslot.node.search.state import SearchState
+from hashslot.node.state.core import NodeCore
+from hashslot.node.state.expiry import ActiveExpiry
 
 AuxFields = list[tuple[bytes, bytes | int]]
 """The (name, value) pairs of an RDB header."""

@@ -1,1 +1,1 @@
-"""The path of a request from bytes to reply: parser, executor, keyspace and reply encoding."""
+"""The executor: it admits, routes, runs and propagates each request."""

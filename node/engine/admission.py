@@ -19,14 +19,14 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.routing import DOWN
-from hashslot.node.engine import errors
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.output_labels import Reveals
-from hashslot.node.engine.registry import Args, Command, Flag
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.output_labels import Reveals
+from hashslot.node.protocol.registry import Args, Command, Flag
+from hashslot.node.state.client import Client, SlowPathFlags
 
 if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
 
 # Plain ints, because IntFlag arithmetic is slow.
 _UNAUTHENTICATED = int(SlowPathFlags.UNAUTHENTICATED)

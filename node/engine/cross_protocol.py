@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.resp import NO_REPLY, Reply
+from hashslot.node.protocol.resp import NO_REPLY, Reply
+from hashslot.node.state.client import Client
 
 log = logging.getLogger("hashslot")
 

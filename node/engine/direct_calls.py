@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from hashslot.node.engine.registry import Command, Flag
+from hashslot.node.protocol.registry import Command, Flag
 
 
 class DirectCall(Enum):

@@ -13,9 +13,10 @@ from functools import cache, reduce, wraps
 from operator import or_
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.changes import Change, NewArity, NewOptions, NewReply, NewUsage
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import (
+from hashslot.node.base.version import MODULES_SINCE, REDIS_7, Version, is_later
+from hashslot.node.protocol.changes import Change, NewArity, NewOptions, NewReply, NewUsage
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import (
     Args,
     Command,
     CommandGroup,
@@ -25,12 +26,11 @@ from hashslot.node.engine.registry import (
     format_c_string,
     unknown_subcommand_error,
 )
-from hashslot.node.engine.resp import Reply
-from hashslot.node.runtime.version import MODULES_SINCE, REDIS_7, Version, is_later
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.text.syntax_matching import match_request
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 SUBCOMMAND_ERROR_OF_6_2 = "ERR Unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."
 

@@ -15,25 +15,25 @@ from typing import TYPE_CHECKING, cast
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine import errors
 from hashslot.node.engine.admission import (
     SCRIPT_COMMANDS,
     Admission,
 )
-from hashslot.node.engine.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags, Transaction
-from hashslot.node.engine.context import STILL_BLOCKED
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS, CrossProtocolGuard
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.metering import RequestMetering
-from hashslot.node.engine.output_labels import Reveals, add_label
-from hashslot.node.engine.redirection import find_redirect
-from hashslot.node.engine.registry import Args, Command, Flag, unknown_command_error
 from hashslot.node.engine.reply_budget import ReplyBudget
-from hashslot.node.engine.resp import Reply, append_messages, encode_error, keep_only_messages
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.output_labels import Reveals, add_label
+from hashslot.node.protocol.registry import Args, Command, Flag, unknown_command_error
+from hashslot.node.protocol.resp import Reply, append_messages, encode_error, keep_only_messages
+from hashslot.node.state.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags, Transaction
+from hashslot.node.state.context import STILL_BLOCKED
+from hashslot.node.state.redirection import find_redirect
 
 if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
 
 log = logging.getLogger("hashslot")
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hashslot.node.engine.admission import SCRIPT_COMMANDS
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.context import STILL_BLOCKED
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Command
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.replication.state import Replication
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.context import STILL_BLOCKED
+from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.meters import RequestMeters
 from hashslot.node.stats.slot_stats import SlotStats
 

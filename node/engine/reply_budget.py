@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Command, Flag
-from hashslot.node.engine.resp import Reply
-from hashslot.node.engine.stats import Stats
 from hashslot.node.memory.limit import MemoryLimiter
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Command, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.client import Client
+from hashslot.node.state.stats import Stats
 
 FREE_REPLY_BYTES = 256 << 20
 """The replies may take this much plus twice `used_memory`. `net/transactions.c` has the same number."""

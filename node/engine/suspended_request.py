@@ -7,12 +7,12 @@ from collections.abc import Iterable
 from contextlib import ExitStack
 
 from hashslot.node.clients.blocking import BlockedClients
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.deferred import Deferred
 from hashslot.node.engine.executor import Executor
-from hashslot.node.engine.registry import Args, Command
-from hashslot.node.engine.resp import EncodedReply
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.protocol.resp import EncodedReply
+from hashslot.node.state.client import Client
+from hashslot.node.state.context import Context
 
 
 class SuspendedRequest:

@@ -3,7 +3,7 @@
 The native engine counts at the allocator: its own heap, and every allocation that Python makes after startup
 (`store/python_allocator.h`). That includes the buffers that Python holds for clients, replicas and the AOF.
 
-The Python engine cannot hook the allocator. It measures each key after it has changed (`engine/size_ledger.py`), and
+The Python engine cannot hook the allocator. It measures each key after it has changed (`keyspace/size_ledger.py`), and
 adds the sizes of the buffers.
 
 Lua allocates from the C library, so the memory of scripts is never counted.
@@ -17,12 +17,12 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.size_ledger import SizeLedger
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.size_ledger import SizeLedger
 from hashslot.node.memory.clients import estimate_client_memory
 from hashslot.node.native.choice import prefer_native
+from hashslot.node.state.client import Client
+from hashslot.node.state.node_io import NodeIO
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
 _UNSETTLED_MAX = 256

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import logging
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.state.client import Client
+from hashslot.node.state.core import NodeCore
 
 log = logging.getLogger("hashslot")
 

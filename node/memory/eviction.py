@@ -11,7 +11,7 @@ from functools import cache
 from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.engine.keyspace import Database
+from hashslot.node.keyspace.database import Database
 from hashslot.node.memory.key_access import KeyAccessTracker
 from hashslot.node.native.boundary import shared_constant
 from hashslot.node.settings.config import Config

@@ -22,15 +22,15 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from hashslot.gossip.ids import RandomSource
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_flags import NodeFlags
-from hashslot.node.engine.observers import KeyspaceObservers
-from hashslot.node.engine.registry import Args, Command
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.observers import KeyspaceObservers
 from hashslot.node.persistence.rdb import encode_eviction_info
 from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.protocol.registry import Args, Command
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.context import Context
+from hashslot.node.state.node_flags import NodeFlags
 
 INITIAL_FREQUENCY = 5
 _FREQUENCY_MAX = 255

@@ -12,11 +12,8 @@ from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Protocol
 
-from hashslot.node.engine.client import SlowPathFlags, list_busy_clients
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.keyspace import Database, Walker
-from hashslot.node.engine.lazy_free import LazyFreeQueue, is_slow_to_free
-from hashslot.node.engine.registry import Args
+from hashslot.node.keyspace.database import Database, Walker
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue, is_slow_to_free
 from hashslot.node.memory.accounting import Accounting, StreamBuffers
 from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.eviction import EvictionPolicy, EvictionSampler
@@ -25,7 +22,10 @@ from hashslot.node.memory.release import MemoryReleaser
 from hashslot.node.memory.sizes import estimate_key_size
 from hashslot.node.memory.transfers import TransferMemory
 from hashslot.node.memory.working import WorkingMemory
+from hashslot.node.protocol.registry import Args
 from hashslot.node.search.state import SearchState
+from hashslot.node.state.client import SlowPathFlags, list_busy_clients
+from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.types.json import OPEN_DOCUMENTS
 

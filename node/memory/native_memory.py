@@ -6,13 +6,13 @@ import _tracemalloc
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
-from hashslot.node.engine.client import Client, list_busy_clients
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.keyspace import Database
+from hashslot.node.keyspace.database import Database
 from hashslot.node.memory.eviction import EvictionPolicy
 from hashslot.node.memory.key_access import INITIAL_FREQUENCY, MS_PER_MINUTE, is_lrm_policy
 from hashslot.node.native import core
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client, list_busy_clients
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX
 
 _INPUT_MAX = 1 << 19

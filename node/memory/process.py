@@ -9,7 +9,7 @@ import sys
 from contextlib import suppress
 from functools import cache
 
-from hashslot.node.persistence.files import open_descriptor
+from hashslot.node.base.files import open_descriptor
 
 try:
     import resource

@@ -4,10 +4,10 @@ and returning free memory to the operating system. None of it decides what is ev
 
 from __future__ import annotations
 
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.scheduler import STEP_NS
 from hashslot.node.memory.accounting import Accounting
 from hashslot.node.memory.process import read_resident_bytes, trim_heap
+from hashslot.node.state.node_io import NodeIO
+from hashslot.node.state.scheduler import STEP_NS
 from hashslot.node.types.json import OPEN_DOCUMENTS
 
 _TRIM_EVERY_TICKS = 10

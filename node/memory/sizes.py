@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.value_size import SAMPLES, estimate_value_size
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.value_size import SAMPLES, estimate_value_size
 
 
 def estimate_key_size(database: Database, key: bytes, samples: int = SAMPLES) -> int:

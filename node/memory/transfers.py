@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.memory_accounts import IS_ESTIMATED, AccountGroup, MemoryAccount, count_allocated
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.memory_accounts import IS_ESTIMATED, AccountGroup, MemoryAccount, count_allocated
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.lazy_free import LazyFreeQueue
-from hashslot.node.engine.memory_accounts import IS_ESTIMATED, AccountGroup, MemoryAccount
-from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue
+from hashslot.node.keyspace.memory_accounts import IS_ESTIMATED, AccountGroup, MemoryAccount
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client
+from hashslot.node.state.node_io import NodeIO
 
 SMALL_QUERY_BYTES = 256 << 10
 """A query that holds no more than this runs even at the limit, so that large ones cannot lock out all others."""

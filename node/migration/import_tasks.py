@@ -16,7 +16,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage
 from hashslot.cluster.slots import SlotRange, format_range
 from hashslot.gossip.ids import NodeId, RandomSource, random_id
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:

@@ -29,15 +29,9 @@ from hashslot.gossip.ids import NodeId, random_id
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.base.logs import NOTICE
 from hashslot.node.clients.blocking import BlockedClients
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.expiry import ActiveExpiry
-from hashslot.node.engine.memory_accounts import MemoryAccount
-from hashslot.node.engine.registry import Args, Command
-from hashslot.node.engine.reply_tracker import ReplyPolicy
+from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.limit import MemoryLimiter
 from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
@@ -46,9 +40,15 @@ from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.slot_cleaner import SlotCleaner
 from hashslot.node.migration.value_chunks import PartialValues
 from hashslot.node.migration.value_encoder import TargetFeatures
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.replies.reply_tracker import ReplyPolicy
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.core import NodeCore
+from hashslot.node.state.expiry import ActiveExpiry
 
 log = logging.getLogger("hashslot")
 

@@ -18,20 +18,20 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.node.clients.blocking import BlockedClients
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.registry import Args, Command, Flag
-from hashslot.node.engine.resp import OK, Reply, encode_request
+from hashslot.node.dataset.rdb_saver import RdbSaver
+from hashslot.node.keyspace.database import Database
 from hashslot.node.persistence.encodings import min_rdb_version
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
 from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump_chunks, fallback_rdb_version
-from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command, Flag
+from hashslot.node.protocol.resp import OK, Reply, encode_request
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.core import NodeCore
 from hashslot.node.types import VALUE_TYPES
 from hashslot.node.types.hash import Hash
 

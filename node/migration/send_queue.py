@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from hashslot.node.engine.memory_accounts import MemoryAccount
-from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.keyspace.memory_accounts import MemoryAccount
+from hashslot.node.state.node_io import NodeIO
 
 _PIECE_BYTES = 128 * 1024
 _RETRY_MS = 1

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster import migration
 from hashslot.cluster.migration import ExportJob
-from hashslot.node.engine import resp
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.registry import Args, CommandTable
+from hashslot.node.keyspace.database import Database
 from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.slot_snapshot import SlotSnapshot
 from hashslot.node.migration.value_encoder import TargetFeatures, ValueEncoder
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.registry import Args, CommandTable
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from hashslot.node.settings.config import Config
+from hashslot.node.state.node_io import NodeIO
 
 if TYPE_CHECKING:
     from hashslot.node.migration.jobs import SlotMigrations

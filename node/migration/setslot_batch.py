@@ -7,10 +7,10 @@ at once on this node, also for its clients; other nodes learn of it when it is o
 from __future__ import annotations
 
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.node_io import NodeIO
 
 _BATCH_MAX = 512
 """A batch of this size is committed without waiting for more commands."""

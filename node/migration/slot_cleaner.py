@@ -13,11 +13,11 @@ from itertools import islice
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.clients.transactions import TransactionManager
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.core import NodeCore
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.search.state import SearchState
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 _REPLICA = int(SlowPathFlags.REPLICA)
 _KEYS_PER_SLICE = 512

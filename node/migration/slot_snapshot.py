@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
-from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.keyspace.database import Database, Value
 from hashslot.node.migration.value_encoder import ValueEncoder
 from hashslot.node.persistence.encodings import MODULE_CLASSES
 from hashslot.node.persistence.encodings.base import ValueChunks

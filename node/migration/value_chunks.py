@@ -13,12 +13,12 @@ from functools import partial
 from sys import getsizeof
 from typing import Any
 
-from hashslot.node.engine.keyspace import Database, Value
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.binary.errors import PayloadError
+from hashslot.node.keyspace.database import Database, Value
 from hashslot.node.persistence.encodings.base import transform_chunks
-from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
 from hashslot.node.persistence.payload import PayloadDecoder, dump_chunks
+from hashslot.node.protocol.resp import encode_request
 
 CHUNK_BYTES = 4 * 1024
 """The most bytes of a payload in one command. Decoding them takes a few milliseconds for the slowest types."""

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from hashslot.node.engine.keyspace import Value
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.keyspace.database import Value
 from hashslot.node.migration.value_chunks import encode_as_chunks
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump_chunks
+from hashslot.node.protocol.resp import encode_request
 from hashslot.node.types import VALUE_TYPES, RdbUse, is_large
 from hashslot.node.types.rebuild import Recipient
 

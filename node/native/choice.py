@@ -88,10 +88,3 @@ def prefer_native(name: str, fallback: _T) -> _T:
         raise ImportError(f"The native engine was built without {name}. Rebuild it with: python deploy/build_native.py")
     chosen: _T = getattr(_core, name) if NATIVE else fallback
     return chosen
-
-
-def preload_engine() -> None:
-    """Import the modules that the engine would import when it is first used, so that forked nodes share them."""
-    if NATIVE:
-        for name in ("types.native_entries", "memory.native_memory", "net.native_clients"):
-            import_module(f"hashslot.node.{name}")

@@ -73,7 +73,7 @@ def project_vector(matrix: bytes, vector: bytes) -> bytes:
     """Return the product of a row-major `matrix` and `vector`. Same as `project_vector` in node/types/vector_graph.py."""
 
 def crc64(data: bytes, crc: int = ..., /) -> int:
-    """Return the checksum `crc` extended by `data`. Same as in node/persistence/crc64.py."""
+    """Return the checksum `crc` extended by `data`. Same as in node/binary/crc64.py."""
 
 def lzf_compress(text: bytes, limit: int) -> bytes | None:
     """Return `text` compressed with LZF, or None if that takes more than `limit` bytes."""
@@ -85,7 +85,7 @@ def decode_listpack(data: bytes) -> list[bytes] | None:
     """Return the items of a listpack, or None if it is empty or invalid."""
 
 def encode_listpack(items: Iterable[bytes]) -> bytes:
-    """Return the listpack of `items`. Same as `encode` in node/persistence/listpack.py."""
+    """Return the listpack of `items`. Same as `encode` in node/binary/listpack.py."""
 
 def load_rdb_keys(
     keyspace: Any, data: bytes, start: int, end: int, now_ms: int | None, is_valkey: bool = ...

@@ -21,8 +21,8 @@ from hashslot.gossip.codec import decode, decode_light_messages, encode, encode_
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import Message
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.gate import LeaseGuard
+from hashslot.node.base.files import Durability, write_atomically
+from hashslot.node.base.logs import NOTICE
 from hashslot.node.net import clock
 from hashslot.node.net.bus_protection import enforce_bus_protection
 from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
@@ -30,13 +30,13 @@ from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.hostname_resolver import HostnameResolver
 from hashslot.node.net.sockets import open_listeners
 from hashslot.node.net.transports import NodeConnection, TransportFactory, get_bus_port, get_replication_port
-from hashslot.node.persistence.files import Durability, write_atomically
 from hashslot.node.replication.connected_replica import ConnectedReplica
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import SlowPathFlags
 
 if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
 
 log = logging.getLogger("hashslot")
 

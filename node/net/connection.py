@@ -14,22 +14,22 @@ from itertools import groupby, islice
 from operator import itemgetter, length_hint
 from typing import TYPE_CHECKING, Any, cast
 
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.gate import GuardVerdict
-from hashslot.node.engine.output_labels import Reveals, add_label, get_label, replace_uncommitted
-from hashslot.node.engine.protocol import RequestParser
-from hashslot.node.engine.registry import Args
 from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
 from hashslot.node.net import clock
 from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.output_labels import Reveals, add_label, get_label, replace_uncommitted
+from hashslot.node.protocol.parser import RequestParser
+from hashslot.node.protocol.registry import Args
+from hashslot.node.replies.gate import GuardVerdict
+from hashslot.node.state.client import Client, SlowPathFlags
 
 if TYPE_CHECKING:
+    from hashslot.node.assembly.node import Node
     from hashslot.node.net.server import NodeServer
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 

@@ -17,16 +17,16 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.net import clock
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.encryption import TlsSession
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.scripts.debug_mode import DebugSession
+from hashslot.node.state.client import Client
 
 if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
 
 log = logging.getLogger("hashslot")
 

@@ -1,4 +1,4 @@
-"""Holds back a connection's input, for the faults `slow` and `lag` (`node/clients/fault_injection.py`). I/O: timers."""
+"""Holds back a connection's input, for the faults `slow` and `lag` (`node/rehearse/fault_injection.py`). I/O: timers."""
 
 from __future__ import annotations
 

@@ -10,12 +10,12 @@ import asyncio
 import socket
 from collections.abc import Iterator
 
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.scheduler import BUDGET_NS
 from hashslot.node.memory.transfers import TransferMemory
 from hashslot.node.migration.key_migration import KeyMigrator, MigrateBatch, MigrateFailure
 from hashslot.node.net import clock
 from hashslot.node.net.transports import NodeConnection, TransportFactory
+from hashslot.node.state.core import NodeCore
+from hashslot.node.state.scheduler import BUDGET_NS
 
 IDLE_TIMEOUT_S = 10.0
 IDLE_CONNECTIONS_MAX = 64

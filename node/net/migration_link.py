@@ -19,11 +19,6 @@ from hashslot.cluster import migration
 from hashslot.cluster.migration import ExportJob, MigrationJob, Stage, SyncSlotsMessage, infer_takeover
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
-from hashslot.node.engine import resp
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
-from hashslot.node.engine.scheduler import BUDGET_NS, Scheduler
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.net import clock
@@ -32,7 +27,12 @@ from hashslot.node.net.connection import Connection
 from hashslot.node.net.peer_pool import PeerPool, PeerReplies, build_auth_request, find_peer_address
 from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
+from hashslot.node.state.core import NodeCore
+from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
+from hashslot.node.state.scheduler import BUDGET_NS, Scheduler
 
 log = logging.getLogger("hashslot")
 

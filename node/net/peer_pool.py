@@ -14,14 +14,14 @@ from typing import Any
 import hiredis
 
 from hashslot.gossip.ids import NodeId
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.memory_accounts import MemoryAccount
-from hashslot.node.engine.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.working import WorkingMemory
 from hashslot.node.net.transports import NodeConnection, TransportFactory, get_replication_port
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import encode_request
 from hashslot.node.settings.config import Config
+from hashslot.node.state.core import NodeCore
+from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
 
 _NO_PASSWORD_NEEDED = "ERR AUTH <password> called without any password"
 _IDLE_TIMEOUT_S = 10.0

@@ -19,8 +19,8 @@ from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
 
 if TYPE_CHECKING:
+    from hashslot.node.assembly.node import Node
     from hashslot.node.replication.replica_side import ReplicaSide
-    from hashslot.node.runtime.node import Node
 
 log = logging.getLogger("hashslot")
 

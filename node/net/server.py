@@ -1,6 +1,6 @@
 """One node as a running process: listeners, timers and the `NodeIO` services. Performs I/O.
 
-The `Node` (`node/runtime/node.py`) makes the decisions. This module supplies it with time, connections and the cluster
+The `Node` (`node/assembly/node.py`) makes the decisions. This module supplies it with time, connections and the cluster
 bus, and performs the actions that it requests.
 """
 
@@ -15,19 +15,18 @@ import socket
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.ids import NodeId, RandomSource
-from hashslot.node.aof.loader import AofLoader
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.errors import CommandError, ProtocolError, UnexpectedTlsError
-from hashslot.node.engine.gate import LeaseGuard
-from hashslot.node.engine.node_io import PeerReply
-from hashslot.node.engine.reply_tracker import ReplyPolicy
-from hashslot.node.engine.scheduler import BUDGET_NS, Scheduler
+from hashslot.node.assembly.node import Node
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.binary.errors import LoadError
+from hashslot.node.loading.aof_loader import AofLoader
+from hashslot.node.loading.rdb_loader import RdbLoader
 from hashslot.node.memory.clients import evict_clients
 from hashslot.node.memory.process import trim_heap
 from hashslot.node.migration.key_migration import MigrateBatch
@@ -47,15 +46,17 @@ from hashslot.node.net.replication_link import ReplicaLink
 from hashslot.node.net.sockets import Listener, is_loopback, is_output_sent, raise_open_files_limit
 from hashslot.node.net.supervision import notify_ready, notify_stopping
 from hashslot.node.net.transports import TransportFactory
-from hashslot.node.persistence.errors import LoadError
-from hashslot.node.persistence.rdb_loader import RdbLoader
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage, get_written_aof_storage
-from hashslot.node.runtime.logs import NOTICE
-from hashslot.node.runtime.node import Node
+from hashslot.node.protocol.errors import CommandError, ProtocolError, UnexpectedTlsError
+from hashslot.node.replies.gate import LeaseGuard
+from hashslot.node.replies.reply_tracker import ReplyPolicy
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.process import ProcessIdentity
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.node_io import PeerReply
+from hashslot.node.state.scheduler import BUDGET_NS, Scheduler
 
 log = logging.getLogger("hashslot")
 
@@ -633,3 +634,10 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 def _now_ms() -> int:
     """Return the wall-clock time as Unix time in ms."""
     return clock.wall_ns() // 1_000_000
+
+
+def preload_engine() -> None:
+    """Import the modules that the engine would import when it is first used, so that forked nodes share them."""
+    if NATIVE:
+        for name in ("types.native_entries", "memory.native_memory", "net.native_clients"):
+            import_module(f"hashslot.node.{name}")

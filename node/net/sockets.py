@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Protocol
 
-from hashslot.node.engine.client import Client
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client
 
 if sys.platform == "linux":
     from fcntl import ioctl

@@ -16,9 +16,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, cast
 
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
+from hashslot.node.base.logs import NOTICE
 from hashslot.node.net.handshakes import HandshakeTracker
 from hashslot.node.net.sockets import ListenError, get_source_address, set_client_options
-from hashslot.node.runtime.logs import NOTICE
 from hashslot.node.settings.config import BY_NAME, Config
 
 if TYPE_CHECKING:

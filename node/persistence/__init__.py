@@ -1,1 +1,1 @@
-"""RDB persistence: the file format, DUMP payloads, value encodings, incremental snapshots, saving and loading."""
+"""The RDB format: files, DUMP payloads, value encodings and incremental snapshots."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.node_flags import NodeFlags
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.node_flags import NodeFlags
 
 
 class LoadProgress(Protocol):

@@ -12,7 +12,9 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import NeedMoreData, PayloadError, RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_string
 from hashslot.node.persistence.encodings import (
     CHUNKED_SAVERS,
     LOADERS,
@@ -24,7 +26,6 @@ from hashslot.node.persistence.encodings import (
 from hashslot.node.persistence.encodings.arrays import TAG_ARRAY
 from hashslot.node.persistence.encodings.base import ValueLoader, transform_chunks
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
-from hashslot.node.persistence.errors import NeedMoreData, PayloadError, RdbError
 from hashslot.node.persistence.options import (
     DEFAULT_OPTIONS,
     RDB_VERSION_FIELD_EXPIRY,
@@ -32,7 +33,6 @@ from hashslot.node.persistence.options import (
     RDB_VERSION_VALKEY,
     SaveOptions,
 )
-from hashslot.node.persistence.primitives import RdbCursor, encode_string
 from hashslot.node.persistence.rdb import (
     FUNCTION,
     FUNCTION_PRE_RELEASE,

@@ -8,17 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from struct import Struct
 
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.native.boundary import shared_constant
-from hashslot.node.native.choice import prefer_native
-from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.encodings import CHUNKED_SAVERS, LOADERS, SAVERS, VALKEY_LOADERS, describe_unsupported_type
-from hashslot.node.persistence.encodings.base import ValueChunks
-from hashslot.node.persistence.encodings.hashes import validate_template
-from hashslot.node.persistence.encodings.modules import encode_type_id, read_part
-from hashslot.node.persistence.errors import EmptyValue, NeedMoreData, RdbError
-from hashslot.node.persistence.options import DEFAULT_OPTIONS, RDB_VERSION_VALKEY, SaveOptions
-from hashslot.node.persistence.primitives import (
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import EmptyValue, NeedMoreData, RdbError
+from hashslot.node.binary.primitives import (
     MAX_STRING,
     RdbCursor,
     SharedTables,
@@ -26,6 +18,14 @@ from hashslot.node.persistence.primitives import (
     encode_length,
     encode_string,
 )
+from hashslot.node.keyspace.database import Database
+from hashslot.node.native.boundary import shared_constant
+from hashslot.node.native.choice import prefer_native
+from hashslot.node.persistence.encodings import CHUNKED_SAVERS, LOADERS, SAVERS, VALKEY_LOADERS, describe_unsupported_type
+from hashslot.node.persistence.encodings.base import ValueChunks
+from hashslot.node.persistence.encodings.hashes import validate_template
+from hashslot.node.persistence.encodings.modules import encode_type_id, read_part
+from hashslot.node.persistence.options import DEFAULT_OPTIONS, RDB_VERSION_VALKEY, SaveOptions
 from hashslot.node.persistence.records import (
     AuxField,
     EndOfFile,

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Any
 
-from hashslot.node.engine.keyspace import Database, Value
+from hashslot.node.binary.errors import UnsupportedValueError
+from hashslot.node.keyspace.database import Database, Value
 from hashslot.node.persistence.encodings import is_readable
-from hashslot.node.persistence.errors import UnsupportedValueError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import KeyChunks, RdbWriter, encode_key
 from hashslot.node.persistence.snapshot_cursors import BucketCursor, TableCursor, create_cursor

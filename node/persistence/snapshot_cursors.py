@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from hashslot.node.engine.dict_keyspace import DictKeyspace
-from hashslot.node.engine.keyspace import Database, Keys
+from hashslot.node.keyspace.database import Database, Keys
+from hashslot.node.keyspace.dict_keyspace import DictKeyspace
 from hashslot.node.native.choice import prefer_native
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from itertools import count
 from pathlib import Path
 from queue import SimpleQueue
 
-from hashslot.node.persistence.files import fsync_directory, sync_file
+from hashslot.node.base.files import fsync_directory, sync_file
 
 _TEMPORARY_NAME = re.compile(r"temp-(\d+)(?:-\d+)?\.rdb")
 _FSYNC_EVERY_BYTES = 8 << 20

@@ -15,8 +15,8 @@ from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots, slots_to_bits
 from hashslot.cluster.slots import bits_to_ranges
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.catalog_exchange import fetch_newest_catalog
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import decode_request

@@ -10,12 +10,12 @@ from hashslot.cluster.catalog import RETRY_DELAY_MS, Catalog, CatalogRound, Vote
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.sync_queries import is_foreign
 from hashslot.gossip.ids import NodeId
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.node_io import PeerFailure
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.catalog_keeper import CatalogRequest
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, pause, wait_until_revealable
+from hashslot.node.state.node_io import PeerFailure
 
 Editor = Callable[[bytes, list[bytes]], tuple[bytes, bool]]
 """Returns a catalog's data after a command such as FT.CREATE, and whether that skips the existing keys."""

@@ -16,16 +16,16 @@ from msgspec import Struct, msgpack
 
 from hashslot.cluster.catalog import Catalog, Stamp, admit_loaded_catalog, choose_catalog_without_slots
 from hashslot.cluster.sync_queries import is_foreign
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.search.state import SearchState
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.gossip.ids import NodeId
-    from hashslot.node.engine.node_io import PeerReply
+    from hashslot.node.state.node_io import PeerReply
 
 log = logging.getLogger("hashslot")
 

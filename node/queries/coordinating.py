@@ -9,8 +9,8 @@ from msgspec import Raw, msgpack
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.scatter_gather import Gathering, ShardAnswer, ShardRequest
 from hashslot.cluster.slotmap import ALL_SLOTS
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.answering import GatherReply, GatherRequest, answer_request, pack_slots, unpack_slots
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, is_reachable, pause, wait_until_revealable
@@ -19,7 +19,7 @@ from hashslot.node.queries.tasks import ShardTask, T
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine
     from hashslot.gossip.ids import NodeId
-    from hashslot.node.engine.node_io import PeerReply
+    from hashslot.node.state.node_io import PeerReply
 
 
 def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import EncodedReply, Reply
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import EncodedReply, Reply
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, decode_reply, is_reachable
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, T
 

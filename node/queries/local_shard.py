@@ -7,14 +7,14 @@ from collections.abc import Callable, Collection
 from msgspec import Struct
 
 from hashslot.cluster.slotmap import ALL_SLOTS
-from hashslot.node.engine.core import NodeCore
+from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.memory.working import WorkingMemory
 from hashslot.node.migration.key_migration import KeyMigrator
-from hashslot.node.persistence.rdb_saver import RdbSaver
 from hashslot.node.queries.catalog_keeper import CatalogKeeper
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.search.state import SearchState
+from hashslot.node.state.core import NodeCore
 
 
 class LocalShard(Struct, eq=False):

@@ -10,11 +10,11 @@ from msgspec import DecodeError, msgpack
 
 from hashslot.cluster.routing import DOWN
 from hashslot.cluster.sync_queries import is_foreign
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.node_io import NodeIO, PeerFailure, PeerReply
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.state.node_io import NodeIO, PeerFailure, PeerReply
 
 if TYPE_CHECKING:
     from collections.abc import Callable

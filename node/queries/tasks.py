@@ -6,7 +6,7 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 from msgspec import Struct
 
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
 
 T = TypeVar("T")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import ChannelMessage
-from hashslot.node.engine.node_io import NodeIO
 from hashslot.node.replication.state import Replication
+from hashslot.node.state.node_io import NodeIO
 
 
 class Broadcaster:

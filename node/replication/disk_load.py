@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.dataset.contents import RecordLoader
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
 from hashslot.node.replication.spool import Spool
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.node.replication.state import Replication

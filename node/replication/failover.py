@@ -9,10 +9,10 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.pause import Pauses
+from hashslot.node.base.logs import NOTICE
 from hashslot.node.replication.connected_replica import ConnectedReplica
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.state.node_io import NodeIO
+from hashslot.node.state.pause import Pauses
 from hashslot.node.text.numbers import LLONG_MAX
 
 if TYPE_CHECKING:

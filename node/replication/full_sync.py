@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hashslot.node.persistence.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE
+from hashslot.node.dataset.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaPhase
 from hashslot.node.replication.spool import Spool

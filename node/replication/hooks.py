@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.resp import Reply
 from hashslot.node.persistence.records import SlotImport
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.client import Client
 
 
 class ReplicationHooks(Struct, frozen=True, kw_only=True):

@@ -11,9 +11,9 @@ import logging
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.persistence.errors import UnsupportedValueError
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.version import REDIS_VERSION
+from hashslot.node.binary.errors import UnsupportedValueError
 from hashslot.node.persistence.options import (
     EncodingLimits,
     SaveOptions,
@@ -24,14 +24,14 @@ from hashslot.node.replication import compatibility
 from hashslot.node.replication.compatibility import FeatureLevel
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
 from hashslot.node.replication.full_sync import CONGESTED_BYTES, FullSync
-from hashslot.node.runtime.logs import NOTICE
-from hashslot.node.runtime.version import REDIS_VERSION
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.client import Client
-    from hashslot.node.engine.registry import Args
+    from hashslot.node.protocol.registry import Args
     from hashslot.node.replication.state import Replication
     from hashslot.node.settings.compound_types import BufferLimit
+    from hashslot.node.state.client import Client
 
 log = logging.getLogger("hashslot")
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.propagation import REPL_ALL, REPL_AOF, REPL_REPLICA, select_for_target
-from hashslot.node.engine.registry import Args
+from hashslot.node.keyspace.database import Database
+from hashslot.node.protocol.registry import Args
+from hashslot.node.replication.propagation import REPL_ALL, REPL_AOF, REPL_REPLICA, select_for_target
 from hashslot.node.replication.state import Replication
+from hashslot.node.state.context import Context
 
 
 class Propagator:

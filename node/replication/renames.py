@@ -6,7 +6,7 @@ the name that the client used, and expect the reader to have the same `rename-co
 
 from __future__ import annotations
 
-from hashslot.node.engine.registry import Args, CommandTable, Flag
+from hashslot.node.protocol.registry import Args, CommandTable, Flag
 
 
 def restore_propagated_name(table: CommandTable, args: Args, *, is_foreign: bool = False) -> Args:

@@ -13,15 +13,15 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.failover_state import DataOrigin
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.version import REPLICA_VERSION
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.dataset.contents import RecordLoader
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError, ProtocolError
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.persistence.errors import RdbError
+from hashslot.node.keyspace.database import Database
 from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import RdbRecord, SlotImport
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError, ProtocolError
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad
@@ -30,8 +30,8 @@ from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, ad
 from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession, SyncStep
-from hashslot.node.runtime.logs import NOTICE
-from hashslot.node.runtime.version import REPLICA_VERSION
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.node.replication.state import Replication

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 
-from hashslot.node.engine.node_io import NodeIO
+from hashslot.node.state.node_io import NodeIO
 
 
 class ReplicaWaits:

@@ -12,17 +12,15 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.clients.redirects import update_all_redirect_flags
 from hashslot.node.dataset.contents import Dataset
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.gate import ReplyGate
-from hashslot.node.engine.held_replies import HeldReplies
+from hashslot.node.dataset.rdb_saver import SHARD_AUX_FIELD, RdbSaver
 from hashslot.node.persistence.options import RDB_VERSION
 from hashslot.node.persistence.rdb import build_aux_fields
-from hashslot.node.persistence.rdb_saver import SHARD_AUX_FIELD, RdbSaver
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
+from hashslot.node.protocol import resp
 from hashslot.node.replication.backlog import Backlog
 from hashslot.node.replication.compatibility import (
     CommandGroup,
@@ -39,13 +37,15 @@ from hashslot.node.replication.replica_side import ReplicaSide
 from hashslot.node.replication.replica_waits import ReplicaWaits
 from hashslot.node.replication.synchronous import SynchronousReplication
 from hashslot.node.replication.writable_replica import WritableReplicaExpiry
-from hashslot.node.runtime.logs import NOTICE
-from hashslot.node.runtime.version import REDIS_VERSION
+from hashslot.node.replies.gate import ReplyGate
+from hashslot.node.replies.held_replies import HeldReplies
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.client import Client
-    from hashslot.node.engine.registry import Args
+    from hashslot.node.protocol.registry import Args
     from hashslot.node.replication.recorder import StreamRecorder
+    from hashslot.node.state.client import Client
 
 log = logging.getLogger("hashslot")
 

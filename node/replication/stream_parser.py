@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hashslot.node.engine.errors import ProtocolError
-from hashslot.node.engine.registry import Args
+from hashslot.node.protocol.errors import ProtocolError
+from hashslot.node.protocol.registry import Args
 
 _LINE_MAX = 64 * 1024
 _ARGS_MAX = 1 << 31

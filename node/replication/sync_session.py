@@ -14,10 +14,10 @@ from enum import Enum
 
 from msgspec import Struct
 
-from hashslot.node.engine import resp
-from hashslot.node.persistence.errors import RdbError
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import BulkKeyLoader, RdbReader
 from hashslot.node.persistence.records import RdbRecord
+from hashslot.node.protocol import resp
 from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY
 
 _LINE_MAX = 64 * 1024

@@ -16,7 +16,7 @@ from hashslot.cluster.events import Effect
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.sync_status import SyncStage
-from hashslot.node.engine.core import NodeCore
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.node.replication.connected_replica import ConnectedReplica

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_flags import NodeFlags
-from hashslot.node.engine.observers import KeyspaceObservers
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.observers import KeyspaceObservers
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.context import Context
+from hashslot.node.state.node_flags import NodeFlags
 
 _KEYS_PER_TICK = 1000
 """Keys checked per tick (ten ticks a second)."""

@@ -1,1 +1,1 @@
-"""One server's runtime: the `Node` object, process startup, logging and shutdown."""
+"""The process around a node: its startup, signals and exit."""

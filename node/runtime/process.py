@@ -27,6 +27,13 @@ from hashslot.cluster.nodes_conf import NodesConfError, is_complete, parse_nodes
 from hashslot.gossip.ids import random_id
 from hashslot.node.access.file import AclFileError
 from hashslot.node.access.users import validate_user_directive
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.base import logs
+from hashslot.node.base.cpu_affinity import set_cpu_affinity
+from hashslot.node.base.files import LockHeldError, acquire_lock, lock_file_path
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.subprocesses import build_node_command, can_fork_without_exec
+from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
 from hashslot.node.memory.accounting import exclude_imports
 from hashslot.node.memory.collector import CollectorPolicy
 from hashslot.node.native.choice import ENGINE
@@ -37,13 +44,6 @@ from hashslot.node.net.server import NodeServer, new_event_loop
 from hashslot.node.net.sockets import RESERVED_FDS, ListenError, raise_open_files_limit
 from hashslot.node.net.supervision import detect_supervisor
 from hashslot.node.net.transports import get_bus_port
-from hashslot.node.persistence.files import LockHeldError, acquire_lock, lock_file_path
-from hashslot.node.runtime import logs
-from hashslot.node.runtime.cpu_affinity import set_cpu_affinity
-from hashslot.node.runtime.logs import NOTICE
-from hashslot.node.runtime.node import COMMANDS
-from hashslot.node.runtime.subprocesses import build_node_command, can_fork_without_exec
-from hashslot.node.runtime.version import HASHSLOT_VERSION, REDIS_VERSION
 from hashslot.node.settings.config import Config, list_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError, ConfigLoader, load_command_line
 from hashslot.node.settings.process import ProcessIdentity

@@ -14,13 +14,13 @@ from contextlib import contextmanager
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.resp import Reply
-from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.dataset.rdb_saver import RdbSaver
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from greenlet import greenlet

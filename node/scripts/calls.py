@@ -18,20 +18,20 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
 from hashslot.node.access.users import Users
-from hashslot.node.engine import errors, resp
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.version import NOT_IN_REDIS, REDIS_VERSION, is_later
 from hashslot.node.engine.executor import Executor
-from hashslot.node.engine.propagation import REPL_ALL
-from hashslot.node.engine.registry import Args, Command, Flag
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol import errors, resp
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.replication.propagation import REPL_ALL
 from hashslot.node.replication.propagator import Propagator
-from hashslot.node.runtime.logs import NOTICE
-from hashslot.node.runtime.version import NOT_IN_REDIS, REDIS_VERSION, is_later
 from hashslot.node.scripts.busy import BusyScript
 from hashslot.node.scripts.source import FLAGS, ScriptFlag
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.core import NodeCore
 from hashslot.node.text.numbers import format_double
 
 if TYPE_CHECKING:

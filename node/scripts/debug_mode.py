@@ -8,17 +8,17 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Protocol
 
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.engine.executor import Executor
-from hashslot.node.engine.registry import Args, Command
-from hashslot.node.engine.resp import Reply
-from hashslot.node.persistence.rdb_saver import RdbSaver
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.replication.state import Replication
 from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.scripts.script_cache import NO_SCRIPT
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.node.scripts.debugger import DebuggerConnection

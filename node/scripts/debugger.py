@@ -12,11 +12,11 @@ from collections import deque
 from collections.abc import Callable, Generator
 from typing import Any, ClassVar, Final, Protocol
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.protocol import RequestParser
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.parser import RequestParser
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.text.quoting import quote_bytes
 
 HookRequest = tuple[bytes, bytes | int]

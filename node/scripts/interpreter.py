@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lupa import lua51
 
-from hashslot.node.engine.registry import Args
 from hashslot.node.native.choice import prefer_native
+from hashslot.node.protocol.registry import Args
 from hashslot.node.scripts import limits
 from hashslot.node.scripts.rewriting import prepare_source
 

@@ -7,12 +7,12 @@ from typing import Any
 
 from msgspec import Struct
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.scripts.source import ScriptFlag, parse_flags, parse_library_header
+from hashslot.node.state.client import Client
 from hashslot.node.text.numbers import parse_int
 
 

@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine.admission import Admission
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.resp import EncodedReply, Reply
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import EncodedReply, Reply
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.scripts import limits
 from hashslot.node.scripts.busy import BusyScript, ScriptKind
 from hashslot.node.scripts.calls import ScriptCalls
 from hashslot.node.scripts.source import ScriptFlag, to_command_flags
+from hashslot.node.state.client import Client
+from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from greenlet import greenlet

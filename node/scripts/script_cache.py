@@ -7,16 +7,16 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from hashslot.node.engine import errors
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Command, Flag
-from hashslot.node.engine.resp import Reply
-from hashslot.node.engine.stats import Stats
-from hashslot.node.runtime.version import Version, is_later
+from hashslot.node.base.version import Version, is_later
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command, Flag
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.scripts.libraries import Libraries
 from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.scripts.source import ScriptFlag, parse_shebang, to_command_flags
+from hashslot.node.state.client import Client
+from hashslot.node.state.stats import Stats
 from hashslot.node.text.numbers import parse_int
 
 _DECLARABLE_FLAGS = int(Flag.WRITE | Flag.MAY_REPLICATE | Flag.DENYOOM | Flag.STALE)

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from enum import IntFlag
 from functools import cache
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Flag
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Flag
 from hashslot.node.text.quoting import split_arguments
 
 

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
 from hashslot.node.search.definitions import Definitions, IndexDefinition
 from hashslot.node.search.options import ArgumentReader
 from hashslot.node.search.schema import parse_schema

@@ -7,7 +7,7 @@ from array import array
 from collections.abc import Callable
 from typing import Any
 
-from hashslot.node.engine.keyspace import Value
+from hashslot.node.keyspace.database import Value
 from hashslot.node.search.options import show
 from hashslot.node.search.schema import FieldKind, SchemaField, VectorLayout
 from hashslot.node.search.text import fold_case

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.search.kernels import TermTable
 from hashslot.node.search.options import show
 from hashslot.node.search.text import STEM, SYNONYM

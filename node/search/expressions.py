@@ -14,7 +14,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.functions import FUNCTIONS
 from hashslot.node.search.values import Value, compare_values, describe, is_true, to_number
 

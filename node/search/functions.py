@@ -8,7 +8,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.values import Value, describe, to_number, to_text
 from hashslot.node.types.geohash import GeoPoint, decode, distance_m, is_valid_point
 

@@ -12,7 +12,7 @@ from zlib import crc32
 
 from msgspec import msgpack
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.definitions import IndexDefinition
 from hashslot.node.search.documents import MISSING, Document, InvalidField, compile_tag_splitter, encode_position
 from hashslot.node.search.kernels import DocumentTable, NumberTable, TermTable, VectorTable

@@ -12,17 +12,17 @@ import math
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.scheduler import STEP_NS
-from hashslot.node.engine.steps import Steps
+from hashslot.node.keyspace.database import Database
 from hashslot.node.native.boundary import shared_constant
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.search.definitions import Definitions, IndexDefinition
 from hashslot.node.search.documents import open_document
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.kernels import Matches
+from hashslot.node.state.context import Context
+from hashslot.node.state.node_io import NodeIO
+from hashslot.node.state.scheduler import STEP_NS
 
 log = logging.getLogger("hashslot")
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
 from hashslot.node.search.text import parse_language
 from hashslot.node.settings.config import Config
 from hashslot.node.text.numbers import parse_int

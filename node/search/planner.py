@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.search import plan, syntax
 from hashslot.node.search.expansion import expand
 from hashslot.node.search.index import SearchIndex

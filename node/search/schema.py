@@ -9,7 +9,7 @@ from enum import Enum
 from msgspec import Struct
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.options import ArgumentReader, refuse_feature, show
 from hashslot.node.search.text import DEFAULT_STOP_WORDS, fold_case, parse_language
 from hashslot.node.text.numbers import parse_double, parse_int

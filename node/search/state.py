@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_io import NodeIO
-from hashslot.node.engine.observers import KeyspaceObservers
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.base.logs import NOTICE
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.observers import KeyspaceObservers
+from hashslot.node.state.context import Context
+from hashslot.node.state.node_io import NodeIO
 
 if TYPE_CHECKING:
     from hashslot.node.persistence.load_state import LoadState

@@ -10,10 +10,10 @@ import logging
 from collections.abc import Sequence
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import PartReader
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.records import ModuleAux
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.definitions import Definitions, IndexDefinition, decode_definitions, encode_definitions
 from hashslot.node.search.schema import parse_schema
 from hashslot.node.text.numbers import format_double, parse_int

@@ -13,7 +13,7 @@ from string import punctuation
 
 from msgspec import Struct
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.options import refuse_feature, show
 from hashslot.node.search.text import fold_case, split_words, unescape
 from hashslot.node.text.numbers import parse_double, parse_int

@@ -13,7 +13,7 @@ from functools import lru_cache
 from itertools import chain
 from string import punctuation
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 
 STEM, SYNONYM = b"\1", b"\2"
 STEMMED_LENGTH_MIN = 4

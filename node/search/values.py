@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.text.numbers import parse_double
 
 Value = float | bytes | list[Any] | None

@@ -10,7 +10,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from hashslot.node.persistence.files import write_atomically
+from hashslot.node.base.files import write_atomically
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config
 from hashslot.node.settings.config_file import split_config_line
 from hashslot.node.settings.setting_types import quote, to_bytes, to_text

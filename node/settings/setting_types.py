@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, overload
 
-from hashslot.node.runtime.version import EMULATED_RELEASES, choose_release
+from hashslot.node.base.version import EMULATED_RELEASES, choose_release
 from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, ULLONG_MAX, format_memory, parse_int, parse_memory, strtoll
 
 T = TypeVar("T")

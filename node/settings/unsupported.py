@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import PurePath
 
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.base.logs import NOTICE
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.descriptions import NO_EFFECT, UNSUPPORTED
 

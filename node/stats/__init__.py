@@ -1,1 +1,1 @@
-"""Statistics and monitoring: INFO, SLOWLOG, LATENCY, HOTKEYS and CLUSTER SLOT-STATS."""
+"""Statistics and monitoring: SLOWLOG, LATENCY, HOTKEYS and CLUSTER SLOT-STATS."""

@@ -11,11 +11,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Command, CommandTable, Flag
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command, CommandTable, Flag
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client
+from hashslot.node.state.context import Context
 from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.stats.slot_stats import compute_request_size
 from hashslot.node.text.numbers import LLONG_MAX

@@ -14,8 +14,8 @@ from msgspec import Struct, field
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.ids import RandomSource
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.registry import Args, Command
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.state.context import Context
 from hashslot.node.stats.meters import RequestMeters
 from hashslot.node.stats.slot_stats import compute_request_size
 

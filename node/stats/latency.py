@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections import deque
 from typing import NamedTuple
 
-from hashslot.node.engine.context import Context
 from hashslot.node.settings.config import Config
+from hashslot.node.state.context import Context
 
 _SAMPLES = 160
 _COLUMNS = 80

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.node_flags import NodeFlags
-from hashslot.node.engine.registry import Args, Command
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.node_flags import NodeFlags
 
 
 class RequestMeter(Protocol):

@@ -10,9 +10,9 @@ from array import array
 from collections.abc import Sequence
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.protocol import InlineRequest
-from hashslot.node.engine.registry import Args, Command
+from hashslot.node.keyspace.database import Database
+from hashslot.node.protocol.parser import InlineRequest
+from hashslot.node.protocol.registry import Args, Command
 from hashslot.node.settings.config import Config
 from hashslot.node.stats.meters import RequestMeters
 

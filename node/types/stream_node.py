@@ -14,9 +14,8 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable
 
-from hashslot.node.native.boundary import shared_constant, shared_slots
-from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.listpack import (
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.binary.listpack import (
     SHORT_HEADS,
     SHORT_MAX,
     SHORT_TAILS,
@@ -25,6 +24,7 @@ from hashslot.node.persistence.listpack import (
     encode_entry,
     encode_int_entry,
 )
+from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
 
 Render = Callable[[int, list[bytes]], bytes]

@@ -19,9 +19,9 @@ from itertools import islice
 from typing import Any, cast
 
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.assembly.node import Node
 from hashslot.node.net.connection import Connection
-from hashslot.node.runtime.node import Node
+from hashslot.node.protocol.parser import RequestParser
 from hashslot.node.settings.config import Config
 from tests.bench.client import encode
 from tests.bench.datasets import generate_add_requests

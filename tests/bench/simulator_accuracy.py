@@ -29,7 +29,7 @@ from rich.table import Table
 
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.units import parse_value
-from hashslot.node.persistence.files import write_atomically
+from hashslot.node.base.files import write_atomically
 from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.sweep import run_sweep
 from tests.support.up import UpProcess

@@ -4,8 +4,8 @@ import hashlib
 
 import pytest
 
-from hashslot.node.engine.registry import Flag
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol.registry import Flag
 from tests.bench.command_rows import CORE_ROWS, LIBRARY, MODULE_ROWS, NOT_MEASURED, ROWS, SCRIPT
 from tests.support.engines.connections import ServedNode
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
-from hashslot.node.engine.registry import Command, CommandGroup, Flag
+from hashslot.node.protocol.registry import Command, CommandGroup, Flag
 from tests.support.sources import is_stub, sources_in
 
 REDIS_GROUPS = {

@@ -1,117 +1,72 @@
-"""The subpackages of `node/` are ranked: a module imports only from its own rank or lower ones, even for type checking.
+"""The subpackages of `node/` import only from lower layers, even in a function or for type checking.
 
-Code that two of them need is in the lower one. The one exception is the type `Node`: see `test_ownership.py`.
+ARCHITECTURE.md states the layers. A handler's `ctx.node` may be annotated as `Node`, and `EXCEPTIONS` lists the rest.
 """
 
 from __future__ import annotations
 
 import ast
-from collections.abc import Iterator
+import re
 
 import pytest
 
 from tests.support.sources import sources_in, walk
+from tests.support.tools import ROOT
 
-IMPORT_ORDER = (
-    "runtime",  # process startup
-    "net",
-    "runtime.node runtime.shutdown",  # the node, composed of everything below
-    "commands",
-    "stats.info scripts clients.fault_injection",
-    "engine.executor engine.admission engine.metering engine.reply_budget engine.suspended_request",
-    "queries search.aggregation search.deletion search.late_loading search.reports search.search search.selection",
-    "migration",
-    "aof",
-    "persistence.rdb_loader",
-    "replication",
-    "dataset persistence.rdb_saver",
-    "memory",
-    "search",
-    "stats",
-    "persistence",
-    "access",
-    "clients",
-    "engine",
-    "settings",
-    "types",
-    "text",
-    # Modules without dependencies, which any subpackage may use.
-    "persistence.errors persistence.files persistence.listpack persistence.lzf persistence.primitives",
-    "engine.choice engine.compiled_modules engine.native runtime.logs runtime.version",
-)
-"""Highest rank first. A module has the rank of the longest prefix of its name."""
+NODE = "assembly.node.Node"
+EXCEPTIONS = {
+    ("engine.executor", NODE): "It uses almost every subsystem, and some of them call it.",
+    ("engine.admission", NODE): "These are the executor's checks, which ask the scripts that it runs for their flags.",
+    ("clients.blocking", "engine.executor.Executor"): "A blocked request is retried by the executor that blocked it.",
+}
+"""The imports from a higher layer, all for type checking only, with their reasons."""
+SEE_THE_NODE = ("assembly.", "commands.", "engine.", "net.", "runtime.", "state.context")
 
-RANKS = {f"hashslot.node.{name}": -index for index, row in enumerate(IMPORT_ORDER) for name in row.split()}
+_TABLE = (ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8").partition("| Layer |")[2].partition("\n\n")[0]
+ORDER = [name for row in _TABLE.splitlines()[2:] for name in re.findall(r"`(\w+)`", row.split("|")[2])]
+"""Highest first."""
+MODULES = {source.name.removeprefix("hashslot.node."): source for source in sources_in("node") if source.name.count(".") > 1}
 
 
-def rank_of(name: str) -> int | None:
-    """Return the rank of a module or of a name in it, or None if it is outside the ranked subpackages."""
-    while name and name not in RANKS:
-        name = name.rpartition(".")[0]
-    return RANKS.get(name)
-
-
-def list_node_type_imports(tree: ast.Module) -> list[ast.stmt]:
-    """Return the statements that import `Node` or `Executor` and nothing else, for type checking only."""
+def find_upward_imports(module, tree):
+    """Yield each name that `module` imports from a higher subpackage, and whether it does so only for type checking."""
     blocks = [block for block in tree.body if isinstance(block, ast.If) and ast.unparse(block.test) == "TYPE_CHECKING"]
-    return [
-        line for block in blocks for line in block.body if ast.unparse(line).endswith(("import Node", "import Executor"))
-    ]
-
-
-def find_upward_imports(name: str, tree: ast.Module) -> Iterator[str]:
-    """Yield each import from a higher rank, as "line: imported name"."""
-    own, allowed = rank_of(name), list_node_type_imports(tree)
+    higher = tuple(f"hashslot.node.{name}." for name in ORDER[: ORDER.index(module.partition(".")[0])])
     for node in walk(tree):
-        if isinstance(node, ast.Import | ast.ImportFrom) and node not in allowed:
+        if isinstance(node, ast.Import | ast.ImportFrom):
             package = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
-            for imported_name in (package + alias.name for alias in node.names):
-                found = rank_of(imported_name)
-                if own is not None and found is not None and found > own:
-                    yield f"{node.lineno}: {imported_name}"
+            names = [package + alias.name for alias in node.names]
+        else:
+            names = [node.value] if isinstance(node, ast.Constant) and isinstance(node.value, str) else []
+        for name in names:
+            if f"{name}.".startswith(higher):
+                yield name.removeprefix("hashslot.node."), any(node in block.body for block in blocks)
 
 
-def test_every_node_module_has_a_rank() -> None:
-    assert [source.name for source in sources_in("node") if rank_of(source.name) is None] == ["hashslot.node"]
+def test_architecture_lists_every_subpackage_once():
+    assert sorted(ORDER) == sorted({module.partition(".")[0] for module in MODULES})
 
 
-def test_subpackages_import_only_from_lower_ranks() -> None:
-    wrong = [
-        f"{source.path}:{finding}"
-        for source in sources_in("node")
-        for finding in find_upward_imports(source.name, source.tree)
-    ]
-    assert not wrong, "\n".join(wrong)
+def test_subpackages_import_only_from_lower_layers():
+    found = {(module, *each) for module, source in MODULES.items() for each in find_upward_imports(module, source.tree)}
+    handlers = {(module, NODE, True) for module in MODULES if module.startswith(("commands.", "state.context"))}
+    assert found - handlers == {(*pair, True) for pair in EXCEPTIONS}
+
+
+def test_no_subsystem_reaches_the_node_through_the_context():
+    found = [module for module, source in MODULES.items() if re.search(r"(ctx|context)\.node\b", source.text)]
+    assert found and [module for module in found if not module.startswith(SEE_THE_NODE)] == []
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "found"),
+    ("text", "found"),
     [
-        (
-            "hashslot.node.engine.context",
-            "from hashslot.node.runtime.node import Node",
-            ["1: hashslot.node.runtime.node.Node"],
-        ),
-        (
-            "hashslot.node.engine.context",
-            "if TYPE_CHECKING:\n    import hashslot.node.clients.pubsub",
-            ["2: hashslot.node.clients.pubsub"],
-        ),
-        ("hashslot.node.engine.context", "if TYPE_CHECKING:\n    from hashslot.node.runtime.node import Node", []),
-        ("hashslot.node.engine.context", "from hashslot.node.clients import pubsub", ["1: hashslot.node.clients.pubsub"]),
-        (
-            "hashslot.node.engine.context",
-            "from hashslot.node.engine.client import Client\nfrom hashslot.node.types import hash",
-            [],
-        ),
-        ("hashslot.node.net.server", "from hashslot.node.runtime.node import Node", []),
-        ("hashslot.node.net.server", "from hashslot.node.runtime import process", ["1: hashslot.node.runtime.process"]),
-        (
-            "hashslot.node.types.stream",
-            "from hashslot.node.persistence import listpack, rdb",
-            ["1: hashslot.node.persistence.rdb"],
-        ),
+        ("from hashslot.node.assembly.node import Node", [(NODE, False)]),
+        ("if TYPE_CHECKING:\n    import hashslot.node.clients.pubsub", [("clients.pubsub", True)]),
+        ("def f():\n    from hashslot.node import types, clients", [("clients", False)]),
+        ("import_module('hashslot.node.net.server')", [("net.server", False)]),
+        ("from hashslot.node.state.client import Client\nfrom hashslot.node.types import hash", []),
     ],
 )
-def test_upward_imports_are_detected(name: str, text: str, found: list[str]) -> None:
-    assert list(find_upward_imports(name, ast.parse(text))) == found
+def test_upward_imports_are_detected(text, found):
+    assert list(find_upward_imports("state.context", ast.parse(text))) == found

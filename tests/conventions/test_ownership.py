@@ -96,4 +96,4 @@ def test_cython_uses_no_private_attribute_of_a_python_object() -> None:
 
 def test_only_the_node_and_its_server_test_for_the_engine() -> None:
     found = {source.name for source in sources() for name in walk(source.tree) if getattr(name, "id", "") == "NATIVE"}
-    assert found == {"hashslot.node.native.choice", "hashslot.node.runtime.node", "hashslot.node.net.server"}
+    assert found == {"hashslot.node.native.choice", "hashslot.node.assembly.node", "hashslot.node.net.server"}

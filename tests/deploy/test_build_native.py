@@ -20,8 +20,8 @@ from pathlib import Path
 import pytest
 
 from deploy import build_native
+from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.native import choice
-from hashslot.node.runtime.version import HASHSLOT_VERSION
 from tests.support.builds import hatchling
 from tests.support.tools import ROOT
 

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
 from tests.support.instruction_counts import InstructionCounter
 from tests.support.typical_requests import build_requests

@@ -8,20 +8,20 @@ from collections.abc import Callable, Iterable
 from types import SimpleNamespace
 from typing import Any, cast
 
-from hashslot.node.engine.adjustable_clock import ClockState
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError, ProtocolError
 from hashslot.node.engine.executor import Executor, Postponed
-from hashslot.node.engine.gate import FOREVER_NS, LeaseGuard, ReplyGate
-from hashslot.node.engine.held_replies import HeldReplies
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.node_flags import NodeFlags
-from hashslot.node.engine.resp import NO_REPLY, encode_request
-from hashslot.node.engine.stats import Stats
+from hashslot.node.keyspace.database import Database
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.server import NodeServer
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError, ProtocolError
+from hashslot.node.protocol.resp import NO_REPLY, encode_request
+from hashslot.node.replies.gate import FOREVER_NS, LeaseGuard, ReplyGate
+from hashslot.node.replies.held_replies import HeldReplies
+from hashslot.node.state.adjustable_clock import ClockState
+from hashslot.node.state.client import Client
+from hashslot.node.state.node_flags import NodeFlags
+from hashslot.node.state.stats import Stats
 
 
 class FakeTransport(asyncio.Transport):

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.deferred import Deferred
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.scripts.debug_mode import DebugSession
+from hashslot.node.state.client import Client
 from tests.support.harness import Harness, encode_argument
 
 

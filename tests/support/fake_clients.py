@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.client import Client
 from tests.support.harness import Harness, encode_argument
 from tests.support.oracle.replies import parse_reply
 

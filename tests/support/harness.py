@@ -22,15 +22,15 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.scheduler import Scheduler
+from hashslot.node.assembly.node import Node
+from hashslot.node.keyspace.database import Database
 from hashslot.node.migration.key_migration import MigrateBatch
-from hashslot.node.runtime.node import Node
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client
+from hashslot.node.state.scheduler import Scheduler
 from hashslot.node.types.json import Json
 
 START_MS = 1_700_000_000_000

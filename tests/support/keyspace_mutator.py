@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.settings.config import Config
 from hashslot.node.types import string_snapshot
 from hashslot.node.types.hash import Hash

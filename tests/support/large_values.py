@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, NamedTuple
 
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 from tests.support.servers import ServerProcess
 
 FUTURE_MS = 4_000_000_000_000

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from hashslot.node.engine.protocol import (
+from hashslot.node.protocol.parser import (
     ARGUMENTS_MAX,
 )
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 
 WHOLE: dict[str, tuple[bytes, list[list[bytes]]]] = {
     "one": (b"*1\r\n$4\r\nPING\r\n", [[b"PING"]]),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import struct
 
-from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.binary.crc64 import crc64
 from hashslot.node.types.hash import Hash
 
 EDGE_INTS = sorted(

@@ -6,8 +6,8 @@ Each request and its reply are small, however large the data is.
 
 from __future__ import annotations
 
-from hashslot.node.engine.registry import Command
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol.registry import Command
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 
 _LINEAR_COMMANDS = frozenset(

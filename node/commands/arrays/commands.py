@@ -6,11 +6,11 @@ Range commands are in `ranges.py`. See https://redis.io/docs/data-types/arrays/.
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import SPACES, parse_integer, parse_unsigned
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.repeats import FREE_USES, check_repeats
-from hashslot.node.engine.resp import BigNumber, Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.repeats import FREE_USES, check_repeats
+from hashslot.node.protocol.resp import BigNumber, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
 from hashslot.node.types.array import INDEX_MAX, SLICE_BITS, Array
 

@@ -13,10 +13,10 @@ from typing import Any
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.arrays.commands import ACL, index_reply, parse_array_index
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.glob import compile_glob
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LongDouble, add_float, parse_float, parse_int, to_sort_key
 from hashslot.node.text.posix_regex import BackReferenceError, RegexError, compile_regex

@@ -10,10 +10,10 @@ from msgspec import Struct
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.bitmaps.commands import get_or_create_bitmap, lookup_bitmap, parse_bit_offset
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
 from hashslot.node.types.string_snapshot import before_overwrite
 

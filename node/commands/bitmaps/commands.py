@@ -10,13 +10,13 @@ from collections.abc import Callable, Sequence
 from functools import reduce
 from operator import and_, or_, xor
 
+from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.engine.changes import NewOptions, NewUsage
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.protocol.changes import NewOptions, NewUsage
+from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.protocol.registry import KEY_ACCESS_UPDATE, KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.string import STRING_TYPES, StringValue, to_buffer
 from hashslot.node.types.string_snapshot import before_overwrite
 

@@ -19,14 +19,14 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.topology_cache import build_cached
 from hashslot.node.commands.help import container_help
-from hashslot.node.engine import redirection
-from hashslot.node.engine.changes import NewReply
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_CLUSTERED, SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, Handler
-from hashslot.node.engine.resp import OK, Reply, Verbatim
 from hashslot.node.migration.setslot_batch import format_save_error
+from hashslot.node.protocol.changes import NewReply
+from hashslot.node.protocol.errors import NOT_CLUSTERED, SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, Handler
+from hashslot.node.protocol.resp import OK, Reply, Verbatim
+from hashslot.node.state import redirection
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 
 group = CommandGroup("cluster")

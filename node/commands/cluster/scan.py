@@ -14,13 +14,13 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.cluster.commands import require_cluster
 from hashslot.node.commands.generic.commands import filter_scanned_keys, parse_scan_options
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("cluster")
 

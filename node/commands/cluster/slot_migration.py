@@ -13,12 +13,12 @@ from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.node.commands.cluster import commands as cluster_commands
 from hashslot.node.commands.cluster.commands import require_cluster, subcommand
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import Args, Flag
-from hashslot.node.engine.resp import NO_REPLY, OK, Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import Args, Flag
+from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_commands.group

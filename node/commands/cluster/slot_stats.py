@@ -13,10 +13,10 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster import slots as cluster_slots
 from hashslot.node.commands.cluster.commands import require_cluster, subcommand, subcommand_arity_error
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, Flag
-from hashslot.node.engine.resp import ANY_INTEGER, Reply, TemplateArray
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, Flag
+from hashslot.node.protocol.resp import ANY_INTEGER, Reply, TemplateArray
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 
 group = cluster_slots.group

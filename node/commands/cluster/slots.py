@@ -11,6 +11,7 @@ from hashslot.cluster.events import ClusterError
 from hashslot.cluster.operations import SetSlotRequest, SlotAction
 from hashslot.cluster.slots import SlotError, key_slot, parse_range_assignment, parse_slot, parse_slot_assignment
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster import commands as cluster_commands
 from hashslot.node.commands.cluster.commands import (
@@ -26,13 +27,12 @@ from hashslot.node.commands.cluster.commands import (
     subcommand_arity_error,
 )
 from hashslot.node.commands.cluster.slot_migration import check_no_atomic_migration
-from hashslot.node.engine.changes import NewOptions
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import NO_REPLICAS, SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import Args, Flag
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import NO_REPLICAS, SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import Args, Flag
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 
 group = cluster_commands.group
 """The CLUSTER command group, extended with the subcommands of this module."""

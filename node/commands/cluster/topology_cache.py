@@ -11,7 +11,7 @@ from operator import attrgetter
 from typing import Any, TypeVar
 
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.node.engine.resp import ReusedArray
+from hashslot.node.protocol.resp import ReusedArray
 
 _T = TypeVar("_T")
 

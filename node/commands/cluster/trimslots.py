@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 from hashslot.cluster.slots import SlotError, parse_ranges
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.commands import require_cluster
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.clients.disconnect import disconnect_client
 from hashslot.node.clients.redirects import update_redirect_flag
 from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
@@ -18,18 +19,17 @@ from hashslot.node.commands.connection.client_filters import (
 )
 from hashslot.node.commands.connection.commands import validate_client_name
 from hashslot.node.commands.help import add_help
-from hashslot.node.engine import errors
-from hashslot.node.engine.changes import NewOptions, NewReply, NewUsage
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, CommandTable, Flag
-from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
 from hashslot.node.memory.clients import estimate_client_memory, get_queued_bytes
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.changes import NewOptions, NewReply, NewUsage
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, CommandTable, Flag
+from hashslot.node.protocol.resp import NO_REPLY, OK, Reply, Verbatim
+from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("connection")
 

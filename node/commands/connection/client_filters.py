@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine import errors
-from hashslot.node.engine.changes import NewOptions
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.base.version import NOT_IN_REDIS
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 ClientFilter = Callable[[Client], bool]
 

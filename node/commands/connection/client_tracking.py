@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Final
 from hashslot.node.clients.tracking_table import find_overlap
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.connection.client import group as client_group
-from hashslot.node.engine import errors
-from hashslot.node.engine.client import TrackingOptions
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Flag
-from hashslot.node.engine.resp import OK, OrderedSet, Reply
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Flag
+from hashslot.node.protocol.resp import OK, OrderedSet, Reply
+from hashslot.node.state.client import TrackingOptions
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = client_group
 

@@ -6,17 +6,17 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.arguments import parse_int32, parse_integer
 from hashslot.node.commands.common import get_database
-from hashslot.node.engine import errors
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.errors import CommandError, arity_error
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.commands.server.info_sections import list_modules
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError, arity_error
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.settings.setting_types import to_bytes
-from hashslot.node.stats.info import list_modules
+from hashslot.node.state.client import Client, SlowPathFlags
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("connection")
 

@@ -13,17 +13,17 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.arguments import parse_scan_count, parse_scan_cursor, parse_scan_pattern
 from hashslot.node.commands.common import store_value
 from hashslot.node.commands.time_series.rules import check_rule_keys, rename_series
-from hashslot.node.engine import errors
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import KEY_METADATA, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import OK, BulkStrings, Reply
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import KEY_METADATA, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import OK, BulkStrings, Reply
 from hashslot.node.text.glob import Matcher
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types import get_type_name
 from hashslot.node.types.time_series import TimeSeries
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("generic")
 

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_expiry_delete_command
-from hashslot.node.engine.changes import NewArity
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.changes import NewArity
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("generic")
 

@@ -11,11 +11,11 @@ from collections.abc import Iterator
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
 from hashslot.node.migration.key_migration import MigrateRequest
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 
 group = CommandGroup("generic")
 

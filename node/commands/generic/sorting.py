@@ -10,13 +10,13 @@ from collections.abc import Callable, Sequence
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from hashslot.node.engine.keyspace import find_pattern_slot
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.repeats import FREE_USES, RepeatCounter, check_repeated_bytes
-from hashslot.node.engine.resp import Reply
+from hashslot.node.keyspace.database import find_pattern_slot
+from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.repeats import FREE_USES, RepeatCounter, check_repeated_bytes
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_double
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from hashslot.node.base.version import NOT_IN_REDIS
+from hashslot.node.binary.errors import PayloadError
 from hashslot.node.commands.arguments import parse_int32, parse_integer
 from hashslot.node.commands.common import build_save_options, get_database, get_expiry_delete_command, store_value
-from hashslot.node.engine import errors
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.keyspace import Value
-from hashslot.node.engine.registry import (
+from hashslot.node.keyspace.database import Value
+from hashslot.node.persistence.payload import downgrade_payload
+from hashslot.node.persistence.payload import dump as dump_value
+from hashslot.node.persistence.payload import restore as restore_value
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import (
     KEY_ACCESS_UPDATE,
     KEY_OVERWRITE,
     KEY_READ,
@@ -19,18 +24,13 @@ from hashslot.node.engine.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.persistence.errors import PayloadError
-from hashslot.node.persistence.payload import downgrade_payload
-from hashslot.node.persistence.payload import dump as dump_value
-from hashslot.node.persistence.payload import restore as restore_value
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.types import copy_value, get_encoding
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.string import STRING_TYPES, get_length, to_buffer
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("generic")
 server_group = CommandGroup("server")

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from hashslot.node.commands.sorted_sets.commands import zadd
 from hashslot.node.commands.sorted_sets.common import parse_score
-from hashslot.node.engine.changes import NewUsage
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import NULL_ARRAY, HumanDouble, Reply
+from hashslot.node.protocol.changes import NewUsage
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import NULL_ARRAY, HumanDouble, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types import geohash
 from hashslot.node.types.geohash import GeoPoint
 from hashslot.node.types.zset import ZSet

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.geo.commands import (
     READ,
@@ -15,12 +16,11 @@ from hashslot.node.commands.geo.commands import (
     parse_unit,
 )
 from hashslot.node.commands.sorted_sets.common import store_result
-from hashslot.node.engine.changes import NewOptions
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, KeySpec
-from hashslot.node.engine.resp import Reply
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, KeySpec
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_double
 from hashslot.node.types import geohash
 from hashslot.node.types.geohash import Box, Circle, GeoPoint, Polygon, Shape

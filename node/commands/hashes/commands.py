@@ -10,10 +10,9 @@ from hashslot.node.commands.hashes.lookup import (
     lookup_hash_for_write,
     lookup_visible_hash,
 )
-from hashslot.node.engine.changes import NewOptions
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import (
+from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.protocol.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import (
     KEY_ACCESS_UPDATE,
     KEY_DELETE,
     KEY_INSERT,
@@ -24,7 +23,8 @@ from hashslot.node.engine.registry import (
     CommandGroup,
     Flag,
 )
-from hashslot.node.engine.resp import OK, BulkStrings, FlatMap, Pairs, Reply
+from hashslot.node.protocol.resp import OK, BulkStrings, FlatMap, Pairs, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import (
     LLONG_MAX,
     LLONG_MIN,

@@ -11,9 +11,8 @@ from collections.abc import Sequence
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.hashes.lookup import lookup_hash_for_write
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import (
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import (
     KEY_ACCESS_DELETE,
     KEY_READ,
     KEY_UPDATE,
@@ -23,7 +22,8 @@ from hashslot.node.engine.registry import (
     Handler,
     KeySpec,
 )
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types.hash import Hash
 

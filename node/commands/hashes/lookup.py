@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.registry import Args
+from hashslot.node.protocol.registry import Args
 from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 
 def lookup_visible_hash(ctx: Context, key: bytes) -> Hash:

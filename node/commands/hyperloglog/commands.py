@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_INSERT, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import OK, Reply
 from hashslot.node.native.choice import prefer_native
+from hashslot.node.protocol.errors import WRONG_TYPE, CommandError
+from hashslot.node.protocol.registry import KEY_INSERT, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types import hyperloglog as hll
 from hashslot.node.types.string import STRING_TYPES, StringValue, to_buffer
 from hashslot.node.types.string_snapshot import before_overwrite

@@ -25,10 +25,10 @@ from hashslot.node.commands.json.common import (
     update_matches,
     wrong_type_error,
 )
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, arity_error
-from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
 from hashslot.node.types.json import Json, deep_copy, is_equal, serialize
 from hashslot.node.types.json_path import ROOT, JsonMatch, JsonPath

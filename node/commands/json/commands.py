@@ -29,10 +29,10 @@ from hashslot.node.commands.json.common import (
     require_document,
     to_command_error,
 )
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.json import (
     DOCUMENT_DEPTH_MAX,
     TOO_DEEP,

@@ -14,11 +14,11 @@ from collections.abc import Callable
 from typing import Any
 
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import STRING_TOO_LONG, CommandError
-from hashslot.node.engine.registry import KeySpec
-from hashslot.node.engine.repeats import FREE_USES, check_repeats
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import STRING_TOO_LONG, CommandError
+from hashslot.node.protocol.registry import KeySpec
+from hashslot.node.protocol.repeats import FREE_USES, check_repeats
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
 from hashslot.node.types import json_path
 from hashslot.node.types.json import (

@@ -26,10 +26,10 @@ from hashslot.node.commands.json.common import (
     update_matches,
     wrong_type_error,
 )
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, arity_error
-from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.json import (
     Arithmetic,
     Json,

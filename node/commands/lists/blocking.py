@@ -14,9 +14,9 @@ from hashslot.node.commands.lists.commands import (
     pop_for_lmpop,
     record_pop,
 )
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import NULL_ARRAY, Reply
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import NULL_ARRAY, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.list import List
 
 group = CommandGroup("list")

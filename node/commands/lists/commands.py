@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_between, parse_non_negative_integer
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NO_SUCH_KEY, OUT_OF_RANGE, SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import (
+from hashslot.node.protocol.errors import NO_SUCH_KEY, OUT_OF_RANGE, SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import (
     KEY_ACCESS_DELETE,
     KEY_DELETE,
     KEY_INSERT,
@@ -17,7 +16,8 @@ from hashslot.node.engine.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.engine.resp import NULL_ARRAY, OK, BulkStrings, Reply
+from hashslot.node.protocol.resp import NULL_ARRAY, OK, BulkStrings, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LONG_MAX, parse_int
 from hashslot.node.types.list import List
 

@@ -15,10 +15,10 @@ from hashslot.node.commands.probabilistic.common import (
     require_for_write,
     unwrap_single_reply,
 )
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
-from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.bloom import (
     DEFAULT_CAPACITY,
     DEFAULT_ERROR_RATE,

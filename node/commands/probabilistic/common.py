@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import Reply
 from hashslot.node.native.boundary import shared_constant
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_double
 
 T = TypeVar("T")

@@ -10,10 +10,10 @@ from hashslot.node.commands.probabilistic.common import (
     require_for_read,
     require_for_write,
 )
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, arity_error
-from hashslot.node.engine.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.errors import CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.count_min import COUNTER_MAX, CountMin, CountMinOverflow, CountMinTooLarge, compute_dimensions
 
 group = CommandGroup("module")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from hashslot.node.clients.pubsub import Subscribers
 from hashslot.node.commands.help import add_help
-from hashslot.node.engine.client import SubscriptionKind
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.output_labels import Reveals
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.output_labels import Reveals
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.client import SubscriptionKind
+from hashslot.node.state.context import Context
 from hashslot.node.text.glob import compile_glob
 
 group = CommandGroup("pubsub")

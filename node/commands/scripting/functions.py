@@ -5,18 +5,18 @@
 
 from __future__ import annotations
 
+from hashslot.node.binary.errors import PayloadError
 from hashslot.node.commands.help import container_help
 from hashslot.node.commands.scripting.scripts import SCRIPT_RUN_FLAGS, UNKNOWN_KEY_USE_NOTE, build_script_key_specs
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, OrderedSet, Reply
-from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump_functions, restore_functions
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, OrderedSet, Reply
 from hashslot.node.scripts.busy import ScriptKind
 from hashslot.node.scripts.libraries import Library, LibraryFunction
 from hashslot.node.scripts.source import FLAGS
+from hashslot.node.state.context import Context
 from hashslot.node.text.glob import compile_glob
 
 group = CommandGroup("scripting")

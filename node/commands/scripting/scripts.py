@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.commands.help import container_help
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.scripts.busy import ScriptKind
+from hashslot.node.state.context import Context
 
 group = CommandGroup("scripting")
 

@@ -1,24 +1,24 @@
-"""FT.AGGREGATE and FT.CURSOR (https://redis.io/docs/latest/commands/ft.aggregate/). See `node/search/aggregation/`."""
+"""FT.AGGREGATE and FT.CURSOR (https://redis.io/docs/latest/commands/ft.aggregate/). See `node/queries/aggregation/`."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.search.catalog import check_index_access, find_index
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.engine.steps import Steps
-from hashslot.node.queries.runner import run_query
-from hashslot.node.search.aggregation.cursors import Cursor
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.protocol.steps import Steps
+from hashslot.node.queries.aggregation.cursors import Cursor
+from hashslot.node.state.client import Client
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
-    from hashslot.node.search.aggregation.replies import ResultRows
-    from hashslot.node.search.aggregation.request import AggregateRequest
+    from hashslot.node.assembly.node import Node
+    from hashslot.node.queries.aggregation.replies import ResultRows
+    from hashslot.node.queries.aggregation.request import AggregateRequest
     from hashslot.node.search.index import SearchIndex
 
 group = CommandGroup("module")
@@ -39,7 +39,7 @@ _NOT_FOUND = {b"READ": "Cursor not found", b"DEL": "Cursor does not exist"}
 )
 def ft_aggregate(ctx: Context, args: Args) -> Reply:
     """Handle FT.AGGREGATE."""
-    from hashslot.node.search.aggregation.request import parse_request
+    from hashslot.node.queries.aggregation.request import parse_request
     from hashslot.node.search.options import create_query_options
 
     request = parse_request(args, create_query_options(ctx.node.config, args))
@@ -50,12 +50,12 @@ def ft_aggregate(ctx: Context, args: Args) -> Reply:
 
 def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: int, encodes: bool) -> Steps[Reply]:
     """Return the reply to `request`. See `ResultRows.take_reply` for `protocol` and `encodes`."""
-    from hashslot.node.search.aggregation.phases import run_plan
-    from hashslot.node.search.aggregation.plan import ROWS_MAX
-    from hashslot.node.search.aggregation.planner import build_plan
-    from hashslot.node.search.aggregation.replies import ResultRows
+    from hashslot.node.queries.aggregation.phases import run_plan
+    from hashslot.node.queries.aggregation.plan import ROWS_MAX
+    from hashslot.node.queries.aggregation.planner import build_plan
+    from hashslot.node.queries.aggregation.replies import ResultRows
+    from hashslot.node.queries.search.selection import prepare_query
     from hashslot.node.search.options import show
-    from hashslot.node.search.selection import prepare_query
 
     index = yield from find_index(node, request.options.index, f"{show(request.options.index)}: no such index")
     check_index_access(node, client, index)
@@ -74,7 +74,7 @@ def _create_cursor(node: Node, index: SearchIndex, rows: ResultRows, count: int,
 
     Raises: CommandError if a limit is reached, or `index` has been dropped since the query began.
     """
-    from hashslot.node.search.selection import REDEFINED
+    from hashslot.node.queries.search.selection import REDEFINED
 
     indexer = node.search.indexer
     if indexer is None or not index.definition.is_continued_by(indexer.definitions.indexes.get(index.name)):

@@ -9,19 +9,19 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.node.access.selectors import READ, WRITE
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.output_labels import Reveals
-from hashslot.node.engine.registry import Args, Command
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.engine.steps import Steps
+from hashslot.node.commands.query_runner import run_query
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.output_labels import Reveals
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.gathering import gather
-from hashslot.node.queries.runner import run_query
+from hashslot.node.state.client import Client
+from hashslot.node.state.context import Context
 
 if TYPE_CHECKING:
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
     from hashslot.node.search.index import SearchIndex
 
 _NO_ACCESS = "NOPERM User does not have the required permissions to query the index"
@@ -69,8 +69,8 @@ def is_catalog_command(command: Command) -> bool:
 
 def change_catalog(ctx: Context, args: Args) -> Reply:
     """Run `args`, a command that changes the definitions, such as FT.CREATE. A handler returns the result."""
+    from hashslot.node.queries.search.deletion import delete_keys
     from hashslot.node.search.changes import deletes_documents
-    from hashslot.node.search.deletion import delete_keys
 
     node = ctx.node
     if ctx.database.index:
@@ -124,8 +124,8 @@ def _start_change(ctx: Context, args: Args) -> Reply:
 def _change_in_steps(node: Node, client: Client, args: Args) -> Steps[Reply]:
     """Run the command `args` in a cluster, or one that also deletes documents."""
     from hashslot.node.queries.catalog_exchange import submit_change
+    from hashslot.node.queries.search.deletion import DeleteDocuments, wait_until_writable
     from hashslot.node.search.changes import deletes_documents
-    from hashslot.node.search.deletion import DeleteDocuments, wait_until_writable
 
     yield from refresh_catalog(node, asks_all=deletes_documents(args))
     _check_change_access(node, client, args)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.search.catalog import change_catalog, check_index_access, find_index, refresh_catalog
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, OrderedSet, Reply
-from hashslot.node.engine.steps import Steps
-from hashslot.node.queries.runner import run_query
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, OrderedSet, Reply
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.settings.config import ConfigError
+from hashslot.node.state.context import Context
 from hashslot.node.text.glob import match
 
 group = CommandGroup("module")
@@ -74,7 +74,7 @@ def ft_info(ctx: Context, args: Args) -> Reply:
         """Return the definition of the index, and its size on all shards."""
         index = yield from find_index(node, args[1], _UNKNOWN_INDEX)
         check_index_access(node, client, index)
-        from hashslot.node.search.reports import report_index
+        from hashslot.node.queries.search.reports import report_index
 
         return (yield from report_index(node.shard, index, resp))
 
@@ -97,7 +97,7 @@ def ft_tagvals(ctx: Context, args: Args) -> Reply:
         """Return the tags of all shards."""
         index = yield from find_index(node, args[1], "Unknown Index name")
         check_index_access(node, client, index)
-        from hashslot.node.search.reports import list_tags
+        from hashslot.node.queries.search.reports import list_tags
 
         return (yield from list_tags(node.shard, index, args[2]))
 

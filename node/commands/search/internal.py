@@ -10,26 +10,26 @@ from msgspec import msgpack
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.access.selectors import READ, WRITE
 from hashslot.node.commands.cluster.commands import require_cluster
+from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.search.aggregate import prepare_cursor_request
 from hashslot.node.commands.search.catalog import edit_catalog, is_catalog_command
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_AN_INTEGER, SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.errors import NOT_AN_INTEGER, SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.catalog_keeper import CatalogRequest
-from hashslot.node.queries.runner import run_query
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 
 group = CommandGroup("cluster")
 
 TASK_MODULES: dict[str, str] = {
-    "AggregationTask": "hashslot.node.search.aggregation.pipeline",
-    "StatisticsTask": "hashslot.node.search.selection",
-    "SearchTask": "hashslot.node.search.search",
-    "UsageTask": "hashslot.node.search.reports",
-    "TagsTask": "hashslot.node.search.reports",
-    "DeleteDocuments": "hashslot.node.search.deletion",
+    "AggregationTask": "hashslot.node.queries.aggregation.pipeline",
+    "StatisticsTask": "hashslot.node.queries.search.selection",
+    "SearchTask": "hashslot.node.queries.search.search",
+    "UsageTask": "hashslot.node.queries.search.reports",
+    "TagsTask": "hashslot.node.queries.search.reports",
+    "DeleteDocuments": "hashslot.node.queries.search.deletion",
     "FindSeries": "hashslot.node.commands.time_series.queries",
 }
 """The module of each class of `ShardTask`, by the class's name. Another node can have only these run."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.search.catalog import check_index_access, find_index
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import Reply
-from hashslot.node.engine.steps import Steps
-from hashslot.node.queries.runner import run_query
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.protocol.steps import Steps
+from hashslot.node.state.context import Context
 
 group = CommandGroup("module")
 
@@ -29,7 +29,7 @@ def describe_missing_index(name: bytes) -> str:
     complexity="O(N) for N matching documents.",
 )
 def ft_search(ctx: Context, args: Args) -> Reply:
-    from hashslot.node.search import search
+    from hashslot.node.queries.search import search
 
     node, client, resp = ctx.node, ctx.client, ctx.client.resp
     options, request = search.parse_search_request(node.config, args)
@@ -45,7 +45,8 @@ def ft_search(ctx: Context, args: Args) -> Reply:
 
 def _explain(ctx: Context, args: Args, as_lines: bool) -> Reply:
     """Return the description of the query in the request `args`: one string, or a list if `as_lines`."""
-    from hashslot.node.search import explain, search
+    from hashslot.node.queries.search import search
+    from hashslot.node.search import explain
 
     node, client = ctx.node, ctx.client
     options, _ = search.parse_search_request(node.config, args)

@@ -7,12 +7,12 @@ from array import array
 from collections.abc import Iterator
 from heapq import heappop, heappush, heappushpop
 
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import Reply
-from hashslot.node.engine.steps import Steps
-from hashslot.node.queries.runner import run_query
+from hashslot.node.commands.query_runner import run_query
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.protocol.steps import Steps
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types.suggestions import Suggestion, Suggestions, fold_case
 

@@ -13,19 +13,19 @@ from typing import TYPE_CHECKING, Any
 from hashslot.node.access.permissions import DatabaseScope, find_denial
 from hashslot.node.access.selectors import Selector
 from hashslot.node.access.users import format_denial
+from hashslot.node.base.version import NOT_IN_REDIS, Version, is_later
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.connection.client import declare_client_line_changes
 from hashslot.node.commands.help import add_help
-from hashslot.node.engine.changes import NewReply, declare_new_fields
 from hashslot.node.engine.emulation import get_client_version
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, Command, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, OrderedSet, Reply
-from hashslot.node.runtime.version import NOT_IN_REDIS, Version, is_later
+from hashslot.node.protocol.changes import NewReply, declare_new_fields
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, OrderedSet, Reply
 from hashslot.node.settings.setting_types import to_text
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 log = logging.getLogger("hashslot")
 

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from hashslot.node.base.version import HASHSLOT_VERSION, NOT_IN_REDIS
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_database
+from hashslot.node.commands.server.info_sections import format_info
 from hashslot.node.commands.server.lolwut import draw_schotter, draw_slot_ring
-from hashslot.node.engine import errors
-from hashslot.node.engine.changes import NewOptions, NewUsage
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import NO_REPLY, OK, Reply, Verbatim
-from hashslot.node.runtime.version import HASHSLOT_VERSION, NOT_IN_REDIS
-from hashslot.node.stats.info import format_info
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.changes import NewOptions, NewUsage
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import NO_REPLY, OK, Reply, Verbatim
 from hashslot.node.text.numbers import INT_MAX, INT_MIN
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hashslot.node.commands.help import add_help
-from hashslot.node.engine import errors
-from hashslot.node.engine.changes import NewArity
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.changes import NewArity
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.settings.config import ConfigError
 from hashslot.node.settings.config_rewrite import rewrite_config_file
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

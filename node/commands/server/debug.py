@@ -16,20 +16,20 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.aof.reload import reload_aof
+from hashslot.node.binary.errors import LoadError
 from hashslot.node.commands.arguments import parse_integer, parse_non_negative_integer
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.commands.generic.objects import emulate_refcount
-from hashslot.node.engine import errors
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.keyspace import Database, Value
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Attributed, BigNumber, OrderedSet, Push, Reply, Verbatim
+from hashslot.node.commands.server.reload_aof import reload_aof
+from hashslot.node.keyspace.database import Database, Value
+from hashslot.node.loading.rdb_loader import load_rdb_blocking
 from hashslot.node.persistence.encodings import SAVERS
-from hashslot.node.persistence.errors import LoadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump
-from hashslot.node.persistence.rdb_loader import load_rdb_blocking
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Attributed, BigNumber, OrderedSet, Push, Reply, Verbatim
 from hashslot.node.settings.config_rewrite import rewrite_config_file
 from hashslot.node.text.glob import match
 from hashslot.node.text.numbers import INT_MAX, ULLONG_MAX, format_double, parse_memory
@@ -43,8 +43,8 @@ from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
+    from hashslot.node.state.context import Context
 
 log = logging.getLogger("hashslot")
 

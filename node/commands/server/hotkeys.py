@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.help import add_help
-from hashslot.node.engine import errors
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.stats.hotkeys import HotKeysOptions
 from hashslot.node.text.numbers import INT_MAX
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

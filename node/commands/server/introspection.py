@@ -9,20 +9,20 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING
 
+from hashslot.node.base.version import Version, is_later
 from hashslot.node.commands.help import add_help
-from hashslot.node.engine import errors
-from hashslot.node.engine.changes import NewArity, NewOptions
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.key_flags import find_keys_and_flags
-from hashslot.node.engine.registry import Args, Command, CommandGroup, CommandTable, Flag, KeySpec
-from hashslot.node.engine.resp import EncodedReply, OrderedSet, Reply, ReusedArray, encode2, encode3
-from hashslot.node.runtime.version import Version, is_later
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.changes import NewArity, NewOptions
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.key_flags import find_keys_and_flags
+from hashslot.node.protocol.registry import Args, Command, CommandGroup, CommandTable, Flag, KeySpec
+from hashslot.node.protocol.resp import EncodedReply, OrderedSet, Reply, ReusedArray, encode2, encode3
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from hashslot.node.text.glob import compile_glob
 from hashslot.node.text.syntax_matching import omit_tokens
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

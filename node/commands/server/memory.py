@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
-from hashslot.node.engine import errors
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import OK, Reply, Verbatim
-from hashslot.node.engine.value_size import SAMPLES
+from hashslot.node.commands.server.memory_report import MemoryReport, build_memory_report
+from hashslot.node.keyspace.value_size import SAMPLES
 from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.process import trim_heap
-from hashslot.node.memory.report import MemoryReport, build_memory_report
 from hashslot.node.memory.sizes import estimate_key_size
+from hashslot.node.protocol import errors
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import OK, Reply, Verbatim
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

@@ -1,18 +1,18 @@
 """SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE (https://redis.io/docs/management/persistence/).
 
-`node/persistence/rdb_saver.py` writes the RDB file.
+`node/dataset/rdb_saver.py` writes the RDB file.
 """
 
 from __future__ import annotations
 
 import logging
 
-from hashslot.node.engine.changes import NewOptions
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.base.version import NOT_IN_REDIS
+from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 
 log = logging.getLogger("hashslot")
 

@@ -12,20 +12,20 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster.events import ClusterError, Tick
 from hashslot.gossip.ids import NodeId
-from hashslot.node.clients.fault_injection import InjectedFault
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.commands import require_cluster
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server import rehearse_state, sentinel
 from hashslot.node.commands.server.rehearse_clock import build_control_port_error, rehearse_clock, rehearse_set_clock
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.rehearse.fault_injection import InjectedFault
 from hashslot.node.settings.setting_types import to_bytes, to_text
+from hashslot.node.state.client import SlowPathFlags
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group: CommandGroup = CommandGroup("server")
 

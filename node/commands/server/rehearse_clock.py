@@ -1,17 +1,17 @@
-"""The subcommands of REHEARSE that move a node's wall clock (`node/engine/adjustable_clock.py`)."""
+"""The subcommands of REHEARSE that move a node's wall clock (`node/state/adjustable_clock.py`)."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.adjustable_clock import LATEST_MS, ClockState, apply_clock_command
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.adjustable_clock import LATEST_MS, ClockState, apply_clock_command
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
+    from hashslot.node.state.context import Context
 
 
 def rehearse_clock(ctx: Context, args: Args) -> Reply:

@@ -16,23 +16,23 @@ from hashslot.node.clients.disconnect import disconnect_client
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.commands.server.rehearse_clock import set_clock
-from hashslot.node.engine.adjustable_clock import ClockState
-from hashslot.node.engine.baseline import BaselineConfig, BaselineData, BaselineKey
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.keyspace import Database, Value
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.rehearse_dir import CATALOG_RESTORED
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.keyspace.database import Database, Value
 from hashslot.node.persistence.payload import dump, dump_functions
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.rehearse.baseline import BaselineConfig, BaselineData, BaselineKey
+from hashslot.node.rehearse.rehearse_dir import CATALOG_RESTORED
 from hashslot.node.settings.config import BY_NAME, ConfigError
 from hashslot.node.settings.setting_types import AnySetting, to_bytes
+from hashslot.node.state.adjustable_clock import ClockState
+from hashslot.node.state.client import Client
 from hashslot.node.types import copy_value
 from hashslot.node.types.hash import Hash
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
-    from hashslot.node.runtime.node import Node
+    from hashslot.node.assembly.node import Node
+    from hashslot.node.state.context import Context
 
 _FLUSH_THRESHOLD = 1000
 """With more surplus keys than this, RESET flushes the database instead of deleting them one by one."""

@@ -6,15 +6,15 @@ import logging
 from functools import partial
 
 from hashslot.cluster import restarts
+from hashslot.node.base.logs import NOTICE
 from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import NO_REPLY, OK, Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication import failover
 from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY
 from hashslot.node.replication.connected_replica import ReplicaPhase, supports_replicated_setslot
-from hashslot.node.runtime.logs import NOTICE
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
 
 log = logging.getLogger("hashslot")

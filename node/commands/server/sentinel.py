@@ -11,16 +11,16 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from hashslot.node.clients.fault_injection import MonitoredInstance, MonitoredService
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import format_subcommand_help
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, Handler, unknown_command_error
-from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply, Verbatim
-from hashslot.node.stats.info import format_info
+from hashslot.node.commands.server.info_sections import format_info
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, Handler, unknown_command_error
+from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply, Verbatim
+from hashslot.node.rehearse.fault_injection import MonitoredInstance, MonitoredService
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("sentinel")
 

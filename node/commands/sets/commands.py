@@ -5,9 +5,9 @@ from __future__ import annotations
 from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_between, parse_non_negative_integer
 from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.commands.lists.commands import parse_numkeys
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import (
+from hashslot.node.native.boundary import shared_constant
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import (
     KEY_ACCESS_DELETE,
     KEY_DELETE,
     KEY_INSERT,
@@ -18,8 +18,8 @@ from hashslot.node.engine.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.engine.resp import OrderedSet, Reply
-from hashslot.node.native.boundary import shared_constant
+from hashslot.node.protocol.resp import OrderedSet, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LONG_MAX, parse_int
 from hashslot.node.types.set import Set, difference, intersection, union
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from hashslot.node.commands.arguments import parse_timeout_ms
 from hashslot.node.commands.sorted_sets.common import lookup_for_write, parse_zmpop_arguments, pop_for_zmpop, pop_members
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import NULL_ARRAY, Reply
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import NULL_ARRAY, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.zset import ZSet
 
 group = CommandGroup("sorted-set")

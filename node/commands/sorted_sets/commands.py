@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import cast
 
+from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.commands.arguments import parse_integer_between, parse_non_negative_integer
 from hashslot.node.commands.collection_scan import scan_page, start_scan
 from hashslot.node.commands.sorted_sets.common import (
@@ -18,10 +19,9 @@ from hashslot.node.commands.sorted_sets.common import (
     pop_for_zmpop,
     pop_members,
 )
-from hashslot.node.engine.changes import NewArity, NewOptions
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import (
+from hashslot.node.protocol.changes import NewArity, NewOptions
+from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import (
     KEY_ACCESS_DELETE,
     KEY_ACCESS_UPDATE,
     KEY_DELETE,
@@ -33,8 +33,8 @@ from hashslot.node.engine.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.engine.resp import NULL_ARRAY, Reply
-from hashslot.node.runtime.version import NOT_IN_REDIS
+from hashslot.node.protocol.resp import NULL_ARRAY, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LONG_MAX, format_double, format_double_17g
 from hashslot.node.types.field_tables import AnyFieldTable
 from hashslot.node.types.zset import ZSet, ZSetLimits

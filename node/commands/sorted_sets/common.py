@@ -6,10 +6,10 @@ import re
 from collections.abc import Sequence
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_A_FLOAT, SYNTAX, CommandError
-from hashslot.node.engine.registry import Args, KeySpec
-from hashslot.node.engine.resp import ScoredMembers
+from hashslot.node.protocol.errors import NOT_A_FLOAT, SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args, KeySpec
+from hashslot.node.protocol.resp import ScoredMembers
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 

@@ -13,10 +13,10 @@ from hashslot.node.commands.sorted_sets.common import (
     parse_score_range,
     store_result,
 )
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import BulkStrings, Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import KEY_DELETE, KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import BulkStrings, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.zset import ZSet
 
 group = CommandGroup("sorted-set")

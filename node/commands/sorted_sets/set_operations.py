@@ -8,11 +8,11 @@ from msgspec import Struct, field
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.sorted_sets.common import KEYS_COUNTED, KEYS_STORE, interleave_scores, parse_score, store_result
-from hashslot.node.engine.changes import NewOptions
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
 

@@ -19,17 +19,17 @@ from hashslot.node.commands.streams.common import (
     propagate_group_position,
     propagate_new_consumer,
 )
-from hashslot.node.engine.changes import NewReply
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply, encode_bulk, join_encoded_array
+from hashslot.node.protocol.changes import NewReply
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply, encode_bulk, join_encoded_array
 from hashslot.node.text.numbers import LONG_MAX
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import DELIVERIES_MAX, Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import format_id, parse_id
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -19,16 +19,16 @@ from hashslot.node.commands.streams.common import (
     release_from_all_groups,
 )
 from hashslot.node.commands.streams.idempotency import record_idempotent_id
-from hashslot.node.engine.changes import NewArity, NewOptions, NewUsage
-from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError, arity_error
-from hashslot.node.engine.registry import KEY_DELETE, KEY_METADATA, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.protocol.changes import NewArity, NewOptions, NewUsage
+from hashslot.node.protocol.errors import NO_SUCH_KEY, SYNTAX, CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_DELETE, KEY_METADATA, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply
 from hashslot.node.types.stream import NODE_BYTES_MAX, Stream
 from hashslot.node.types.stream_id import ID_MAX, MS_SHIFT, SEQUENCE_MASK, format_id, parse_id
 from hashslot.node.types.stream_producers import compute_message_id
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args
-from hashslot.node.engine.resp import EncodedArray, encode_bulk, encode_request, join_encoded_array
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import EncodedArray, encode_bulk, encode_request, join_encoded_array
 from hashslot.node.types.pending_entries import Delivery
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import NEVER, Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, SEQUENCE_MASK, format_id, parse_bound, parse_id
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 REFERENCE_POLICIES = (b"KEEPREF", b"DELREF", b"ACKED")
 """How to delete an entry that groups still reference: keep the references, delete them too, or keep the entry."""

@@ -18,13 +18,13 @@ from hashslot.node.commands.streams.common import (
     propagate_deletions,
     release_from_all_groups,
 )
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_DELETE, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import KEY_DELETE, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.types.stream import Stream
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

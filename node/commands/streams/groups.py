@@ -16,18 +16,18 @@ from hashslot.node.commands.streams.common import (
     parse_range_start,
     parse_stream_id,
 )
-from hashslot.node.engine.changes import NewOptions
 from hashslot.node.engine.emulation import SUBCOMMAND_ERROR_OF_6_2
-from hashslot.node.engine.errors import SYNTAX, CommandError
-from hashslot.node.engine.lazy_free import LAZY_FREE_THRESHOLD
-from hashslot.node.engine.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.keyspace.lazy_free import LAZY_FREE_THRESHOLD
+from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import UNKNOWN, ConsumerGroup
 from hashslot.node.types.stream_id import format_id
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

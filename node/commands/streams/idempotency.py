@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.streams.common import parse_stream_id
-from hashslot.node.engine.errors import NO_SUCH_KEY, SYNTAX, CommandError
-from hashslot.node.engine.registry import KEY_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.errors import NO_SUCH_KEY, SYNTAX, CommandError
+from hashslot.node.protocol.registry import KEY_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_id import format_id
 from hashslot.node.types.stream_producers import DURATION_S_LIMIT, MESSAGES_LIMIT, Producers
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -10,16 +10,16 @@ from hashslot.node.commands.help import add_help
 from hashslot.node.commands.streams.common import encode_entry, encode_range
 from hashslot.node.commands.streams.groups import no_such_group_error, wrong_subcommand_error
 from hashslot.node.commands.streams.idempotency import create_producers
-from hashslot.node.engine.changes import declare_new_fields
-from hashslot.node.engine.errors import NO_SUCH_KEY, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import EncodedArray, Reply
+from hashslot.node.protocol.changes import declare_new_fields
+from hashslot.node.protocol.errors import NO_SUCH_KEY, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import EncodedArray, Reply
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import NEVER, UNKNOWN, Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, format_id
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

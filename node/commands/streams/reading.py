@@ -18,16 +18,16 @@ from hashslot.node.commands.streams.common import (
     propagate_group_position,
     propagate_new_consumer,
 )
-from hashslot.node.engine.changes import NewOptions, NewUsage
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply, join_encoded_array
+from hashslot.node.protocol.changes import NewOptions, NewUsage
+from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply, join_encoded_array
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import Consumer, ConsumerGroup
 from hashslot.node.types.stream_id import ID_MAX, format_id
 
 if TYPE_CHECKING:
-    from hashslot.node.engine.context import Context
+    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
-from hashslot.node.engine.changes import NewOptions, NewUsage
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
-from hashslot.node.engine.registry import (
+from hashslot.node.protocol.changes import NewOptions, NewUsage
+from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
+from hashslot.node.protocol.registry import (
     KEY_ACCESS_DELETE,
     KEY_ACCESS_UPDATE,
     KEY_OVERWRITE,
@@ -16,7 +15,8 @@ from hashslot.node.engine.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.engine.resp import OK, Reply
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import INT_MAX, parse_int
 from hashslot.node.types.string import ABOVE_DIGITS, STRING_TYPES, StringValue, compact, to_bytes
 from hashslot.node.types.xxh3 import hex_digest

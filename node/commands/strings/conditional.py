@@ -6,10 +6,10 @@ Deletions are propagated as DEL or UNLINK, which every replica supports.
 from __future__ import annotations
 
 from hashslot.node.commands.strings.commands import COMPARISONS, is_comparison_met
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import WRONG_TYPE, CommandError, arity_error
-from hashslot.node.engine.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import WRONG_TYPE, CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.string import STRING_TYPES, to_bytes
 from hashslot.node.types.xxh3 import hex_digest
 

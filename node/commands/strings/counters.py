@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import parse_integer, parse_long_double
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE, CommandError
+from hashslot.node.protocol.registry import KEY_ACCESS_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, ZERO, add_float, format_long_double
 from hashslot.node.types.string import STRING_TYPES, to_bytes, to_integer
 

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_ACCESS_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import HumanDouble, Reply
+from hashslot.node.protocol.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.protocol.registry import KEY_ACCESS_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import HumanDouble, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import (
     INFINITE,
     LLONG_MAX,

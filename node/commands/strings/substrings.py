@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import STRING_TOO_LONG, SYNTAX, WRONG_TYPE, CommandError
-from hashslot.node.engine.registry import KEY_INSERT, KEY_METADATA, KEY_READ, Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.errors import STRING_TOO_LONG, SYNTAX, WRONG_TYPE, CommandError
+from hashslot.node.protocol.registry import KEY_INSERT, KEY_METADATA, KEY_READ, Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types import lcs as subsequence
 from hashslot.node.types.string import STRING_TYPES, StringValue, compact, get_length, to_buffer, to_bytes
 from hashslot.node.types.string_snapshot import before_overwrite

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from hashslot.node.binary.errors import PayloadError
+from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.time_series import rules
 from hashslot.node.commands.time_series.options import (
     Options,
@@ -15,9 +17,10 @@ from hashslot.node.commands.time_series.options import (
     parse_value,
 )
 from hashslot.node.commands.time_series.ranges import SeriesRange, check_spanned_buckets, encode_sample, encode_samples
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import WRONG_TYPE, CommandError, arity_error
-from hashslot.node.engine.registry import (
+from hashslot.node.keyspace.value_size import estimate_value_size
+from hashslot.node.persistence.payload import restore
+from hashslot.node.protocol.errors import WRONG_TYPE, CommandError, arity_error
+from hashslot.node.protocol.registry import (
     KEY_ACCESS_UPDATE,
     KEY_DELETE,
     KEY_INSERT,
@@ -28,11 +31,8 @@ from hashslot.node.engine.registry import (
     Flag,
     KeySpec,
 )
-from hashslot.node.engine.resp import OK, NamedPairs, Reply
-from hashslot.node.engine.value_size import estimate_value_size
-from hashslot.node.persistence.errors import PayloadError
-from hashslot.node.persistence.payload import restore
-from hashslot.node.queries.runner import run_query
+from hashslot.node.protocol.resp import OK, NamedPairs, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.sample_buckets import Sample
 from hashslot.node.types.sample_chunks import HEADER, TIMESTAMP_MAX, summarize_chunk
 from hashslot.node.types.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample

@@ -12,7 +12,7 @@ from itertools import takewhile
 
 from msgspec import Struct
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.text.numbers import parse_double, parse_int
 from hashslot.node.types.sample_buckets import Aggregator
 from hashslot.node.types.sample_chunks import TIMESTAMP_MAX

@@ -14,6 +14,7 @@ from typing import Any, ClassVar
 from msgspec import Struct, structs
 
 from hashslot.node.access.selectors import READ
+from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.time_series.commands import ACL, RANGE_SYNTAX
 from hashslot.node.commands.time_series.options import (
     LabelFilter,
@@ -33,16 +34,15 @@ from hashslot.node.commands.time_series.ranges import (
     reduce_series,
 )
 from hashslot.node.commands.time_series.rules import find_latest
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, arity_error
-from hashslot.node.engine.registry import Args, CommandGroup, Flag
-from hashslot.node.engine.resp import OK, EncodedReply, NamedPairs, OrderedSet, Reply
-from hashslot.node.engine.steps import Steps
+from hashslot.node.protocol.errors import CommandError, arity_error
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import OK, EncodedReply, NamedPairs, OrderedSet, Reply
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.local_shard import LocalShard
-from hashslot.node.queries.runner import run_query
 from hashslot.node.queries.tasks import KeyScope
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.context import Context
 from hashslot.node.types.sample_buckets import Aggregator, Sample
 from hashslot.node.types.sample_chunks import TIMESTAMP_MAX, Samples, create_samples
 from hashslot.node.types.series_labels import LABEL_INDEX, Label

@@ -11,9 +11,9 @@ from itertools import compress, groupby
 from operator import itemgetter
 
 from hashslot.node.commands.time_series.options import RangeQuery, build_error
-from hashslot.node.engine.resp import EncodedReply
-from hashslot.node.engine.steps import Steps
 from hashslot.node.native.choice import prefer_native
+from hashslot.node.protocol.resp import EncodedReply
+from hashslot.node.protocol.steps import Steps
 from hashslot.node.text.numbers import format_double
 from hashslot.node.types.sample_buckets import (
     COUNT,

@@ -7,10 +7,10 @@ Commands that need it then reply TRYAGAIN.
 
 from __future__ import annotations
 
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.core import NodeCore
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.keyspace import Database
+from hashslot.node.keyspace.database import Database
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.state.context import Context
+from hashslot.node.state.core import NodeCore
 from hashslot.node.types.sample_buckets import Aggregator, Sample
 from hashslot.node.types.sample_chunks import TIMESTAMP_MAX
 from hashslot.node.types.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Args, CommandGroup, Flag, KeySpec
-from hashslot.node.engine.resp import NULL_ARRAY, OK, Reply, append_messages
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
+from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply, append_messages
+from hashslot.node.state.context import Context
 
 group = CommandGroup("transactions")
 

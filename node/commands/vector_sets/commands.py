@@ -12,10 +12,10 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.engine.context import Context
-from hashslot.node.engine.errors import CommandError, arity_error
-from hashslot.node.engine.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
-from hashslot.node.engine.resp import NULL_ARRAY, Reply
+from hashslot.node.protocol.errors import CommandError, arity_error
+from hashslot.node.protocol.registry import KEY_DELETE, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
+from hashslot.node.protocol.resp import NULL_ARRAY, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_double
 from hashslot.node.text.vector_filter import OPERATORS_MAX, FilterError, FilterTooLong, compile_filter
 from hashslot.node.types.vector_graph import BITS, BYTES, FLOATS, read_int8_range

@@ -77,7 +77,7 @@ cdef int load_command_metadata(commands) except -1:
     global WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS, DENYOOM_FLAG
     global choose_direct_call, counts_as_access
     from hashslot.node.engine.direct_calls import choose_direct_call
-    from hashslot.node.engine.registry import Flag
+    from hashslot.node.protocol.registry import Flag
     from hashslot.node.memory.key_access import counts_as_access
     cdef int i
     WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, DENYOOM_FLAG = Flag.WRITE, Flag.READONLY, Flag.MAY_REPLICATE, Flag.DENYOOM

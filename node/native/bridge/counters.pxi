@@ -2,7 +2,7 @@
 # runs.
 
 cdef uint64_t *histogram_buckets(histogram) except NULL:
-    """Return the bucket array of a `LatencyHistogram` (node/engine/histogram.py).
+    """Return the bucket array of a `LatencyHistogram` (node/protocol/histogram.py).
 
     The pointer is valid for as long as that object lives.
     """

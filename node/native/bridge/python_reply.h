@@ -1,4 +1,4 @@
-/* Encoding the values that Python handlers return. node/engine/resp.py defines the result. */
+/* Encoding the values that Python handlers return. node/protocol/resp.py defines the result. */
 #ifndef HASHSLOT_BRIDGE_PYTHON_REPLY_H
 #define HASHSLOT_BRIDGE_PYTHON_REPLY_H
 #include "commands/handler.h"

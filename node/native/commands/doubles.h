@@ -25,7 +25,7 @@ int reply_double(Call *call, double number);
 /* Format a number with 1 to 17 `decimals`, like printf's %f, and return its length. Its digits must fit in 64 bits. */
 int format_fixed(char *to, double number, int decimals);
 
-/* Reply with a coordinate, like `HumanDouble` in node/engine/resp.py. */
+/* Reply with a coordinate, like `HumanDouble` in node/protocol/resp.py. */
 int reply_human_double(Call *call, double number);
 
 #endif

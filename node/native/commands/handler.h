@@ -99,7 +99,7 @@ typedef struct {
 /* The type of value that a blocked client waits for. With WAIT_FOR_CHANGE, any change of a key makes it retry. */
 enum WaitKind { WAIT_FOR_LIST, WAIT_FOR_ZSET, WAIT_FOR_STREAM, WAIT_FOR_CHANGE };
 
-/* How a request blocks: the arguments of `Context.block` in node/engine/context.py. */
+/* How a request blocks: the arguments of `Context.block` in node/state/context.py. */
 typedef struct {
     int first_key, key_count; /* the keys to wait for: consecutive arguments of the request */
     enum WaitKind kind;

@@ -7,7 +7,7 @@ cdef extern from "bridge/counters.h":
 
 
 def sum_call_stats(tuple commands not None):
-    """Return the calls and the nanoseconds of `commands` in total, like the function of node/engine/registry.py."""
+    """Return the calls and the nanoseconds of `commands` in total, like the function of node/protocol/registry.py."""
     cdef int64_t calls = 0, ns = 0
     for command in commands:
         if not has_layout(&COMMAND_CLASS, command):
@@ -18,7 +18,7 @@ def sum_call_stats(tuple commands not None):
 
 
 def list_busy_clients(clients):
-    """Return those of `clients` that hold any state, like the function of node/engine/client.py."""
+    """Return those of `clients` that hold any state, like the function of node/state/client.py."""
     cdef list busy = []
     cdef int attr
     for client in clients:
@@ -32,7 +32,7 @@ def list_busy_clients(clients):
 
 
 def find_percentile_buckets(histogram, percentiles):
-    """Return the index of the bucket of each of `percentiles`, like the function of node/engine/histogram.py."""
+    """Return the index of the bucket of each of `percentiles`, like the function of node/protocol/histogram.py."""
     cdef const uint64_t *counts = histogram_buckets(histogram)
     cdef Py_ssize_t i, first = 0, size = len(histogram.counts)
     cdef uint64_t total = 0, rank, seen

@@ -19,7 +19,7 @@ int is_object_cheap_to_free(const Entry *e) {
     if (is_bytearray(e)) return 1;
     const SlotTables *fields = entry_field_table(e);
     if (fields) return fields->key_count <= LAZY_FREE_THRESHOLD;
-    PyObject *is_slow = call_function(&function, "hashslot.node.engine.lazy_free", "is_slow_to_free", entry_object(e));
+    PyObject *is_slow = call_function(&function, "hashslot.node.keyspace.lazy_free", "is_slow_to_free", entry_object(e));
     int is_cheap = is_slow == Py_False;
     Py_XDECREF(is_slow);
     return is_cheap;

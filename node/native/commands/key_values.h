@@ -10,7 +10,7 @@ PyObject *call_function(PyObject **function, const char *module_name, const char
 /* The slow part of is_cheap_to_free. */
 int is_object_cheap_to_free(const Entry *e);
 
-/* Return whether a value can be freed at once. Python frees the others incrementally (node/engine/lazy_free.py). */
+/* Return whether a value can be freed at once. Python frees the others incrementally (node/keyspace/lazy_free.py). */
 static inline int is_cheap_to_free(const Entry *e) { return entry_kind(e) != OBJECT || is_object_cheap_to_free(e); }
 
 /* Pass the value of an entry to Python in journal_end, to be freed incrementally. The caller then stages its removal. */
@@ -50,7 +50,7 @@ int is_replicated(const Call *call);
 int has_repeats(const Slice *args, int count);
 
 /* Return whether a command that reads the whole of each key from argv[first] up to argv[end] must leave it to Python to
- * limit how often a large value is repeated (node/engine/repeats.py). */
+ * limit how often a large value is repeated (node/protocol/repeats.py). */
 static inline int repeats_many_keys(const Request *r, int first, int end) {
     enum { FREE_USES = 8 };
 

@@ -27,7 +27,7 @@ def run_handler(Keyspace keyspace, list args, int64_t now_ms=0, int resp=2, dict
         raise MemoryError
     try:
         if loaded_commands is None:
-            from hashslot.node.runtime.node import COMMANDS
+            from hashslot.node.assembly.node import COMMANDS
             load_command_metadata(COMMANDS)
         call.slots, call.now_ms, call.resp, call.out, call.limits = &keyspace.slots, now_ms, resp, &out, &call_limits
         call.propagates = call.is_observed = True

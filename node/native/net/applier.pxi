@@ -14,7 +14,7 @@ cdef class ReplicationApplier:
     cdef Buffer discarded_replies
 
     def __init__(self, NativeService service):
-        from hashslot.node.engine.client import SlowPathFlags as U
+        from hashslot.node.state.client import SlowPathFlags as U
         self.service = service
         self.ignored_flags = int(
             U.FROM_PRIMARY | U.REPLICA | U.STALE | U.PAUSED | U.TOO_FEW_REPLICAS | U.SAVE_FAILED | U.AOF_FAILED

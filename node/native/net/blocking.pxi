@@ -18,7 +18,7 @@ cdef class NativeBlocking:
 
     def __cinit__(self, Dispatcher dispatcher, node):
         from hashslot.node.clients.blocking import AWAITED_TYPES
-        from hashslot.node.engine.resp import NULL_ARRAY
+        from hashslot.node.protocol.resp import NULL_ARRAY
         self.dispatcher, self.registry, self.value_types = dispatcher, node.blocking, AWAITED_TYPES
         self.waiters, self.ready_keys, self.null_array = node.blocking.observed_keys, node.blocking.ready_keys, NULL_ARRAY
 

@@ -1,12 +1,12 @@
 /* The table of all commands, with or without a native handler, and how to find the keys of a request. Python's
- * declarations (node/engine/registry.py) are copied into it by bridge/commands.pxi. */
+ * declarations (node/protocol/registry.py) are copied into it by bridge/commands.pxi. */
 #ifndef HASHSLOT_NET_COMMAND_TABLE_H
 #define HASHSLOT_NET_COMMAND_TABLE_H
 #include "commands/handler.h"
 
 enum { COMMANDS_MAX = 768, COMMAND_NAME_MAX = 40, KEY_SPECS_MAX = 2 };
 
-/* The fields of `KeySpec` in node/engine/registry.py. `count_at` is -1 and `keyword` is empty if unused. */
+/* The fields of `KeySpec` in node/protocol/registry.py. `count_at` is -1 and `keyword` is empty if unused. */
 typedef struct {
     int begin, last, step, limit, count_at, first_at;
     char keyword[12];
@@ -25,7 +25,7 @@ struct Command {
     PyObject *last_request; /* the tuple (name,), recorded as a client's last request; owned */
     int64_t calls, ticks;   /* not flushed to Python yet */
     int64_t direct_calls;   /* those of `calls` that its Python handler has completed (net/direct_call.h) */
-    uint64_t *histogram;    /* latency buckets (node/engine/histogram.py); NULL until Python has created them */
+    uint64_t *histogram;    /* latency buckets (node/protocol/histogram.py); NULL until Python has created them */
     Command *next;          /* the next command with unflushed counters */
     int spec_count;
     KeySpec specs[KEY_SPECS_MAX];

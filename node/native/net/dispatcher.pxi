@@ -50,8 +50,8 @@ cdef class Dispatcher:
 
     cdef int share_python_objects(self, node) except -1:
         """Give the engine the objects that it needs to call Python handlers directly."""
-        from hashslot.node.engine.deferred import Deferred
-        from hashslot.node.engine.resp import encode2, encode3
+        from hashslot.node.protocol.deferred import Deferred
+        from hashslot.node.protocol.resp import encode2, encode3
         cdef PythonObjects *to = &self.engine.python
         context, flags = node.context, node.flags
         finish_write, encode_failure = node.executor.propagate_direct_call, node.executor.encode_failure

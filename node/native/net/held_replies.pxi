@@ -1,4 +1,4 @@
-# The end of an iteration's output: it is sent at once, or waits in the node's queue (node/engine/held_replies.py).
+# The end of an iteration's output: it is sent at once, or waits in the node's queue (node/replies/held_replies.py).
 
 
 cdef class HeldLinks:
@@ -28,8 +28,8 @@ cdef class ReplySender:
     cdef object proceed_verdict, wait_verdict, disk_policy
 
     def __cinit__(self, NativeService service, replication):
-        from hashslot.node.engine.gate import GuardVerdict
-        from hashslot.node.engine.reply_tracker import ReplyPolicy
+        from hashslot.node.replies.gate import GuardVerdict
+        from hashslot.node.replies.reply_tracker import ReplyPolicy
         self.service, self.replication = service, replication
         self.queue, self.tracker = replication.held_replies, replication.held_replies.tracker
         self.proceed_verdict, self.wait_verdict = GuardVerdict.PROCEED, GuardVerdict.WAIT

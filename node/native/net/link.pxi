@@ -170,7 +170,7 @@ cdef class NativeTransport:
     # Sending ---------------------------------------------------------------------------------------------------------------
 
     cdef int append_output(self, data) except -1:
-        """Append `data` to the output, together with its label (node/engine/output_labels.py) if it has one."""
+        """Append `data` to the output, together with its label (node/protocol/output_labels.py) if it has one."""
         cdef bytes text = data if type(data) is bytes else bytes(data)
         cdef size_t start = self.out.size
         if not buffer_append(&self.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)):

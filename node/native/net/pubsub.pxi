@@ -29,7 +29,7 @@ cdef class NativePubSub:
 
     def __cinit__(self, Dispatcher dispatcher, node):
         from hashslot.node.clients.notifications import EVENT_CLASSES, MODULE_CLASS
-        from hashslot.node.engine.client import SubscriptionKind
+        from hashslot.node.state.client import SubscriptionKind
         self.dispatcher, self.registry, self.notifier = dispatcher, node.pubsub, node.notifications
         self.event_classes, self.module_class = EVENT_CLASSES, MODULE_CLASS
         self.cached_classes = [""] * CACHED_EVENTS

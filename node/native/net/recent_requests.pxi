@@ -1,4 +1,4 @@
-# Adds the requests of the fast path to a test server's recent requests (node/clients/recent_requests.py).
+# Adds the requests of the fast path to a test server's recent requests (node/rehearse/recent_requests.py).
 
 
 cdef int record_requests(

@@ -27,7 +27,7 @@ cdef class NativeService:
     cdef Dispatcher dispatcher
     cdef ScriptFastPath scripting
     cdef object node, context, flags, expiry, observers, recent_requests, loop, guard, send_stream
-    cdef object add_label  # the function of node/engine/output_labels.py
+    cdef object add_label  # the function of node/protocol/output_labels.py
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
@@ -89,8 +89,8 @@ cdef class NativeService:
         self.engine.call.limits = &self.settings.limits
         self.dispatcher = Dispatcher(self, node)
         self.scripting = ScriptFastPath(self, node)
-        from hashslot.node.engine.client import SlowPathFlags
-        from hashslot.node.engine.output_labels import add_label
+        from hashslot.node.state.client import SlowPathFlags
+        from hashslot.node.protocol.output_labels import add_label
         self.add_label = add_label
         self.readonly_flag, self.queueing_flag = int(SlowPathFlags.READONLY), int(SlowPathFlags.QUEUEING)
         self.subscribed_flag, self.tracked_flag = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.TRACKED)

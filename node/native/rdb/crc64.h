@@ -1,4 +1,4 @@
-/* The checksum of RDB files. node/persistence/crc64.py specifies it. */
+/* The checksum of RDB files. node/binary/crc64.py specifies it. */
 #ifndef HASHSLOT_RDB_CRC64_H
 #define HASHSLOT_RDB_CRC64_H
 #include <stddef.h>

@@ -1,4 +1,4 @@
-/* Redis's listpack format: element sizes, encoding and sequential reading. node/persistence/listpack.py describes the
+/* Redis's listpack format: element sizes, encoding and sequential reading. node/binary/listpack.py describes the
  * format. */
 #ifndef HASHSLOT_RDB_LISTPACK_H
 #define HASHSLOT_RDB_LISTPACK_H

@@ -1,4 +1,4 @@
-/* The primitives of RDB: lengths, integers and strings. rdb/rdb.h declares them, and node/persistence/primitives.py
+/* The primitives of RDB: lengths, integers and strings. rdb/rdb.h declares them, and node/binary/primitives.py
  * defines the format. */
 #include "rdb/rdb.h"
 #include "rdb/lzf.h"

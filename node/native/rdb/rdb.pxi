@@ -37,7 +37,7 @@ cdef extern from "rdb/lzf.h":
 
 
 def crc64(bytes data not None, uint64_t crc=0):
-    """Return the checksum `crc` extended by `data`. Same as in node/persistence/crc64.py."""
+    """Return the checksum `crc` extended by `data`. Same as in node/binary/crc64.py."""
     return c_crc64(crc, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
 
 
@@ -66,7 +66,7 @@ def decode_listpack(bytes data not None):
 
 
 def encode_listpack(items):
-    """Return the listpack of `items`. Same as `encode` in node/persistence/listpack.py."""
+    """Return the listpack of `items`. Same as `encode` in node/binary/listpack.py."""
     return listpack_from_list(list(items))
 
 

@@ -1,5 +1,5 @@
 # The keyspace as Python handlers see it: the native tables of one database, with the same interface as
-# node/engine/dict_keyspace.py.
+# node/keyspace/dict_keyspace.py.
 
 from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memcpy

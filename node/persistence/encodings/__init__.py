@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from hashslot.node.binary.primitives import encode_length
 from hashslot.node.persistence.encodings import (
     arrays,
     bloom,
@@ -25,7 +26,6 @@ from hashslot.node.persistence.encodings import (
 from hashslot.node.persistence.encodings.base import ChunkedSaver, RdbEncoding, ValueLoader, ValueSaver
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, is_legacy_value, make_module_encoding
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, SaveOptions
-from hashslot.node.persistence.primitives import encode_length
 
 _SOURCES = (bloom, cuckoo, count_min, top_k, tdigest, vectors, suggestions, time_series)
 _MODULES = tuple(module for source in _SOURCES for module in source.MODULES)

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from itertools import islice
 from struct import Struct
 
+from hashslot.node.binary.errors import EmptyValue, RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, join_in_chunks
-from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.text.numbers import format_double, parse_int
 from hashslot.node.types.array import INDEX_MAX, Array
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from msgspec import Struct
 
+from hashslot.node.binary.primitives import RdbCursor
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor
 
 if TYPE_CHECKING:
     from hashslot.node.native.core import FieldTable, FieldTableSnapshot

@@ -11,8 +11,8 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
-from hashslot.node.persistence.errors import RdbError
-from hashslot.node.persistence.primitives import SharedTables
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.binary.primitives import SharedTables
 from hashslot.node.types.json import DOCUMENT_DEPTH_MAX
 
 _TAG_DEFINE, _TAG_REFERENCE = 6, 7

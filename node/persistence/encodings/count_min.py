@@ -8,6 +8,7 @@ from __future__ import annotations
 from array import array
 from itertools import chain
 
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import (
     Loading,
     ModuleParts,
@@ -16,7 +17,6 @@ from hashslot.node.persistence.encodings.modules import (
     SplitString,
     load_at_end,
 )
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.count_min import CELLS_MAX, CountMin, decode_array, encode_array
 
 _PIECE_CELLS = 8192

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import (
     ModulePart,
     ModuleType,
@@ -15,7 +16,6 @@ from hashslot.node.persistence.encodings.modules import (
     load_at_end,
     split_buffer,
 )
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.bloom import BadDump, FilterTooLarge
 from hashslot.node.types.cuckoo import LAYERS_MAX, Cuckoo
 

@@ -11,7 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 
-from hashslot.node.persistence import listpack, ziplist
+from hashslot.node.binary import listpack, ziplist
+from hashslot.node.binary.errors import EmptyValue, RdbError
+from hashslot.node.binary.primitives import INT64_MAX, RdbCursor, encode_length, encode_string, parse_canonical_int
 from hashslot.node.persistence.encodings.base import (
     RdbEncoding,
     RemainingItems,
@@ -19,9 +21,7 @@ from hashslot.node.persistence.encodings.base import (
     ValueLoader,
     snapshot_native_table,
 )
-from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import RDB_VERSION_VALKEY, SaveOptions
-from hashslot.node.persistence.primitives import INT64_MAX, RdbCursor, encode_length, encode_string, parse_canonical_int
 from hashslot.node.types.field_tables import create_table
 from hashslot.node.types.hash import FieldExpiries, Hash, fits_listpack, snapshot_expiry_times
 

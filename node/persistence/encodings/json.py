@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence.encodings import cbor
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks
 from hashslot.node.persistence.encodings.modules import decode_type_id, encode_type_id
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.types.json import (
     DOCUMENT_DEPTH_MAX,
     Json,

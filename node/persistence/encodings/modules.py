@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Any, NamedTuple, TypeVar
 
+from hashslot.node.binary.errors import NeedMoreData, RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader
-from hashslot.node.persistence.errors import NeedMoreData, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 
 TAG_MODULE_2 = 7
 

@@ -9,7 +9,9 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterator
 
-from hashslot.node.persistence import intset, listpack
+from hashslot.node.binary import intset, listpack
+from hashslot.node.binary.errors import EmptyValue, RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence.encodings.base import (
     RdbEncoding,
     RemainingItems,
@@ -17,9 +19,7 @@ from hashslot.node.persistence.encodings.base import (
     join_in_chunks,
     snapshot_native_table,
 )
-from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.types.field_tables import create_table
 from hashslot.node.types.set import Set
 

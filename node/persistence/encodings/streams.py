@@ -15,10 +15,10 @@ from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, islice
 
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks, ValueLoader
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.types.pending_entries import Delivery, PendingEntries
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import UNKNOWN, Consumer, ConsumerGroup

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 
-from hashslot.node.persistence import lzf
+from hashslot.node.binary import lzf
+from hashslot.node.binary.primitives import RdbCursor, encode_int, encode_length, encode_lzf_header, encode_string
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor, encode_int, encode_length, encode_lzf_header, encode_string
 from hashslot.node.types.string_snapshot import LONG_STRING_BYTES, StringSnapshot
 
 TAG_STRING = 0

@@ -9,13 +9,13 @@ import math
 import sys
 from collections.abc import Iterator
 
+from hashslot.node.binary.errors import EmptyValue, RdbError
 from hashslot.node.persistence.encodings.modules import (
     Loading,
     ModulePart,
     ModuleType,
     PartReader,
 )
-from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.types.suggestions import Suggestions
 
 

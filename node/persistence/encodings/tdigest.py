@@ -15,6 +15,7 @@ import sys
 from array import array
 from collections.abc import Iterator
 
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import (
     Loading,
     ModulePart,
@@ -22,7 +23,6 @@ from hashslot.node.persistence.encodings.modules import (
     PartReader,
     load_at_end,
 )
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.count_min import decode_array
 from hashslot.node.types.tdigest import COMPRESSION_MAX, WEIGHT_MAX, TDigest
 

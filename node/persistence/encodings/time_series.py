@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from itertools import chain, pairwise
 from struct import Struct
 
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import (
     Loading,
     ModulePart,
@@ -20,7 +21,6 @@ from hashslot.node.persistence.encodings.modules import (
     ModuleType,
     PartReader,
 )
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.sample_buckets import COUNT, FIRST, LAST, MAX, MIN, SQUARES, SUM, Aggregator, WeightedAverage
 from hashslot.node.types.sample_chunks import HEADER, NO_WINDOW, TIMESTAMP_MAX, Chunk, decode_chunk, summarize_chunk
 from hashslot.node.types.time_series import (

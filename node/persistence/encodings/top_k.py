@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from copy import copy
 from struct import Struct
 
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import (
     Loading,
     ModulePart,
@@ -23,7 +24,6 @@ from hashslot.node.persistence.encodings.modules import (
     load_at_end,
     split_buffer,
 )
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.count_min import decode_array, encode_array
 from hashslot.node.types.top_k import CELLS_MAX, COUNT_MAX, INITIAL_RNG_STATE, K_MAX, TopK
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Final
 
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import (
     Loading,
     ModulePart,
@@ -18,7 +19,6 @@ from hashslot.node.persistence.encodings.modules import (
     ModuleType,
     PartReader,
 )
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.types.vector_graph import BITS, BYTES, HnswGraph, compute_vector_size, read_int8_range
 from hashslot.node.types.vector_set import (
     DEFAULT_WIDTH,

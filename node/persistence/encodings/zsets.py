@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from struct import Struct
 
-from hashslot.node.persistence import listpack, ziplist
+from hashslot.node.binary import listpack, ziplist
+from hashslot.node.binary.errors import EmptyValue, RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader, join_in_chunks
-from hashslot.node.persistence.errors import EmptyValue, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.text.numbers import format_double, parse_double
 from hashslot.node.types.score_tables import ScoreSnapshot, create_score_table
 from hashslot.node.types.sorted_index import BLOCK_SIZE

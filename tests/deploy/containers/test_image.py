@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from packaging.utils import canonicalize_name
 
-from hashslot.node.runtime.version import HASHSLOT_VERSION
+from hashslot.node.base.version import HASHSLOT_VERSION
 from tests.support.tools import ROOT
 
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]

@@ -7,8 +7,8 @@ import pytest
 import redis
 
 from hashslot import Cluster, NotStarted, SentinelGroup, Server
+from hashslot.node.base.subprocesses import build_hashslot_command
 from hashslot.node.runtime.process import read_config
-from hashslot.node.runtime.subprocesses import build_hashslot_command
 
 pytestmark = pytest.mark.real
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.state.client import Client
 from tests.support.harness import Harness
 
 

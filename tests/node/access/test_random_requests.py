@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-from hashslot.node.engine.registry import Flag
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol.registry import Flag
 from tests.support.oracle.oracle import SEED
 from tests.support.oracle.random_acl import generate_request, generate_user_rules
 from tests.support.oracle.replies import RawConnection

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
 from tests.support.aof_nodes import call_when_safe, close_all_nodes, dataset, start, tick
 from tests.support.disk_faults import FaultCase, FaultyDisk, every_fault
 from tests.support.simulated.world import StartupFailed, WorldNode

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.servers import ServerProcess, start
 
 ROUNDS = int(os.environ.get("HASHSLOT_KILLS", "4"))

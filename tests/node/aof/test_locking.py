@@ -12,7 +12,7 @@ import redis
 from click.testing import CliRunner
 
 from hashslot.cli.aof import aof
-from hashslot.node.persistence.files import LockHeldError, acquire_lock
+from hashslot.node.base.files import LockHeldError, acquire_lock
 from tests.support.aof_nodes import start as start_member
 from tests.support.aof_nodes import tick
 from tests.support.forked import fork

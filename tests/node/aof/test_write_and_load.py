@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hashslot.node.engine.resp import OK
+from hashslot.node.protocol.resp import OK
 from tests.support.aof_nodes import (
     Content,
     call_when_safe,

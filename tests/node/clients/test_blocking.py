@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster.events import Tick
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import NULL_ARRAY
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import NULL_ARRAY
 from tests.support.fake_clients import BlockingClient
 from tests.support.harness import Harness
 

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.clients.notifications import EVENT_CLASSES
-from hashslot.node.engine.client import Client, SlowPathFlags, SubscriptionKind
-from hashslot.node.engine.resp import Push
+from hashslot.node.protocol.resp import Push
 from hashslot.node.settings.compound_types import KEYSPACE_CLASSES
+from hashslot.node.state.client import Client, SlowPathFlags, SubscriptionKind
 from tests.support.cluster_members import make_replica
 from tests.support.fake_clients import PushClient
 from tests.support.harness import Harness

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.resp import NULL_ARRAY
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import NULL_ARRAY
 from tests.support.harness import Harness, encode_argument
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.commands import arguments
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 
 
 @pytest.mark.parametrize("text", [b"", b"x", b"1.0", b"01", b"+1", b" 1", b"-0", b"9223372036854775808"])

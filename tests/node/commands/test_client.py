@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine.client import Client
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.resp import NO_REPLY, Verbatim
+from hashslot.node.protocol.resp import NO_REPLY, Verbatim
+from hashslot.node.state.client import Client
 from tests.support.harness import Harness
 from tests.support.servers import start
 

@@ -7,10 +7,10 @@ import pytest
 from hashslot.cluster.events import Persist, RoleChanged, Tick
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import ClientAddress
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.errors import NOT_CLUSTERED, CommandError
-from hashslot.node.engine.resp import OK
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol.errors import NOT_CLUSTERED, CommandError
+from hashslot.node.protocol.resp import OK
+from hashslot.node.state.client import Client, SlowPathFlags
 from tests.support.cluster_members import (
     FAR,
     HALF,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.commands.server import debug
-from hashslot.node.engine.resp import Push, encode3
+from hashslot.node.protocol.resp import Push, encode3
 from tests.support.harness import Harness
 
 REFUSED = "ERR DEBUG command not allowed."

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.persistence import payload
+from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.types.hash import Hash
 from tests.support.harness import START_MS, Harness
 

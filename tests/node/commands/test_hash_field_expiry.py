@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.persistence.rdb import RdbReader, RdbWriter

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from hashslot.node.assembly.node import COMMANDS, warm_command_reply
 from hashslot.node.commands.server import introspection
-from hashslot.node.engine.registry import Command
-from hashslot.node.runtime.node import COMMANDS, warm_command_reply
+from hashslot.node.protocol.registry import Command
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from tests.support.harness import Harness, decode_reply
 

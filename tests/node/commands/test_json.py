@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.resp import encode2, encode3
+from hashslot.node.protocol.resp import encode2, encode3
 from tests.support.harness import Harness, record_events
 from tests.support.oracle.oracle import PropagationRecorder
 from tests.support.tools import ROOT

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import encode2, encode3
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import encode2, encode3
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import PropagationRecorder
 

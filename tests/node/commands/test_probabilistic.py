@@ -7,12 +7,12 @@ import random
 
 import pytest
 
-from hashslot.node.engine.errors import WRONG_TYPE, CommandError
-from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.persistence.rdb import KeyChunks, encode_key
+from hashslot.node.protocol.errors import WRONG_TYPE, CommandError
 from tests.support.harness import START_MS, Harness, encode_argument, record_events
 from tests.support.legacy_probabilistic import LEGACY_PAYLOADS
 

@@ -9,9 +9,9 @@ import pytest
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import PRIMARY, Member
-from hashslot.node.engine.baseline import BaselineKey
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.rehearse.baseline import BaselineKey
 from tests.support.harness import START_MS, Harness, make_single_node_cluster
 
 ALLOWED = {"enable-rehearse-command": "yes"}

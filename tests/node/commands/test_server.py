@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.resp import NO_REPLY
-from hashslot.node.stats.info import format_human_size
+from hashslot.node.commands.server.info_sections import format_human_size
+from hashslot.node.protocol.resp import NO_REPLY
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import START_MS, Harness
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from tests.support.harness import Harness, record_events
 
 

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.persistence import listpack
+from hashslot.node.binary import listpack
+from hashslot.node.binary.errors import NeedMoreData, PayloadError
+from hashslot.node.binary.primitives import RdbCursor, encode_string
 from hashslot.node.persistence.encodings import LOADERS, zsets
-from hashslot.node.persistence.errors import NeedMoreData, PayloadError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.primitives import RdbCursor, encode_string
 from hashslot.node.types.zset import ZSet
 from tests.support import rdb_samples as samples
 from tests.support.harness import START_MS, Harness, record_events

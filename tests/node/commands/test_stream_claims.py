@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.resp import NULL_ARRAY
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.resp import NULL_ARRAY
 from tests.support.harness import Harness
 from tests.support.streams import (
     add_entries,

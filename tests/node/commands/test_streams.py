@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import NULL_ARRAY, encode2
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import NULL_ARRAY, encode2
 from hashslot.node.types.stream import Stream
 from tests.support.fake_clients import BlockingClient
 from tests.support.harness import START_MS, Harness, encode_argument, record_events

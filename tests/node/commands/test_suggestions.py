@@ -6,10 +6,10 @@ import random
 
 import pytest
 
-from hashslot.node.engine.errors import WRONG_TYPE
+from hashslot.node.binary.errors import EmptyValue
 from hashslot.node.persistence.encodings.modules import PartReader
 from hashslot.node.persistence.encodings.suggestions import MODULES
-from hashslot.node.persistence.errors import EmptyValue
+from hashslot.node.protocol.errors import WRONG_TYPE
 from hashslot.node.types import suggestions
 from tests.support.harness import Harness
 

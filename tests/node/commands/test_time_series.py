@@ -12,8 +12,8 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.time_series.options import parse_filters
 from hashslot.node.commands.time_series.queries import FindSeries
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.tasks import ALL_KEYS, KeyScope
 from hashslot.node.types.sample_buckets import Aggregator
 from hashslot.node.types.series_labels import LABEL_INDEX

@@ -10,7 +10,8 @@ from hashslot.cluster import views
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import Address, ClientAddress, ShardId
 from hashslot.gossip.messages import NodeFlag
-from hashslot.node.engine import redirection, resp
+from hashslot.node.protocol import resp
+from hashslot.node.state import redirection
 from tests.support.cluster_members import make_half_owner
 
 

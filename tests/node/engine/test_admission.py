@@ -6,9 +6,9 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.sync_status import SyncStage
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.cluster_members import HERE, OTHER, THERE, make_half_owner, make_replica
 from tests.support.harness import Harness
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.changes import NewOptions
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.settings.setting_types import SettingError
 from hashslot.node.text.command_syntax import parse_syntax
 from hashslot.node.text.syntax_matching import list_tokens

@@ -6,10 +6,10 @@ import gc
 
 import pytest
 
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.memory.clients import estimate_client_memory, evict_clients
 from hashslot.node.memory.limit import compute_eviction_budget_ns
 from hashslot.node.native.choice import NATIVE
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness, RecordingObserver
 
 if NATIVE:

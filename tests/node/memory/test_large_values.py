@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.encodings import hashes
 from hashslot.node.persistence.options import SaveOptions

@@ -8,15 +8,15 @@ import pytest
 
 from hashslot.cluster.events import Persist, Tick
 from hashslot.cluster.slots import key_slot
+from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.commands.redaction import redact_passwords
-from hashslot.node.engine.client import Client, SlowPathFlags
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.protocol import RequestParser
 from hashslot.node.migration.key_migration import MigrateBatch, MigrateFailure
 from hashslot.node.persistence import payload
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.parser import RequestParser
+from hashslot.node.state.client import Client, SlowPathFlags
 from tests.support.harness import Harness, RecordingObserver, encode_argument
 from tests.support.machines import ME, NOW, SLOTS, THIRD, B, C, three_shard_machine
 

@@ -21,7 +21,7 @@ from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.members import FAIL
 from hashslot.gossip.messages import BusHeader, MessageType, NodeFlag, Ping
 from hashslot.node.engine.executor import Postponed
-from hashslot.node.engine.resp import OK
+from hashslot.node.protocol.resp import OK
 from tests.support.harness import CLUSTER_SETTINGS, START_MS, Harness
 
 ME, TARGET, OTHER = (NodeId(letter * 40) for letter in "abc")

@@ -11,15 +11,15 @@ import pytest
 
 from hashslot.cluster.migration import ExportJob
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.lazy_free import LazyFreeQueue
-from hashslot.node.engine.memory_accounts import MemoryAccount
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue
+from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.migration import sender, value_chunks
 from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.sender import ExportSender
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence import snapshot_cursors
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.types import sizes
 from tests.support.harness import Harness

@@ -7,8 +7,8 @@ import pytest
 
 from hashslot.cluster.migration import Stage
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.held_replies import UNSENT_STREAM_WAIT_MAX_NS
 from hashslot.node.net import server
+from hashslot.node.replies.held_replies import UNSENT_STREAM_WAIT_MAX_NS
 from tests.support.machines import ME, B
 from tests.support.simulated.shards import Shards
 

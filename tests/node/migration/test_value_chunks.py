@@ -8,13 +8,13 @@ from typing import Any
 import hiredis
 import pytest
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.binary.errors import PayloadError
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.migration import value_chunks
 from hashslot.node.persistence.encodings import CHUNKED_SAVERS, modules
 from hashslot.node.persistence.encodings.base import ValueChunks
-from hashslot.node.persistence.errors import PayloadError
 from hashslot.node.persistence.payload import dump, restore
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.replication.compatibility import required_level, supported_level
 from hashslot.node.replication.connected_replica import ReplicaCapabilities
 from hashslot.node.types import VALUE_TYPES

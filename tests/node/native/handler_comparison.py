@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.harness import Harness, RecordingObserver
 from tests.support.oracle.oracle import PropagationRecorder
 from tests.support.seeds import FUZZ_SEED

@@ -30,13 +30,13 @@ from typing import Any, cast
 
 import hiredis
 
+from hashslot.node.assembly.node import COMMANDS, Node
 from hashslot.node.commands.common import build_save_options
-from hashslot.node.engine import resp
 from hashslot.node.native import core
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.encodings import MODULE_CLASSES
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.runtime.node import COMMANDS, Node
+from hashslot.node.protocol import resp
 from hashslot.node.types import field_tables, get_encoding
 from hashslot.node.types.json import Json
 from hashslot.node.types.stream import Stream

@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import SlowPathFlags
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.engines.connections import ServedNode
 
 SLOW = "for i = 1, 2e6 do local x = i end"

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 from tests.node.native.handler_comparison import seeded_random
 from tests.support.engines.connections import ServedNode, SocketClient
 

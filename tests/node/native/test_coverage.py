@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.registry import Flag
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol.registry import Flag
 from tests.node.native.handler_comparison import core
 from tests.support.engines.connections import ServedNode
 

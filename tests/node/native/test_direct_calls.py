@@ -4,11 +4,11 @@ import math
 
 import pytest
 
-from hashslot.node.engine import resp
+from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.engine.direct_calls import LISTED_COMMANDS, DirectCall, choose_direct_call
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.engine.executor import Executor
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
 from tests.support.engines.connections import ServedNode
 
 VALUES = [

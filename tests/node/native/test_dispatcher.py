@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 from tests.support.engines.connections import ClientConnection, ServedNode, core
 
 _COUNTERS = ("keyspace_hits", "keyspace_misses", "expired_keys", "total_error_replies", "net_output_bytes", "errors")

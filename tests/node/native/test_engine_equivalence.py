@@ -17,7 +17,7 @@ from ast import literal_eval
 
 import pytest
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.node.native.engine_pair import REQUESTS, EnginePair, engine_pair
 from tests.support.engines.random_scripts import Script, generate_script
 from tests.support.seeds import FUZZ_SEED

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import psutil
 
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 from tests.support.engines.connections import ServedNode, SocketClient, core
 
 SIZES = (5, 40, 300, 1000, 1001, 5000, 60_000, 70_000)

@@ -7,10 +7,10 @@ from copy import copy
 
 import pytest
 
-from hashslot.node.engine import client as client_module
-from hashslot.node.engine import histogram as histogram_module
-from hashslot.node.engine import registry
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol import histogram as histogram_module
+from hashslot.node.protocol import registry
+from hashslot.node.state import client as client_module
 from tests.node.native.handler_comparison import core
 from tests.support.harness import Harness
 

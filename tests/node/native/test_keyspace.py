@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.keyspace import Database
-from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.keyspace.database import Database
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader

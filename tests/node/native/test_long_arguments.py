@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine import resp
 from hashslot.node.native.choice import NATIVE
+from hashslot.node.protocol import resp
 from tests.support.engines.socketless import ClientTransport, ReplicaTransport, SocketlessServer
 
 LONG = bytes(range(251)) * 10_000

@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.node.native.engine_pair import REQUESTS, engine_pair
 from tests.support.dump_payloads import payloads
 from tests.support.engines.random_scripts import Script, Step, generate_script

@@ -12,12 +12,12 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.gate import FOREVER_NS
-from hashslot.node.engine.resp import encode_request
 from hashslot.node.net.connection import Connection
+from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
+from hashslot.node.replies.gate import FOREVER_NS
 from hashslot.node.settings.compound_types import BufferLimit
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.connection_fakes import FakeLeaseCluster
 from tests.support.engines.connections import ClientConnection, ServedNode, SocketClient, TransportClient, core
 

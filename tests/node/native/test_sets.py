@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.node.native.handler_comparison import core, one_of, random_request, seeded_random, some_of
 from tests.node.native.strict_comparison import StrictComparison, decode_reply, run_native
 from tests.node.native.value_comparison import ValueComparison

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
+from hashslot.node.binary.crc64 import crc64
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.persistence import payload
-from hashslot.node.persistence.crc64 import crc64
 from hashslot.node.types import get_encoding
 from tests.node.native.handler_comparison import core, one_of, random_request, seeded_random
 from tests.node.native.ordered_comparison import OrderedValueComparison

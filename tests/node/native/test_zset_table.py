@@ -10,11 +10,11 @@ from random import Random
 
 import pytest
 
-from hashslot.node.engine.lazy_free import LazyFreeQueue
+from hashslot.node.binary.primitives import RdbCursor
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.encodings import streams
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor
 from hashslot.node.types.zset import ZSet
 from tests.node.native.handler_comparison import core, seeded_random
 from tests.node.native.ordered_comparison import OrderedValueComparison

@@ -6,10 +6,10 @@ import socket
 
 import pytest
 
-from hashslot.node.engine import held_replies
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import encode_request
+from hashslot.node.replies import held_replies
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.connection_fakes import ClientHarness, FakeLeaseCluster, FakeServer, encode_bulks
 
 

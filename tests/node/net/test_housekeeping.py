@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from hashslot.node.engine.stats import RateSampler
 from hashslot.node.net import cron_timer
 from hashslot.node.net.cron_timer import TICK_MS, CronTimer
 from hashslot.node.net.housekeeping import BUSY_MS, LIGHT_BYTES_PER_MS, MODERATE_BYTES_PER_MS, ROUND_MS, Housekeeping
+from hashslot.node.state.stats import RateSampler
 from tests.support.engines.fake_time import CLOCK, START_MS, FakeClockLoop
 from tests.support.harness import Harness
 

@@ -4,8 +4,8 @@ import pytest
 
 from hashslot.cluster.migration import Stage
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.node_io import PeerFailure
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.state.node_io import PeerFailure
 from tests.support.machines import ME, B, D
 from tests.support.simulated.shards import PORTS, Shards
 

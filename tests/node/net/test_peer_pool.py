@@ -7,9 +7,9 @@ import asyncio
 import hiredis
 from msgspec.structs import replace
 
-from hashslot.node.engine.node_io import PeerFailure
 from hashslot.node.net.peer_pool import PeerPool
 from hashslot.node.net.transports import TransportFactory
+from hashslot.node.state.node_io import PeerFailure
 from tests.support.harness import Harness
 from tests.support.machines import B, three_shard_machine
 

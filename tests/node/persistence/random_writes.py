@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
+from hashslot.node.assembly.node import Node
 from hashslot.node.commands.common import build_save_options
 from hashslot.node.persistence.payload import dump
-from hashslot.node.runtime.node import Node
 from tests.support.engines.request_templates import GENERATORS, Args, parse_templates
 
 _SETTINGS = {

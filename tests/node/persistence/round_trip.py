@@ -27,14 +27,14 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from hashslot.node.aof import rewrite
+from hashslot.node.assembly.node import Node
 from hashslot.node.commands.server.debug import compute_value_digest
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.propagation import REPL_AOF, REPL_REPLICA
-from hashslot.node.persistence import rdb_saver
+from hashslot.node.dataset import rdb_saver
 from hashslot.node.persistence.encodings import MODULE_CLASSES
-from hashslot.node.runtime.node import Node
+from hashslot.node.protocol import resp
+from hashslot.node.replication.propagation import REPL_AOF, REPL_REPLICA
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.types import get_type_name
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.json import Json

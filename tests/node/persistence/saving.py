@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hashslot.node.engine.resp import Verbatim
+from hashslot.node.protocol.resp import Verbatim
 from tests.support.simulated.world import World, WorldNode
 
 

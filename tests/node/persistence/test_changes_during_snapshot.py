@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine import resp
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
+from hashslot.node.protocol import resp
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
 from tests.support.engines.socketless import ClientTransport, SocketlessServer

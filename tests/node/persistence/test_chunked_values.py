@@ -9,7 +9,7 @@ from unittest.mock import patch
 import orjson
 import pytest
 
-from hashslot.node.engine.keyspace import Database
+from hashslot.node.keyspace.database import Database
 from hashslot.node.persistence.encodings import json as json_encoding
 from hashslot.node.persistence.encodings import streams
 from hashslot.node.persistence.options import SaveOptions

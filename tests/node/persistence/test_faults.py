@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.persistence.files import Durability, write_atomically
+from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.persistence.snapshot_file import SnapshotFile
+from hashslot.node.protocol.errors import CommandError
 from tests.node.persistence.saving import info, saving_node, wait_for_save
 from tests.support.disk_faults import Crash, FaultCase, FaultyDisk, every_fault
 from tests.support.harness import START_MS, make_single_node_cluster

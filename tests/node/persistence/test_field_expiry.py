@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.persistence.errors import RdbError
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.binary.primitives import encode_length, encode_string
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import encode_length, encode_string
 from hashslot.node.persistence.rdb import KeyChunks, RdbReader, RdbWriter
 from hashslot.node.persistence.records import KeyRecord, SlotImport
 from hashslot.node.types.hash import FieldExpiries, Hash

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.persistence.files import sync_file, write_atomically
+from hashslot.node.base.files import sync_file, write_atomically
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 from tests.support.aof_nodes import close_all_nodes, rewrite, start
 from tests.support.sources import sources_in
@@ -127,10 +127,10 @@ def test_source_opens_and_syncs_files_only_through_the_portable_functions() -> N
     direct = [
         f"{source.path}:{call.lineno}"
         for source in (*sources_in("node"), *sources_in("hashslot"))
-        if source.name != "hashslot.node.persistence.files"
+        if source.name != "hashslot.node.base.files"
         for call in ast.walk(source.tree)
         if isinstance(call, ast.Call) and isinstance(call.func, ast.Attribute)
         if call.func.attr in ("open", "fsync", "fdatasync") and ast.unparse(call.func.value) == "os"
         if ast.unparse(call.args[0]) != "os.devnull"
     ]
-    assert direct == [], "use open_descriptor and sync_file of node/persistence/files.py"
+    assert direct == [], "use open_descriptor and sync_file of node/base/files.py"

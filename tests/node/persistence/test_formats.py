@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.persistence import intset, listpack, lzf, ziplist
-from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.errors import NeedMoreData, RdbError
+from hashslot.node.binary import intset, listpack, lzf, ziplist
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import NeedMoreData, RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_int, encode_length, encode_string, parse_canonical_int
 from hashslot.node.persistence.options import rdb_version_for_replica
-from hashslot.node.persistence.primitives import RdbCursor, encode_int, encode_length, encode_string, parse_canonical_int
 from tests.support import rdb_samples as samples
 
 

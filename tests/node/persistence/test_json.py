@@ -11,13 +11,13 @@ import pytest
 import redis
 from hypothesis import given, settings
 
-from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import NeedMoreData, PayloadError
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence.encodings import LOADERS
 from hashslot.node.persistence.encodings.json import TYPE_NAME
 from hashslot.node.persistence.encodings.modules import decode_type_id, encode_type_id
-from hashslot.node.persistence.errors import NeedMoreData, PayloadError
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, Json, is_equal
 from tests.support.json_values import VALUES
 from tests.support.rdb_samples import seal

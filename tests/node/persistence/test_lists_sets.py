@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.persistence import intset, listpack
-from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.binary import intset, listpack
+from hashslot.node.binary.errors import PayloadError
+from hashslot.node.binary.primitives import encode_length, encode_string
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import BAD_DATA, dump, restore
-from hashslot.node.persistence.primitives import encode_length, encode_string
 from hashslot.node.persistence.rdb import RdbReader, RdbWriter, build_aux_fields
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types.list import List

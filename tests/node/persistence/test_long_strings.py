@@ -6,12 +6,12 @@ import tracemalloc
 
 import pytest
 
-from hashslot.node.engine import resp
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
+from hashslot.node.protocol import resp
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
 
 if NATIVE:

@@ -7,9 +7,9 @@ import random
 
 import pytest
 
+from hashslot.node.binary import listpack
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.native.choice import NATIVE
-from hashslot.node.persistence import listpack
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.rdb import RdbReader, encode_key
 from hashslot.node.persistence.records import KeyRecord

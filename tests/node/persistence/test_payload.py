@@ -6,12 +6,12 @@ import random
 
 import pytest
 
-from hashslot.node.persistence import listpack
-from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.binary import listpack
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import PayloadError
+from hashslot.node.binary.primitives import encode_string
 from hashslot.node.persistence.options import EncodingLimits, SaveOptions
 from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump, restore
-from hashslot.node.persistence.primitives import encode_string
 from hashslot.node.types.hash import Hash
 from tests.support import rdb_samples as samples
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine.errors import CommandError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import AuxField, KeyRecord
+from hashslot.node.protocol.errors import CommandError
 from tests.node.persistence.saving import info, saving_node, wait_for_save
 from tests.support.simulated.world import World, follow
 

@@ -8,11 +8,11 @@ import tracemalloc
 
 import pytest
 
-from hashslot.node.persistence import listpack
-from hashslot.node.persistence.crc64 import crc64
-from hashslot.node.persistence.errors import RdbError
+from hashslot.node.binary import listpack
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.binary.primitives import encode_length, encode_string
 from hashslot.node.persistence.options import EncodingLimits, SaveOptions
-from hashslot.node.persistence.primitives import encode_length, encode_string
 from hashslot.node.persistence.rdb import KeyChunks, RdbReader, RdbWriter, build_aux_fields, encode_key
 from hashslot.node.persistence.records import (
     AuxField,

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 import redis
 
-from hashslot.node.persistence import lzf
-from hashslot.node.persistence.errors import PayloadError
+from hashslot.node.binary import lzf
+from hashslot.node.binary.errors import PayloadError
+from hashslot.node.binary.primitives import encode_string
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, dump_chunks, restore
-from hashslot.node.persistence.primitives import encode_string
 from hashslot.node.persistence.rdb import RdbReader, RdbWriter, build_aux_fields
 from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, RdbRecord, ResizeDb
 from hashslot.node.types.hash import Hash

@@ -6,14 +6,14 @@ import struct
 
 import pytest
 
-from hashslot.node.persistence import listpack
-from hashslot.node.persistence.crc64 import crc64
+from hashslot.node.binary import listpack
+from hashslot.node.binary.crc64 import crc64
+from hashslot.node.binary.errors import PayloadError, RdbError
+from hashslot.node.binary.primitives import encode_length, encode_string
 from hashslot.node.persistence.encodings.json import TYPE_NAME
 from hashslot.node.persistence.encodings.modules import encode_type_id
-from hashslot.node.persistence.errors import PayloadError, RdbError
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.primitives import encode_length, encode_string
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types.hash import Hash

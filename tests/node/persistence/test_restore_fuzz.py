@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.dump_payloads import payloads
 from tests.support.harness import Harness
 from tests.support.oracle.replies import RawConnection

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.engine.keyspace import Database
+from hashslot.node.keyspace.database import Database
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence import snapshot_cursors
 from hashslot.node.persistence.encodings import hashes, sets, strings, zsets

@@ -10,10 +10,10 @@ from hashslot.cluster.catalog import Catalog
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.queries.runner import CANNOT_WAIT
+from hashslot.node.commands.query_runner import CANNOT_WAIT
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.definitions import decode_definitions
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness
 from tests.support.machines import ME, B, C, D
 from tests.support.simulated.shards import E, ShardsWithoutBus

@@ -11,10 +11,10 @@ from msgspec import Struct
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.members import FAIL, PRIMARY, REPLICA
+from hashslot.node.commands.query_runner import CANNOT_WAIT, TIMED_OUT, run_query
 from hashslot.node.commands.search.internal import TASK_MODULES
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.gathering import gather
-from hashslot.node.queries.runner import CANNOT_WAIT, TIMED_OUT, run_query
 from tests.support.harness import Harness
 from tests.support.machines import ME, B, C, D, header
 from tests.support.simulated.shards import E, ShardsWithoutBus

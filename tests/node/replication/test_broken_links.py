@@ -19,10 +19,10 @@ import pytest
 from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.state import Replication
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.simulated.world import World, WorldNode, follow
 
 

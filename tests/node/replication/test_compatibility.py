@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.protocol import RequestParser
+from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.parser import RequestParser
 from hashslot.node.replication import compatibility, full_sync
 from hashslot.node.replication.compatibility import FeatureLevel
 from hashslot.node.replication.connected_replica import ReplicaCapabilities
-from hashslot.node.runtime.node import COMMANDS
 from tests.support.legacy_probabilistic import LEGACY_PAYLOADS
 from tests.support.simulated.world import World, WorldNode, follow, pair
 

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.engine.executor import Postponed
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness
 from tests.support.simulated.world import World, WorldNode, follow, pair
 

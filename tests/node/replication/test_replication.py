@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.engine import resp
 from hashslot.node.engine.executor import Postponed
+from hashslot.node.protocol import resp
 from hashslot.node.replication import full_sync
 from hashslot.node.replication.primary_side import PrimarySide
 from hashslot.node.replication.spool import Spool

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
 from hashslot.node.replication import full_sync
 from tests.support.simulated.world import World, follow, pair
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.errors import ProtocolError
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.replication.stream_parser import StreamParser
 
 _REQUESTS = st.lists(st.lists(st.binary(max_size=40), min_size=1, max_size=5), max_size=8)

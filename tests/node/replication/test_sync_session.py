@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine import resp
 from hashslot.node.persistence.rdb import RdbWriter
 from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.protocol import resp
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.node.runtime.cpu_affinity import parse_cpu_list
+from hashslot.node.base.cpu_affinity import parse_cpu_list
 from tests.support.polling import until
 from tests.support.ports import free_port
 from tests.support.server_run import ServerRun, client_of

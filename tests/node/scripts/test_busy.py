@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import Reply
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.client import Client
 from tests.node.scripts.libraries import start_lua
 from tests.support.harness import Harness, encode_argument
 from tests.support.oracle.oracle import PropagationRecorder

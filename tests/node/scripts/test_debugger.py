@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.scripts.debugger import HELP, INPUT_BUFFER_MAX
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.debug_client import DebugClient
 from tests.support.harness import Harness
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import SlowPathFlags
 from hashslot.node.scripts.script_cache import EVICTABLE_MAX
+from hashslot.node.state.client import SlowPathFlags
 from tests.node.scripts.libraries import start_lua
 from tests.support.harness import Harness, RecordingObserver
 from tests.support.oracle.oracle import PropagationRecorder

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.expressions import NESTING_MAX, TOKENS_MAX, compile_expression
 from hashslot.node.search.functions import FUNCTIONS
 from hashslot.node.search.values import to_text

@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.search import selection
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.queries.search import selection
 from tests.support.harness import Harness
 from tests.support.seeds import FUZZ_SEED
 
@@ -77,7 +77,7 @@ def test_expired_key_is_neither_returned_nor_counted_before_it_is_deleted():
 
 def test_suspended_query_sees_each_unchanged_document_once_and_returns_only_matches(monkeypatch):
     monkeypatch.setattr(selection, "_WINDOW_COST", 40)
-    monkeypatch.setattr("hashslot.node.queries.runner.STEP_NS", 1)
+    monkeypatch.setattr("hashslot.node.commands.query_runner.STEP_NS", 1)
     random, redis = Random(FUZZ_SEED), Harness()
     redis.run("FT.CREATE", "i", *SCHEMA.split())
     for number in range(600):
@@ -148,7 +148,7 @@ def test_random_definitions_get_a_reply_or_an_error():
 
 
 def test_vector_that_is_linked_during_a_query_is_not_found_twice(monkeypatch):
-    monkeypatch.setattr("hashslot.node.queries.runner.STEP_NS", 1)
+    monkeypatch.setattr("hashslot.node.commands.query_runner.STEP_NS", 1)
     redis = Harness()
     redis.run("FT.CREATE", "i", *SCHEMA.split())
     for number in range(600):

@@ -8,11 +8,11 @@ from base64 import b64decode
 import pytest
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.engine.deferred import Deferred
+from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.catalog import CATALOG_AUX_FIELD
-from hashslot.node.persistence.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import AuxField, ModuleAux
+from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from hashslot.node.search.definitions import Definitions, IndexDefinition, decode_definitions, encode_definitions
 from hashslot.node.search.loading import read_catalog

@@ -7,9 +7,9 @@ import struct
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.search import late_loading
-from hashslot.node.search.selection import Selection
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.queries.search import late_loading
+from hashslot.node.queries.search.selection import Selection
 from tests.support.harness import Harness
 from tests.support.machines import ME, B, C
 from tests.support.simulated.shards import E, ShardsWithoutBus

@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from tests.support.harness import Harness
 from tests.support.tools import ROOT
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 from hashslot.node.stats.hotkeys import _KEYS_MAX, _KeyTotals
 from tests.support.engines.connections import ServedNode
 from tests.support.harness import Harness

@@ -11,8 +11,8 @@ import pytest
 
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.ids import NodeId
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.registry import Args
+from hashslot.node.protocol.registry import Args
+from hashslot.node.state.client import Client
 from tests.support.engines.connections import ServedNode
 from tests.support.harness import START_MS, Harness
 from tests.support.servers import start

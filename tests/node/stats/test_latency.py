@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.histogram import LatencyHistogram
+from hashslot.node.protocol.histogram import LatencyHistogram
 from tests.support.harness import START_MS, Harness
 from tests.support.servers import start
 

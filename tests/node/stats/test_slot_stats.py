@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import encode_request
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness
 from tests.support.polling import until
 from tests.support.servers import start

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.persistence import listpack
+from hashslot.node.binary import listpack
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import LISTPACK_OVERHEAD, PLAIN, ListBlock, compute_entry_size, exceeds_node_limit
 from tests.support.list_invariants import check

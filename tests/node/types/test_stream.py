@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from hashslot.node.binary.errors import NeedMoreData, PayloadError, RdbError
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.encodings import LOADERS
 from hashslot.node.persistence.encodings.streams import save_chunked
-from hashslot.node.persistence.errors import NeedMoreData, PayloadError, RdbError
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.types.pending_entries import Delivery, DictPendingEntries, create_pending_entries
 from hashslot.node.types.stream import Stream
 from hashslot.node.types.stream_groups import Consumer, ConsumerGroup

@@ -18,14 +18,14 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.errors import ProtocolError
-from hashslot.node.engine.gate import LeaseGuard
-from hashslot.node.engine.resp import encode_request
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection
+from hashslot.node.protocol.errors import ProtocolError
+from hashslot.node.protocol.resp import encode_request
+from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.compound_types import BufferLimit
+from hashslot.node.state.client import Client
 from tests.support.connection_fakes import FakeTransport
 from tests.support.harness import START_MS, Harness
 

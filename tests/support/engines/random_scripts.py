@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.engines import lua_templates
 from tests.support.engines import request_templates as templates
 from tests.support.engines.request_templates import GENERATORS, KEY_KINDS, Args, Template

@@ -11,10 +11,10 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NodeFlag
+from hashslot.node.assembly.node import Node
 from hashslot.node.net.replication_link import ReplicaLink, _PrimaryConnection
 from hashslot.node.net.server import NodeServer
 from hashslot.node.replication.state import _GETACK
-from hashslot.node.runtime.node import Node
 from hashslot.node.settings.config import Config
 from tests.support.cluster_members import make_saved_node, restore_machine
 from tests.support.engines.fake_time import CLOCK, FakeClockLoop

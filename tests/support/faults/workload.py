@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 import redis
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.closing import ClosedOnExit
 from tests.support.cluster import WAIT_S, ProcessCluster
 from tests.support.polling import until

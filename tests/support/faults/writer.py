@@ -11,7 +11,7 @@ from itertools import pairwise
 
 import redis
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.cluster import PORT, NamespaceCluster
 
 _CHECK_BATCH = 5000

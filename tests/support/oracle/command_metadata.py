@@ -10,7 +10,7 @@ import re
 from typing import Any
 
 from hashslot.node.commands.server.introspection import compute_legacy_key_range, list_flag_names
-from hashslot.node.engine.registry import Command, KeySpec
+from hashslot.node.protocol.registry import Command, KeySpec
 from tests.support.harness import Harness
 from tests.support.oracle.replies import RawConnection, ReplyTree, parse_single_reply
 

@@ -19,9 +19,9 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from hashslot.node.engine import resp
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.options import EncodingLimits, SaveOptions
+from hashslot.node.protocol import resp
 from hashslot.node.types import get_encoding, get_type_name
 from hashslot.node.types.array import INDEX_MAX, Array
 from hashslot.node.types.hash import Hash

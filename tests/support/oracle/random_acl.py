@@ -9,7 +9,7 @@ import random
 from collections.abc import Iterator, Sequence
 
 from hashslot.node.access.catalog import CATEGORIES
-from hashslot.node.engine.registry import Command
+from hashslot.node.protocol.registry import Command
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 
 _KEYS = ("a", "b", "a1", "b1", "c:x", "c:y", "{t}a")

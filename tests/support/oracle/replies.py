@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from typing import Any, NamedTuple
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 
 
 class ReplyTree(NamedTuple):

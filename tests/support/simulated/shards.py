@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.gossip.messages import NodeFlag
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.deferred import Deferred
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.machines import ME, B, C, D, make_saved_state, primary, replica
 from tests.support.simulated.world import IP, World, WorldNode
 

@@ -23,14 +23,14 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import Client
-from hashslot.node.engine.deferred import Deferred
+from hashslot.node.assembly.node import Node
 from hashslot.node.net import server
 from hashslot.node.persistence.encodings import MODULE_CLASSES
 from hashslot.node.persistence.payload import dump
-from hashslot.node.runtime.node import Node
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.settings.config import Config
+from hashslot.node.state.client import Client
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
 from tests.support.harness import Harness, encode_argument

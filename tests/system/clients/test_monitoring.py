@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.runtime import logs
+from hashslot.node.base import logs
 from tests.support.polling import until
 from tests.support.ports import free_port
 from tests.support.servers import ServerProcess, start

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from redis.cluster import ClusterNode, RedisCluster
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.polling import until
 from tests.support.servers import ServerProcess, start
 from tests.support.six_nodes import RUN, SixNodes

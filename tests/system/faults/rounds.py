@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.cluster import CLIENT, NODES, PORT, PRIMARIES, NamespaceCluster, tag_of
 from tests.support.faults.writer import CheckedWriter, PipelinedWriter
 from tests.support.polling import until

@@ -11,8 +11,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from hashslot.node.engine.adjustable_clock import ClockState
-from hashslot.node.engine.rehearse_dir import RehearseDirectory
+from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
+from hashslot.node.state.adjustable_clock import ClockState
 from tests.support.engines.fake_time import START_MS
 from tests.support.forked import ForkedProcess, fork
 from tests.support.ports import free_port, is_listening

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 from hashslot.cluster import catalog
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.aof.writer import IncrementFile
+from hashslot.node.base.files import Durability
 from hashslot.node.net import bus
 from hashslot.node.persistence import storage
-from hashslot.node.persistence.files import Durability
 from hashslot.node.queries import catalog_exchange
 from hashslot.node.queries.catalog_keeper import CatalogKeeper
 from tests.system.generated.patching import replace_everywhere

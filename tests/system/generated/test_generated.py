@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from hashslot.node.engine.registry import Flag
+from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.native.choice import NATIVE
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.protocol.registry import Flag
 from tests.support.harness import Harness
 from tests.system.generated.clients import BLOCKING_COMMANDS
 from tests.system.generated.plan import (

@@ -21,12 +21,12 @@ _SMALL_VALUES = {
     "persistence.encodings.sets._CHUNK_MEMBERS": _COUNTS,
     "persistence.encodings.streams._TRAILER_PARTS_PER_CHUNK": _COUNTS,
     "persistence.encodings.zsets._CHUNK_MEMBERS": _COUNTS,
-    "persistence.rdb_loader.CHUNK_BYTES": _BYTES,
-    "persistence.rdb_saver.BYTES_PER_SLICE": _BYTES,
-    "persistence.rdb_saver.KEYS_PER_SLICE": (4, 32),
+    "loading.rdb_loader.CHUNK_BYTES": _BYTES,
+    "dataset.rdb_saver.BYTES_PER_SLICE": _BYTES,
+    "dataset.rdb_saver.KEYS_PER_SLICE": (4, 32),
     "replication.disk_load.BYTES_PER_SLICE": _BYTES,
     "replication.replica_side.COMMANDS_PER_SLICE": _COUNTS,
-    "search.deletion._KEYS_PER_STEP": _COUNTS,
+    "queries.search.deletion._KEYS_PER_STEP": _COUNTS,
     "types.sizes.LARGE_ELEMENTS": (0, 0, 1, 4),
 }
 """The choices for each constant, by its path in `hashslot.node`."""

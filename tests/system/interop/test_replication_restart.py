@@ -137,7 +137,7 @@ def test_a_replicas_file_is_taken_over_by_another_kind_of_server(kind: str, back
 HELD_LOADER = """
 import os, sys
 from hashslot.__main__ import main
-from hashslot.node.persistence.rdb_loader import RdbLoader
+from hashslot.node.loading.rdb_loader import RdbLoader
 
 hold_path, load_slice = sys.argv.pop(1), RdbLoader._load_slice
 RdbLoader._load_slice = lambda self: 5 if os.path.exists(hold_path) else load_slice(self)

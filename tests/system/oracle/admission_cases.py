@@ -10,7 +10,7 @@ from itertools import combinations
 from select import select
 from typing import NamedTuple
 
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 from tests.support.oracle.replies import RawConnection, ReplyTree
 from tests.support.servers import ServerProcess
 

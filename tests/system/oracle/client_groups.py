@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from itertools import groupby
 
-from hashslot.node.engine import resp
+from hashslot.node.protocol import resp
 from tests.support.oracle.oracle import split_arguments
 from tests.support.oracle.replies import RawConnection, ReplyTree
 

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 import redis
 
-from hashslot.node.engine.errors import CommandError
-from hashslot.node.engine.registry import Command
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Command
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import SEED
 from tests.support.oracle.random_acl import DATABASES, generate_maybe_invalid_rules, generate_request, generate_user_rules

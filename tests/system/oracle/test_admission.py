@@ -15,7 +15,7 @@ from itertools import combinations
 
 import pytest
 
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 from tests.support.oracle.replies import RawConnection
 from tests.support.servers import start
 from tests.system.oracle.admission_cases import DIRECT_CALLS, SCRIPT_CALLS, STATES, AdmissionDriver

@@ -21,8 +21,8 @@ from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
-from hashslot.node.engine import resp
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol import resp
 from tests.support.harness import START_MS, Harness
 from tests.support.ports import free_port
 from tests.support.servers import ServerProcess, start

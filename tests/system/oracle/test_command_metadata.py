@@ -9,7 +9,7 @@ import pytest
 from hashslot.node.commands.hashes import commands as hashes
 from hashslot.node.commands.strings import commands as strings
 from hashslot.node.commands.strings import counters, substrings
-from hashslot.node.engine.registry import Command
+from hashslot.node.protocol.registry import Command
 from tests.support.harness import Harness
 from tests.support.oracle.command_metadata import fetch_metadata, get_declared_metadata, reply_to_python
 from tests.support.oracle.replies import ReplyTree, parse_single_reply

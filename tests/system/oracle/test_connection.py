@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.node.engine import resp
-from hashslot.node.engine.client import SlowPathFlags
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import KnownDifference, Oracle, start_reference_server
 from tests.support.oracle.replies import RawConnection, parse_single_reply

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from hashslot.node.commands.lists import commands as lists
-from hashslot.node.engine.registry import Command
+from hashslot.node.protocol.registry import Command
 from tests.support.oracle.command_metadata import (
     fetch_arguments,
     fetch_metadata,

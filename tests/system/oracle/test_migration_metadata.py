@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
 from tests.support.oracle.command_metadata import (
     fetch_arguments,
     fetch_metadata,

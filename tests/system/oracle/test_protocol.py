@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from hashslot.node.engine.resp import encode_request
+from hashslot.node.protocol.resp import encode_request
 from tests.support.raw_requests import ERRORS, FINE, PING
 from tests.support.servers import start
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
+from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.commands.server.debug import compute_dataset_digest
+from hashslot.node.commands.server.info_sections import format_info
 from hashslot.node.commands.server.introspection import build_command_docs, describe_command
-from hashslot.node.runtime.node import COMMANDS
-from hashslot.node.stats.info import format_info
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import SEED, KnownDifference, Oracle
 from tests.support.oracle.replies import RawConnection, ReplyTree

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from hashslot.node.commands.sets import commands as sets
-from hashslot.node.engine.registry import Command
+from hashslot.node.protocol.registry import Command
 from tests.support.harness import Harness
 from tests.support.oracle.command_metadata import (
     fetch_arguments,

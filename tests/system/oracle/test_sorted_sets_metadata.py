@@ -12,7 +12,7 @@ from hashslot.node.commands.geo import search
 from hashslot.node.commands.server import introspection
 from hashslot.node.commands.sorted_sets import commands as sorted_sets
 from hashslot.node.commands.sorted_sets import ranges, set_operations
-from hashslot.node.engine.registry import Command
+from hashslot.node.protocol.registry import Command
 from tests.support.harness import Harness
 from tests.support.oracle.command_metadata import fetch_metadata, get_declared_metadata
 from tests.support.oracle.oracle import PropagationRecorder, ReplicationStreamReader, split_arguments

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.engine.registry import Command, Flag
-from hashslot.node.runtime.node import COMMANDS
+from hashslot.node.assembly.node import COMMANDS
+from hashslot.node.protocol.registry import Command, Flag
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from hashslot.node.text.syntax_matching import list_tokens
 from tests.support import tools

@@ -15,7 +15,7 @@ import redis
 
 from hashslot.cli import cluster_dir
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.node.engine.errors import CommandError
+from hashslot.node.protocol.errors import CommandError
 from tests.support.harness import Harness
 from tests.support.simulated.world import WorldNode, load
 from tests.support.up import UpProcess

@@ -22,7 +22,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
 from rich.table import Table
 
-from hashslot.node.runtime.cpu_affinity import count_usable_cpus
+from hashslot.node.base.cpu_affinity import count_usable_cpus
 from tests.system.simulation import broken_rules, compiled
 from tests.system.simulation.fault_schedule import SHAPES, SYNC_SHAPES, FaultRunOutcome, default_shape
 from tests.system.simulation.faults import DEFAULT_KINDS, KINDS, SYNC_KINDS

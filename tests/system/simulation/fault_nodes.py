@@ -1,6 +1,6 @@
 """The nodes of a fault run. They can crash between any two effects of a step, and can lose their disks.
 
-Clients are served through the same guard as real connections (`node/engine/gate.py`). The replication log holds the
+Clients are served through the same guard as real connections (`node/replies/gate.py`). The replication log holds the
 clients' values, each of which encodes its slot (`slot_of`), and negative markers where a whole slot was dropped.
 """
 

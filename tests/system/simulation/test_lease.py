@@ -1,6 +1,6 @@
 """The lease and write confirmation limit what a partitioned or paused primary acknowledges.
 
-The clients in these tests go through the same guard as real connections (`node/engine/gate.py`), on the simulated
+The clients in these tests go through the same guard as real connections (`node/replies/gate.py`), on the simulated
 clock.
 """
 
@@ -13,7 +13,7 @@ import pytest
 from hashslot.cluster import events, write_confirmation
 from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.messages import MessageType
-from hashslot.node.engine.gate import GuardVerdict, LeaseGuard
+from hashslot.node.replies.gate import GuardVerdict, LeaseGuard
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld

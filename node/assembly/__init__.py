@@ -1,0 +1,1 @@
+"""The `Node`, which creates and connects all subsystems, and its shutdown."""

@@ -1,0 +1,247 @@
+"""Graceful shutdown, for the SHUTDOWN command and the equivalent signals.
+
+As in Redis, writes are paused while replicas get up to `shutdown-timeout` seconds to catch up. The data is then saved
+if save points are configured or SAVE was requested, and only then does the process exit. No write is accepted once that
+save starts, so the file contains every acknowledged write.
+
+With the `failover` flag, a cluster primary first fails over to a replica and then stays up briefly to redirect its
+clients, so that they see no errors.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from hashslot.cluster import sync_queries
+from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.dataset.rdb_saver import RdbSaver
+from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import NO_REPLY, Reply
+from hashslot.node.replication.state import Replication
+from hashslot.node.replies.gate import ReplyGate
+from hashslot.node.scripts.runner import ScriptRunner
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.core import NodeCore
+from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerReply
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+
+log = logging.getLogger("hashslot")
+
+SHUTDOWN_FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
+_LINGER_AFTER_FAILOVER_MS = 1000
+"""How long a node keeps redirecting clients after it has failed over."""
+
+
+class ShutdownController:
+    """Tracks a node's shutdown: the wait for replicas, the optional failover, the final save and the exit."""
+
+    def __init__(
+        self,
+        core: NodeCore,
+        replication: Replication,
+        reply_gate: ReplyGate,
+        rdb_saver: RdbSaver,
+        aof: AppendOnlyFile,
+        script_runner: ScriptRunner,
+    ) -> None:
+        """Create the object that carries out a node's graceful shutdown, for SHUTDOWN and signals. None is pending yet."""
+        self._core, self._replication, self._reply_gate, self._rdb_saver = core, replication, reply_gate, rdb_saver
+        self._aof, self._script_runner = aof, script_runner
+        self._pending_replies: list[Deferred] = []
+        self._flags: frozenset[str] = frozenset()
+        self._offset = 0
+        self._deadline_ms = 0
+        self._is_failing_over = self._has_failed_over = False
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a shutdown is waiting for replicas to catch up or for a failover to finish."""
+        return self._deadline_ms > 0
+
+    @property
+    def remaining_ms(self) -> int:
+        """The milliseconds until a pending shutdown stops waiting for replicas or a failover, or 0 if none is pending."""
+        return max(0, self._deadline_ms - self._core.io.monotonic_ms())
+
+    def request(self, flags: Collection[str]) -> Reply:
+        """Shut the node down, first waiting for replicas if necessary.
+
+        `flags` may contain "save", "nosave", "now", "force", "safe" and "failover". Returns the reply for the
+        requesting client: `NO_REPLY` if the node is exiting, or a `Deferred` while it waits.
+
+        Raises: CommandError if a busy script is running and "nosave" is not set, or if the shutdown fails (see
+            `_save_and_exit`).
+        """
+        core = self._core
+        if self._core.flags.is_exiting:
+            return NO_REPLY
+        if core.flags.mask & SlowPathFlags.BUSY:
+            if "nosave" not in flags:
+                raise CommandError(self._script_runner.busy_error)
+            flags = {*flags, "now"}  # Do not wait for replicas to receive a partly executed script.
+        # The latest request decides, except that only NOSAVE cancels the save that a waiting client has asked for.
+        keeps_save = self.is_pending and "save" in self._flags and "nosave" not in flags
+        self._flags = frozenset({*flags, "save"} if keeps_save else flags)
+        if not self.is_pending and "now" not in flags:
+            if "failover" in flags:
+                self._start_failover()
+            if not self._is_failing_over:
+                self._wait_for_replicas()
+        if "now" in flags or (not self._is_failing_over and self._have_replicas_caught_up()):
+            return self._save_and_exit()
+        deferred = Deferred(blocks_client=True)
+        self._pending_replies.append(deferred)
+        return deferred
+
+    def abort(self) -> None:
+        """Cancel a pending shutdown (SHUTDOWN ABORT).
+
+        Raises: CommandError if no shutdown is pending.
+        """
+        if not self.is_pending or self._core.flags.is_exiting:
+            raise CommandError("ERR No shutdown in progress.")
+        self._cancel()
+
+    def tick(self, now_ms: int) -> None:
+        """Follow the failover of a pending shutdown, and finish the shutdown at its timeout. Called ten times per second."""
+        if self._is_failing_over and not self._has_failed_over and not self._is_voter:
+            self._has_failed_over, self._deadline_ms = True, now_ms + _LINGER_AFTER_FAILOVER_MS
+        if self._is_failing_over and now_ms < self._deadline_ms:
+            return
+        if self._is_failing_over and not self._has_failed_over and not self._core.flags.is_exiting:
+            log.warning("The failover has timed out.")
+            self._wait_for_replicas()
+        if now_ms >= self._deadline_ms:
+            self._finish()
+
+    def _finish(self) -> None:
+        """Save and exit if a shutdown is pending. If that fails, log the error."""
+        if self.is_pending and not self._core.flags.is_exiting:
+            try:
+                self._save_and_exit()
+            except CommandError as error:
+                log.warning("%s", error.text)
+
+    def restart(self) -> None:
+        """Exit and restart the process (DEBUG RESTART), saving first if save points are configured."""
+        self._flags = frozenset(("force",))
+        self._save_and_exit(restart=True)
+
+    def _start_failover(self) -> None:
+        """Before a shutdown, ask the connected replica with the highest offset to take over with CLUSTER FAILOVER.
+
+        Does nothing unless this node owns slots.
+        """
+        core, cluster = self._core, self._core.cluster
+        if cluster is None or not self._is_voter:
+            return
+        candidates = [replica for replica in cluster.myself.replicas if not replica.is_failed and replica.link is not None]
+        if not candidates:
+            log.warning("No connected replica is available for a failover before shutting down.")
+            return
+        chosen = max(candidates, key=lambda replica: (sync_queries.is_in_sync(cluster, replica), replica.offset))
+        log.warning("Failing over to replica %s before shutting down.", chosen.display_name)
+        self._is_failing_over = True
+        self._deadline_ms = core.io.monotonic_ms() + core.config.cluster_manual_failover_timeout
+        core.io.send_to_peer(chosen.id, [b"CLUSTER", b"FAILOVER"], self._on_failover_reply, CONTROL_TIMEOUT_S)
+
+    def _on_failover_reply(self, reply: PeerReply) -> None:
+        """Continue the shutdown without a failover, unless the replica has accepted CLUSTER FAILOVER."""
+        if reply != b"OK" and self._is_failing_over and not self._core.flags.is_exiting:
+            reason = reply.text if isinstance(reply, CommandError) else "the replica is unreachable"
+            log.warning("The replica could not start the failover: %s", reason)
+            self._wait_for_replicas()
+
+    def _wait_for_replicas(self) -> None:
+        """Stop waiting for a failover. Unless the node can exit at once, pause writes until the replicas have them all."""
+        core, self._is_failing_over = self._core, False
+        self._replication.flush()
+        self._offset = self._replication.offset
+        lagging = sum(acked_offset < self._offset for acked_offset in self._reply_gate.acknowledged.values())
+        if lagging:
+            log.warning("Waiting for %d lagging replicas before shutting down.", lagging)
+            self._deadline_ms = core.io.monotonic_ms() + core.config.shutdown_timeout * 1000
+            self._replication.request_acks()
+        if self.is_pending:
+            core.pause.pause_for_shutdown(True)
+            self._replication.waits.start(self, self._have_replicas_caught_up, self._finish)
+
+    @property
+    def _is_voter(self) -> bool:
+        """Whether this node is a cluster primary that owns slots."""
+        cluster = self._core.cluster
+        return cluster is not None and cluster.myself.is_primary and cluster.myself.slot_count > 0
+
+    def _have_replicas_caught_up(self) -> bool:
+        """Return whether every replica has acknowledged the offset at which writes were paused."""
+        return all(acked_offset >= self._offset for acked_offset in self._reply_gate.acknowledged.values())
+
+    def _save_and_exit(self, restart: bool = False) -> Reply:
+        """Save the RDB file if required, flush the AOF, and tell the server to exit, or to restart if `restart` is true.
+
+        Raises: CommandError, after cancelling the shutdown, if saving fails or if "safe" is set and this node owns
+            slots. The "force" flag overrides both.
+        """
+        core, flags = self._core, self._flags
+        if "safe" in flags and self._is_voter:
+            log.warning("Shutting down is not safe: this node is a primary that owns slots.")
+            if "force" not in flags:
+                self._cancel()
+                raise CommandError(SHUTDOWN_FAILED)
+        saver = self._rdb_saver
+        is_loading = bool(core.flags.mask & SlowPathFlags.LOADING)
+        storage = [FSYNCED_AOF] if self._aof.is_enabled and saver.can_save else []
+        if saver.can_save and not is_loading and ("save" in flags or (saver.has_save_points and "nosave" not in flags)):
+            log.warning("Saving the final RDB snapshot before exiting.")
+            try:
+                saver.save_blocking()
+                storage.append(get_rdb_storage(self._replication.offset))
+            except (OSError, TypeError) as error:
+                log.warning("Error trying to save the DB, can't exit: %s", error)
+                if "force" not in flags:
+                    self._cancel()
+                    raise CommandError(SHUTDOWN_FAILED) from error
+        else:
+            saver.abort_background_save()
+        is_flushed = self._flush_aof()
+        self._core.flags.set_exiting()
+        if storage and is_flushed and not is_loading and self._replication.synchronous is not None:
+            self._replication.synchronous.set_storage(" ".join(storage))
+        core.pause.pause_for_shutdown(True)
+        core.io.shut_down(restart=restart)
+        for deferred in self._pending_replies:
+            deferred.resolve(NO_REPLY)
+        return NO_REPLY
+
+    def _flush_aof(self) -> bool:
+        """Write and fsync the rest of the AOF, and return whether that succeeded.
+
+        Raises: CommandError, after cancelling the shutdown, if that fails and "force" is not set.
+        """
+        try:
+            if not self._core.flags.mask & SlowPathFlags.LOADING:
+                self._aof.flush_on_shutdown()
+        except OSError as error:
+            log.warning("Error trying to write the append-only file, can't exit: %s", error)
+            if "force" not in self._flags:
+                self._cancel()
+                raise CommandError(SHUTDOWN_FAILED) from error
+            return False
+        return True
+
+    def _cancel(self) -> None:
+        """Cancel the shutdown: resume writes, and send an error to the clients that are waiting for it."""
+        waiting, self._pending_replies = self._pending_replies, []
+        self._is_failing_over = self._has_failed_over = False
+        self._replication.waits.cancel(self)
+        if self._deadline_ms:
+            self._deadline_ms = 0
+            self._core.pause.pause_for_shutdown(False)
+        for deferred in waiting:
+            deferred.resolve(CommandError(SHUTDOWN_FAILED))

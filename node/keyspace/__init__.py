@@ -1,0 +1,1 @@
+"""Databases: their keys, expiry times, sizes and observers."""

@@ -1,0 +1,101 @@
+"""Attribute memory to the reads that span several event-loop iterations, so that `maxmemory` can leave it out. No I/O.
+
+On the native engine, every change of the allocator's count is charged to the account that is active. The Python engine has
+no such count, and estimates what the account's owner refers to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from contextlib import closing
+from typing import TypeVar, cast
+
+from hashslot.node.keyspace.reachable import estimate_reachable_bytes
+from hashslot.node.native.choice import prefer_native
+
+Yielded = TypeVar("Yielded")
+Result = TypeVar("Result")
+
+count_allocated: Callable[[], int] = prefer_native("allocated_bytes", int)
+IS_ESTIMATED = count_allocated is int
+
+
+class MemoryAccount:
+    """The bytes that a query, cursor or transfer holds. Within its `with` block, which must not yield, it is active."""
+
+    __slots__ = ("_memory", "_outer", "is_limited", "is_open", "size")
+
+    def __init__(self, memory: AccountGroup) -> None:
+        """Open an empty account, which adds to the total of `memory`."""
+        self._memory, self.size, self.is_open = memory, 0, True
+        self.is_limited = True
+        """Whether its owner fails above the limit of its group."""
+
+    def __enter__(self) -> None:
+        """Become the active account."""
+        self._outer = self._memory.activate(self)
+
+    def __exit__(self, *_: object) -> None:
+        """Make the previous account the active one again."""
+        self._memory.activate(self._outer)
+        self._outer = None
+        self._memory.on_change()
+
+    def resize(self, size: int) -> None:
+        """Set the bytes that the account holds, unless it is closed."""
+        if self.is_open:
+            size = max(size, 0)
+            self._memory.held_bytes += size - self.size
+            self.size = size
+
+    def estimate(self, owner: object) -> None:
+        """On the Python engine, set the size to about that of the objects that `owner` refers to."""
+        if IS_ESTIMATED:
+            self.resize(estimate_reachable_bytes(owner))
+
+    def close(self) -> None:
+        """Release the account. Whatever is still allocated counts toward `maxmemory` from now on."""
+        self.resize(0)
+        self.is_open = False
+        self._memory.on_change()
+
+
+class AccountGroup:
+    """Accounts of one kind. `held_bytes` is their total, and `active` the one that is being charged, if any."""
+
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        """Start without accounts. `on_change` is called after `held_bytes` has changed, before another request runs."""
+        self.on_change = on_change
+        self.held_bytes = self._allocated = 0
+        self.active: MemoryAccount | None = None
+
+    def activate(self, account: MemoryAccount | None) -> MemoryAccount | None:
+        """Bring the active account up to date and return it. Charge `account` from now on."""
+        previous, allocated = self.active, count_allocated()
+        if previous is not None and previous.is_open:  # `resize`, inlined
+            change = max(allocated - self._allocated, -previous.size)
+            previous.size += change
+            self.held_bytes += change
+        self.active, self._allocated = account, allocated
+        return previous
+
+    def run_uncharged(self, steps: Generator[Yielded, None, Result]) -> Generator[Yielded, None, Result]:
+        """Run `steps`, by which a query changes the node's data, without charging that query."""
+        with closing(steps):
+            while True:
+                account = self.activate(None)
+                try:
+                    awaited = next(steps)
+                except StopIteration as end:
+                    return cast(Result, end.value)
+                finally:
+                    self.activate(account)
+                yield awaited
+
+    def split_active(self) -> MemoryAccount:
+        """Move all that the active account holds to a new account, and return that."""
+        source, account = self.activate(self.active), MemoryAccount(self)
+        assert source is not None
+        account.resize(source.size)
+        source.resize(0)
+        return account

@@ -1,0 +1,1 @@
+"""Load the RDB file or the AOF, and restore the replication position that it holds."""

@@ -1,0 +1,1 @@
+"""Requests, replies and errors in RESP, and the metadata of commands."""

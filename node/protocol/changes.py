@@ -1,0 +1,71 @@
+"""What versions of Redis have added to a command. `changes=` declares it beside the handler, and `emulation.py` applies it.
+
+    changes=(NewOptions("7.4.0", "NOVALUES"),)
+
+`since` is the first Redis version that has the change, or `NOT_IN_REDIS`. Changes up to Redis 6.2 need no declaration.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from msgspec import Struct
+
+from hashslot.node.protocol.errors import SYNTAX
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.text.syntax_matching import Matches
+
+
+class NewOptions(Struct, frozen=True):
+    """The space-separated `tokens` of the syntax line are new.
+
+    `error` is an older server's reply to them. It may contain `{option}` and `{subcommand}`, for those arguments as sent.
+    """
+
+    since: str
+    tokens: str
+    error: str = SYNTAX
+
+
+class NewUsage(Struct, frozen=True):
+    """A value, or a combination of arguments, is new. `is_used` returns whether a request has it.
+
+    Only requests that contain `marker` are tested, so that the others stay fast. A marker is an upper-case word, which is
+    a whole argument, or else the end of an argument.
+    """
+
+    since: str
+    is_used: Callable[[Matches], bool]
+    error: str = SYNTAX
+    marker: str = ""
+
+
+class NewArity(Struct, frozen=True):
+    """The arity has changed from `before`."""
+
+    since: str
+    before: int
+
+
+class NewReply(Struct, frozen=True):
+    """The reply has changed. `undo` converts it to that of the version before."""
+
+    since: str
+    undo: Callable[[Any], Reply]
+
+
+Change = NewOptions | NewUsage | NewArity | NewReply
+
+
+def declare_new_fields(since: str, names: str) -> NewReply:
+    """Return the change that has added the space-separated field `names` to the maps of a reply, at any depth."""
+    fields = frozenset(names.encode().split())
+
+    def omit_fields(reply: Reply) -> Reply:
+        """Return `reply` without the fields."""
+        if type(reply) is dict:
+            return {name: omit_fields(value) for name, value in reply.items() if name not in fields}
+        return [omit_fields(item) for item in reply] if type(reply) is list else reply
+
+    return NewReply(since, omit_fields)

@@ -1,0 +1,42 @@
+"""A reply that is not ready when its command returns, as for BLPOP or WAIT. Hot path."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hashslot.node.protocol.output_labels import Reveals
+from hashslot.node.protocol.resp import Reply
+
+
+class Deferred:
+    """A reply that becomes available later. With `blocks_client`, the client's further requests wait for it too."""
+
+    def __init__(self, blocks_client: bool = False) -> None:
+        """Create a placeholder for a reply that `resolve` supplies later.
+
+        With `blocks_client`, the client's further requests do not run until then.
+        """
+        self.blocks_client = blocks_client
+        self.ready = False
+        self.value: Reply = None
+        self.reveals = Reveals.WRITE
+        """The most that the reply reveals about the data."""
+        self._listener: Callable[[], None] | None = None
+
+    def resolve(self, value: Reply) -> None:
+        """Set the reply to `value` and call the `when_ready` listener.
+
+        Later calls are ignored, because a timeout may race with the awaited event.
+        """
+        if self.ready:
+            return
+        self.ready = True
+        self.value = value
+        if self._listener is not None:
+            self._listener()
+
+    def when_ready(self, listener: Callable[[], None]) -> None:
+        """Call `listener` once, as soon as the reply is available."""
+        self._listener = listener
+        if self.ready:
+            listener()

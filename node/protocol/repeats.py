@@ -1,0 +1,50 @@
+"""The limit on how much data a request may make the node process or send over and over.
+
+A short request can name a large value many times, as in `MGET k k k ...`, so that its reply or its work is not bounded
+by the data. Each value may be used a few times for free. The bytes of all further uses are added up, and limited.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Hashable
+from typing import TypeVar
+
+from hashslot.node.protocol.errors import CommandError
+
+FREE_USES = 8
+REPEATED_BYTES_MAX = 256 << 20
+TOO_REPETITIVE = "ERR the request repeats more than 256 MB of data. Name each value once, or use a smaller count"
+
+T = TypeVar("T", bound=Hashable)
+
+
+def check_repeated_bytes(size: int) -> None:
+    """Raise CommandError if `size`, the bytes of all uses beyond the free ones, is over the limit."""
+    if size > REPEATED_BYTES_MAX:
+        raise CommandError(TOO_REPETITIVE)
+
+
+def check_repeats(names: Collection[T], measure: Callable[[T], int]) -> None:
+    """Raise CommandError if `names` repeats too much data. `measure` returns the bytes that one name stands for."""
+    if len(names) > FREE_USES and len(names) - len(set(names)) >= FREE_USES:
+        uses = Counter(names)
+        check_repeated_bytes(sum([(count - FREE_USES) * measure(name) for name, count in uses.items() if count > FREE_USES]))
+
+
+class RepeatCounter:
+    """Enforces the limit where the names are not known in advance."""
+
+    __slots__ = ("_repeated", "_uses")
+
+    def __init__(self) -> None:
+        """Start counting for one request."""
+        self._uses: Counter[Hashable] = Counter()
+        self._repeated = 0
+
+    def add(self, name: Hashable, size: int) -> None:
+        """Count one use of the `size` bytes that `name` stands for. Raises CommandError at the limit."""
+        self._uses[name] += 1
+        if self._uses[name] > FREE_USES:
+            self._repeated += size
+            check_repeated_bytes(self._repeated)

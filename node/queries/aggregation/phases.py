@@ -1,0 +1,65 @@
+"""Run a plan on all shards. Fields that no step reads are loaded last, for the rows that LIMIT has kept. No I/O."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from hashslot.node.protocol.steps import Steps
+from hashslot.node.queries.aggregation.pipeline import AggregationTask, Batch, finish_plan
+from hashslot.node.queries.aggregation.plan import Arrange, Origin, Plan, Source
+from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.search import late_loading
+from hashslot.node.queries.search.selection import PreparedQuery, gather_from_index
+from hashslot.node.search.index import SearchIndex
+
+
+def run_plan(shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan) -> Steps[tuple[int, list[Batch]]]:
+    """Return the total and the rows of `plan`, as `finish_plan` does."""
+    if shard.core.clustered and (late := _list_late_sources(plan)):
+        ranking = replace(plan, sources=plan.sources | dict.fromkeys(late, Source(Origin.KEY, b"")))
+        for _ in range(late_loading.ATTEMPTS):
+            total, batches = yield from _run_phase(shard, index, query, ranking)
+            if (yield from _load_columns(shard, index, query, plan, batches)):
+                return total, batches
+    return (yield from _run_phase(shard, index, query, plan))
+
+
+def _run_phase(shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan) -> Steps[tuple[int, list[Batch]]]:
+    """Return the total and the rows of `plan`, from one request to each shard."""
+    return (yield from finish_plan(plan, (yield from gather_from_index(shard, index, AggregationTask(query, plan)))))
+
+
+def _list_late_sources(plan: Plan) -> list[bytes]:
+    """Return the properties to load in a second phase. It can detect a change only if the rows still have all sources."""
+    step = plan.find_merge_step()[1]
+    if not isinstance(step, Arrange) or step.count is None or not plan.loaded.issuperset(plan.sources):
+        return []
+    if not late_loading.is_worth_a_phase(step.offset + step.count):
+        return []
+    return [
+        name for name, each in plan.sources.items() if each.origin in (Origin.FIELD, Origin.ALL_FIELDS) and not each.is_input
+    ]
+
+
+def _load_columns(
+    shard: LocalShard, index: SearchIndex, query: PreparedQuery, plan: Plan, batches: list[Batch]
+) -> Steps[bool]:
+    """Replace the keys in the late columns of `batches` with values. Return False if another column is out of date."""
+    late = _list_late_sources(plan)
+    sources = {name: each for name, each in plan.sources.items() if each.origin is not Origin.SCORE}
+    loading = replace(plan, sources=sources, steps=[Arrange(names=list(sources))])
+    for columns, _ in batches:
+        keys = columns[late[0]]
+        results = yield from gather_from_index(
+            shard, index, AggregationTask(late_loading.restrict_to_keys(query, keys), loading)
+        )
+        rows = {row[0]: row for result in results for row in result.rows}  # In a cluster, a row's rank is its key.
+        if rows.keys() != set(keys):
+            return False
+        for position, name in enumerate(sources, 1):
+            values = [rows[key][position] for key in keys]
+            if name not in late and values != columns[name]:
+                return False
+            columns[name] = values
+        yield None
+    return True

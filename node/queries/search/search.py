@@ -1,0 +1,485 @@
+"""FT.SEARCH: each shard finds its best documents, and the coordinator merges them. See also `late_loading.py`. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import chain
+from operator import attrgetter
+from typing import Any, ClassVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from hashslot.node.keyspace.reachable import RowHolder
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import EncodedReply, FlatMap, Reply, encode2, encode3
+from hashslot.node.protocol.steps import Steps
+from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.search import late_loading
+from hashslot.node.queries.search.selection import (
+    BATCH_SIZE,
+    BestRows,
+    MatchBatch,
+    PreparedQuery,
+    Row,
+    Selection,
+    gather_from_index,
+    merge_rows,
+    prepare_query,
+)
+from hashslot.node.queries.tasks import KeyScope
+from hashslot.node.search import syntax
+from hashslot.node.search.index import SearchIndex
+from hashslot.node.search.kernels import KERNEL_COST, Matches
+from hashslot.node.search.options import (
+    ArgumentReader,
+    QueryOptions,
+    create_query_options,
+    read_query_option,
+    refuse_feature,
+    show,
+)
+from hashslot.node.search.schema import FieldKind
+from hashslot.node.search.text import find_words
+from hashslot.node.search.values import format_number
+from hashslot.node.settings.config import Config
+from hashslot.node.text.numbers import format_double_17g
+
+RESULTS_MAX, RETURNED_FIELDS_MAX, IN_KEYS_MAX = 1_000_000, 1024, 10_000
+REPLY_BYTES_MAX = 1 << 29
+_LOADED_PER_STEP = 32
+_RANK, _SCORE = attrgetter("rank"), attrgetter("score")
+
+
+class SearchRequest(Struct, omit_defaults=True):
+    """The options of FT.SEARCH that decide which matches are returned, and how.
+
+    Attributes:
+        returned: The fields to return, as (field or path, name in the reply). None returns all.
+        highlighted: The fields in which matching words get `tags`. If it is empty, all TEXT fields do.
+    """
+
+    offset: int = 0
+    count: int = 10
+    sort_by: bytes | None = None
+    is_descending: bool = False
+    returned: list[tuple[bytes, bytes]] | None = None
+    has_content: bool = True
+    with_scores: bool = False
+    with_sort_keys: bool = False
+    with_payloads: bool = False
+    highlighted: list[bytes] | None = None
+    tags: tuple[bytes, bytes] = (b"<b>", b"</b>")
+
+
+def parse_search_request(config: Config, args: Args) -> tuple[QueryOptions, SearchRequest]:
+    """Return the query and the other options of FT.SEARCH. Raises: CommandError if an option is invalid."""
+    options, request, reader = create_query_options(config, args), SearchRequest(), ArgumentReader(args, 3)
+    for option in reader:
+        if option == b"LIMIT":
+            error = "LIMIT needs two numeric arguments"
+            request.offset, request.count = reader.take_integer(error), reader.take_integer(error)
+            if request.count > RESULTS_MAX or request.offset > RESULTS_MAX:
+                raise CommandError(
+                    f"{'LIMIT' if request.count > RESULTS_MAX else 'OFFSET'} exceeds maximum of {RESULTS_MAX}"
+                )
+        elif option == b"RETURN":
+            request.returned = _parse_returned([*(request.returned or ())], reader.take_list())
+        elif option == b"SORTBY":
+            request.sort_by = reader.take("Bad SORTBY arguments").removeprefix(b"@")
+            request.is_descending = not reader.accept(b"ASC") and reader.accept(b"DESC")
+        elif option == b"NOCONTENT":
+            request.has_content = False
+        elif option == b"WITHSCORES":
+            request.with_scores = True
+        elif option == b"WITHSORTKEYS":
+            request.with_sort_keys = True
+        elif option == b"WITHPAYLOADS":
+            request.with_payloads = True
+        elif option == b"HIGHLIGHT":
+            request.highlighted = reader.take_list() if reader.accept(b"FIELDS") else []
+            if reader.accept(b"TAGS"):
+                request.tags = reader.take(), reader.take()
+        elif option in (b"FILTER", b"GEOFILTER"):
+            name, *items = [reader.take() for _ in range(3 if option == b"FILTER" else 5)]
+            options.filters = options.filters or []
+            options.filters.append((name, items))
+        elif option in (b"SUMMARIZE", b"EXPLAINSCORE", b"PAYLOAD"):
+            raise refuse_feature(option.decode())
+        elif option not in (b"WITHCOUNT", b"WITHOUTCOUNT") and not read_query_option(option, reader, options):
+            raise reader.make_unknown_error()
+    if len(options.in_keys or ()) > IN_KEYS_MAX or len(options.filters or ()) > syntax.OPERANDS_MAX:
+        raise CommandError(f"ERR A query takes at most {IN_KEYS_MAX} INKEYS and {syntax.OPERANDS_MAX} filters")
+    request.has_content &= request.returned != []
+    return options, request
+
+
+def _parse_returned(earlier: list[tuple[bytes, bytes]], items: Args) -> list[tuple[bytes, bytes]]:
+    """Return the `earlier` fields to return and those of one more RETURN option. A name counts once."""
+    if len(earlier) + len(items) > 3 * RETURNED_FIELDS_MAX:
+        raise CommandError(f"ERR RETURN takes at most {RETURNED_FIELDS_MAX} fields")
+    sources, reader = {name: source for source, name in earlier}, ArgumentReader(items, 0)
+    while reader.peek() is not None:
+        source = reader.take()
+        name = reader.take("RETURN path AS name - must be accompanied with NAME") if reader.accept(b"AS") else source
+        sources.setdefault(name, source)
+    return [(source, name) for name, source in sources.items()]
+
+
+class SearchHit(Struct, array_like=True, gc=False):
+    """A document of the reply. `rank` breaks ties, `nearness` is its KNN distance, and `fields` alternate with values."""
+
+    key: bytes
+    rank: Any
+    score: float
+    sort_value: Any
+    nearness: float | None
+    fields: list[bytes]
+    payload: bytes | None
+
+
+class ShardHits(Struct, array_like=True):
+    """The number of a shard's matches, and its best ones in order."""
+
+    total: int
+    hits: list[SearchHit]
+
+
+class SearchTask(Struct):
+    """Finds the best matches of a shard. The first `skipped` are left out, which is only possible on a single server."""
+
+    result_type: ClassVar[Any] = ShardHits
+
+    prepared: PreparedQuery
+    request: SearchRequest
+    skipped: int = 0
+
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[ShardHits]:
+        """Return the matches in `scope` that may be in the reply."""
+        prepared, request = self.prepared, self.request
+        selection = yield from Selection.start(shard, prepared, scope, is_scored=prepared.needs_scores)
+        loader = _HitLoader(selection, request)
+        if prepared.nearest_count is not None:
+            return (yield from self._find_nearest(selection, loader, shard.core.clustered))
+        if not request.count:
+            return ShardHits((yield from selection.visit(lambda matches: None, 1 << 30)), [])
+        if (
+            request.sort_by is None
+            and request.offset + request.count <= loader.batch_size
+            and (matches := selection.match_at_once()) is not None
+        ):
+            loader.load(
+                MatchBatch(
+                    selection,
+                    selection.index.documents.select_best(matches, request.offset + request.count, 1, prepared.ties_by_key),
+                )
+            )
+            return ShardHits(
+                len(matches), sorted(sorted(loader.hits.values(), key=_RANK), key=_SCORE, reverse=True)[self.skipped :]
+            )
+        total, rows = yield from self._find_best(selection)
+        keys = [row[3] for row in rows[self.skipped :]]
+        yield from selection.visit_keys(keys, loader.load, loader.batch_size)
+        return ShardHits(total, [hit for key in keys if (hit := loader.hits.pop(key, None)) is not None])
+
+    def _find_nearest(self, selection: Selection, loader: _HitLoader, has_peers: bool) -> Steps[ShardHits]:
+        """Return the results of a KNN query. If they are many, only those that can be in the reply get their fields."""
+        request, count = self.request, self.prepared.nearest_count or 0
+        is_by_distance = request.sort_by == self.prepared.distance_names[0] and not request.is_descending
+        is_page_known = not has_peers or is_by_distance or not request.count
+        if count <= max(request.count, _LOADED_PER_STEP) or not is_page_known:
+            return ShardHits(
+                (yield from selection.visit_batches(loader.load, loader.batch_size)), list(loader.hits.values())
+            )
+        ranker = _HitLoader(selection, replace(request, has_content=False))
+        total = yield from selection.visit_batches(ranker.load)
+        best = yield from _sort_hits(
+            list(ranker.hits.values()), request.offset + request.count if request.count else 0, request
+        )
+        yield from selection.visit_keys(
+            [hit.key for hit in best[0 if has_peers else request.offset :]], loader.load, loader.batch_size
+        )
+        for key, hit in loader.hits.items():
+            ranker.hits[key].fields = hit.fields
+        return ShardHits(total, list(ranker.hits.values()))
+
+    def _find_best(self, selection: Selection) -> Steps[tuple[int, list[Row]]]:
+        """Return the number of matches, and the rows (see `_make_rows`) of the best ones."""
+        index, request, by_key = selection.index, self.request, self.prepared.ties_by_key
+        count, field = request.offset + request.count, index.schema.fields.get(request.sort_by or b"")
+        is_numeric = request.sort_by is not None and field is not None and field.kind is FieldKind.NUMERIC
+        is_preselected = request.sort_by is None or is_numeric
+        best = BestRows(count, request.is_descending)
+
+        def consume(matches: Matches) -> Steps[None]:
+            """Keep the best of `matches`."""
+            if field is not None and is_numeric:
+                matches = index.documents.select_best(
+                    index.numbers[field.name].score_by_value(matches), count, 2 * request.is_descending, by_key
+                )
+            elif is_preselected:
+                matches = index.documents.select_best(matches, count, 1, by_key)
+            batch = MatchBatch(selection, matches)
+            values = batch.scores if request.sort_by is None else _list_sort_values(batch, request.sort_by)
+            best.add(_make_rows(request, values, batch.ranks, batch.keys))
+            if best.is_crowded:
+                yield from best.reduce()
+
+        size = 1 << 30 if is_preselected and count <= BATCH_SIZE else BATCH_SIZE
+        total = yield from selection.visit(consume, size, KERNEL_COST)
+        return total, (yield from best.reduce())
+
+
+def _list_sort_values(batch: MatchBatch, name: bytes) -> list[Any]:
+    """Return the values by which SORTBY `name` orders `batch`."""
+    field = batch.schema.fields.get(name)
+    if field is None:
+        return batch.distances.get(name) or [None] * len(batch)
+    return (
+        batch.get_column(field)
+        if field.is_sortable or field.kind is FieldKind.NUMERIC
+        else batch.load(name, first_only=True)
+    )
+
+
+def _make_rows(request: SearchRequest, values: list[Any], ranks: list[Any], items: list[Any]) -> list[Row]:
+    """Return rows that end with `items` and sort as the reply does, by `values`: the scores, or those of SORTBY."""
+    if request.sort_by is None:
+        return [(False, -value, rank, item) for value, rank, item in zip(values, ranks, items, strict=True)]
+    down = request.is_descending
+    return [
+        (not down, 0, rank, item) if value is None else (down, value, rank, item)
+        for value, rank, item in zip(values, ranks, items, strict=True)
+    ]
+
+
+class _HitLoader(RowHolder):
+    """Loads what the reply says about documents into `hits`, by key."""
+
+    def __init__(self, selection: Selection, request: SearchRequest) -> None:
+        """Prepare to load the matches of `selection` for `request`."""
+        self._selection, self._request, self._size = selection, request, 0
+        self.hits: dict[bytes, SearchHit] = {}
+        self.batch_size = (
+            1 if request.highlighted is not None else min(_LOADED_PER_STEP, max(1, 256 // len(request.returned or "*")))
+        )
+        """How many documents to load between two pauses."""
+
+    def _add_size(self, texts: Iterable[bytes | None]) -> None:
+        """Count `texts` as a part of the reply. Raises: CommandError if that is too large."""
+        self._size += sum(map(len, filter(None, texts)))
+        if self._size > REPLY_BYTES_MAX:
+            raise CommandError("ERR The reply would be larger than 512 MB. Lower LIMIT, or RETURN fewer fields")
+
+    def load(self, batch: MatchBatch) -> None:
+        """Add the documents of `batch`. Raises: CommandError if the reply would be too large."""
+        request, prepared, nothing = self._request, self._selection.prepared, [None] * len(batch)
+        distances = batch.distances if prepared.distance_names else {}
+        sort_by, payload_path = request.sort_by, batch.schema.special_fields.get(b"PAYLOAD_FIELD")
+        values = nothing if sort_by is None else distances.get(sort_by) or _list_sort_values(batch, sort_by)
+        nearness = nothing if prepared.nearest_count is None else distances[prepared.distance_names[0]]
+        fields = self._load_fields(batch, distances, values) if request.has_content else [[]] * len(batch)
+        payloads = batch.load(payload_path) if payload_path and request.with_payloads else nothing
+        if self.hits and request.returned is None:
+            self._add_size(chain.from_iterable(fields))
+        hits = map(SearchHit, batch.keys, batch.ranks, batch.scores, values, nearness, fields, payloads)
+        self.hits.update(zip(batch.keys, hits, strict=True))
+
+    def _load_fields(
+        self, batch: MatchBatch, distances: dict[bytes, list[float | None]], sort_values: list[Any]
+    ) -> list[list[bytes]]:
+        """Return the names and values to return for each document of `batch`. Distances and the sort value come first."""
+        request, columns = self._request, {}
+        if (
+            not (distances or request.sort_by or request.returned or batch.schema.special_fields)
+            and request.highlighted is None
+        ):
+            return batch.load_all()
+        returned = None if request.returned is None else {name: source for source, name in request.returned}
+        for name, column in distances.items():
+            if returned is None or name in returned:
+                columns[name] = [None if distance is None else format_number(distance) for distance in column]
+        if (sort_by := request.sort_by) is not None and sort_by not in columns:
+            if returned is None:
+                columns[sort_by] = [format_number(value) if type(value) is float else value for value in sort_values]
+            elif sort_by in returned:
+                columns[sort_by] = batch.load(returned[sort_by])
+        for name, source in (returned or {}).items():
+            if name not in columns:
+                is_distance = source in distances
+                columns[name] = (
+                    [None if each is None else format_number(each) for each in distances[source]]
+                    if is_distance
+                    else batch.load(source)
+                )
+                self._add_size(columns[name])
+        documents = batch.load_all() if returned is None else [[] for _ in range(len(batch))]
+        payload_path = batch.schema.special_fields.get(b"PAYLOAD_FIELD") if returned is None else None
+        if columns or payload_path or request.highlighted is not None:
+            for position, stored in enumerate(documents):
+                computed = [
+                    item
+                    for name, column in columns.items()
+                    if (value := column[position]) is not None
+                    for item in (name, value)
+                ]
+                if not payload_path and request.highlighted is None and columns.keys().isdisjoint(stored[::2]):
+                    documents[position] = computed + stored
+                    continue
+                items = iter(computed + stored)
+                fields = dict(zip(items, items, strict=True))
+                if payload_path:
+                    fields.pop(payload_path, None)
+                if request.highlighted is not None:
+                    self._highlight(fields)
+                documents[position] = list(chain.from_iterable(fields.items()))
+        return documents
+
+    def _highlight(self, fields: dict[bytes, bytes]) -> None:
+        """Put the tags around each word of the TEXT `fields` that the query has matched."""
+        index, (opening, closing) = self._selection.index, self._request.tags
+        analyzer = index.get_analyzer(self._selection.prepared.options.language or index.schema.language)
+        for name in fields.keys() & (self._request.highlighted or fields):
+            field = index.schema.fields.get(name)
+            if field is None or field.kind is not FieldKind.TEXT:
+                continue
+            terms = {
+                each.term
+                for each in self._selection.planner.terms
+                if each.field is None and (not each.fields or field.number in each.fields)
+            }
+            text, parts, done = fields[name], [], 0
+            for start, end, word in find_words(text):
+                if not terms.isdisjoint(analyzer[word]):
+                    parts += [text[done:start], opening, text[start:end], closing]
+                    done = end
+            if len(parts) * len(opening + closing) > REPLY_BYTES_MAX // _LOADED_PER_STEP:
+                raise CommandError("ERR The highlighted text would be too large. Use shorter TAGS")
+            fields[name] = b"".join([*parts, text[done:]])
+
+
+def run_search(
+    shard: LocalShard, index: SearchIndex, options: QueryOptions, request: SearchRequest, resp: int
+) -> Steps[Reply]:
+    """Return the reply to FT.SEARCH, for the protocol version `resp`."""
+    needs_scores = bool(request.count) and (request.with_scores or request.sort_by is None)
+    prepared = yield from prepare_query(shard, index, options, needs_scores)
+    if (
+        request.sort_by is not None
+        and request.sort_by not in index.schema.fields
+        and request.sort_by not in prepared.distance_names
+    ):
+        raise CommandError(f"Property `{show(request.sort_by)}` not loaded nor in schema")
+    if shard.core.clustered and _loads_late(index, prepared, request):
+        ranking = replace(request, has_content=False, with_payloads=False, returned=None, highlighted=None)
+        for _ in range(late_loading.ATTEMPTS):
+            total, hits = yield from _find_page(shard, index, prepared, ranking)
+            if (yield from _load_page(shard, index, prepared, request, hits)):
+                return (yield from _format_reply(total, hits, request, resp))
+    total, hits = yield from _find_page(shard, index, prepared, request)
+    return (yield from _format_reply(total, hits, request, resp))
+
+
+def _loads_late(index: SearchIndex, prepared: PreparedQuery, request: SearchRequest) -> bool:
+    """Return whether the shards would otherwise send many documents that are not in the reply."""
+    candidates = prepared.nearest_count or request.offset + request.count
+    has_surplus = index.only_slot is None or candidates > request.count
+    has_documents = request.count > 0 and (request.has_content or request.with_payloads)
+    return has_documents and has_surplus and late_loading.is_worth_a_phase(candidates)
+
+
+def _load_page(
+    shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest, hits: list[SearchHit]
+) -> Steps[bool]:
+    """Give `hits` their fields and payloads. Return False if one no longer matches, or has another sort value."""
+    for start in range(0, len(hits), late_loading.KEYS_PER_REQUEST):
+        part = hits[start : start + late_loading.KEYS_PER_REQUEST]
+        query = late_loading.restrict_to_keys(prepared, [hit.key for hit in part])
+        shards = yield from gather_from_index(shard, index, SearchTask(query, replace(request, offset=0, count=len(part))))
+        loaded = {hit.key: hit for answer in shards for hit in answer.hits}
+        for hit in part:
+            current = loaded.get(hit.key)
+            if current is None or (current.sort_value, current.nearness) != (hit.sort_value, hit.nearness):
+                return False
+            hit.fields, hit.payload = current.fields, current.payload
+        yield None
+    return True
+
+
+def _find_page(
+    shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, request: SearchRequest
+) -> Steps[tuple[int, list[SearchHit]]]:
+    """Return the number of matches on all shards, and those that LIMIT selects."""
+    skipped = 0 if shard.core.clustered or prepared.nearest_count is not None else request.offset
+    shards = yield from gather_from_index(shard, index, SearchTask(prepared, request, skipped))
+    total, hits = sum([answer.total for answer in shards]), shards[0].hits if len(shards) == 1 else []
+    if len(shards) > 1 or prepared.nearest_count is not None:
+        hits = [hit for answer in shards for hit in answer.hits]
+        if prepared.nearest_count is not None and len(hits) > prepared.nearest_count:
+            hits = yield from _sort_hits(hits, prepared.nearest_count, None)
+        total = total if prepared.nearest_count is None else len(hits)
+        hits = yield from _sort_hits(hits, request.offset + request.count, request)
+    return total, hits[request.offset - skipped :] if request.count else []
+
+
+def _sort_hits(hits: list[SearchHit], count: int, request: SearchRequest | None) -> Steps[list[SearchHit]]:
+    """Return the first `count` of `hits` in the order of the reply to `request`, or with None, the nearest."""
+    runs = []
+    for start in range(0, len(hits), BATCH_SIZE):
+        if start:
+            yield None
+        part = hits[start : start + BATCH_SIZE]
+        positions = list(range(start, start + len(part)))
+        if request is None:
+            runs.append(
+                sorted([(False, hit.nearness or 0.0, hit.rank, at) for hit, at in zip(part, positions, strict=True)])
+            )
+        else:
+            values = [hit.score if request.sort_by is None else hit.sort_value for hit in part]
+            runs.append(
+                sorted(_make_rows(request, values, [hit.rank for hit in part], positions), reverse=request.is_descending)
+            )
+    return [hits[row[3]] for row in (yield from merge_rows(runs, count, request is not None and request.is_descending))]
+
+
+def _format_sort_key(value: Any) -> bytes | None:
+    """Return a sort value as WITHSORTKEYS does."""
+    return None if value is None else b"#" + format_double_17g(value) if type(value) is float else b"$" + value
+
+
+def _format_hits(hits: list[SearchHit], request: SearchRequest, resp: int) -> list[Reply]:
+    """Return the elements of the reply for `hits`."""
+    columns: dict[str, list[Reply]] = {"id": [hit.key for hit in hits]}
+    if request.with_scores:
+        columns["score"] = [hit.score for hit in hits]
+    if request.with_payloads:
+        columns["payload"] = [hit.payload for hit in hits]
+    if request.with_sort_keys:
+        columns["sortkey"] = [_format_sort_key(hit.sort_value) for hit in hits]
+    if request.has_content:
+        columns["extra_attributes"] = [hit.fields if resp == 2 else FlatMap(hit.fields) for hit in hits]
+    if resp == 2:
+        return list(chain.from_iterable(zip(*columns.values(), strict=True)))
+    return [dict(zip(columns, row, strict=True), values=()) for row in zip(*columns.values(), strict=True)]
+
+
+def _format_reply(total: int, hits: list[SearchHit], request: SearchRequest, resp: int) -> Steps[Reply]:
+    """Return the reply for `hits`. A long one is encoded in slices."""
+    if len(hits) <= _LOADED_PER_STEP:
+        results: Reply = _format_hits(hits, request, resp)
+        if resp == 2:
+            return [total, *results]
+    else:
+        encode, count = encode3 if resp == 3 else encode2, int(resp == 2)
+        parts = [b"", encode(total) * count]
+        for start in range(0, len(hits), _LOADED_PER_STEP):
+            items = _format_hits(hits[start : start + _LOADED_PER_STEP], request, resp)
+            parts.append(b"".join(map(encode, items)))
+            count += len(items)
+            yield None
+        parts[0] = b"*%d\r\n" % count
+        results = EncodedReply(b"".join(parts))
+        if resp == 2:
+            return results
+    return {"attributes": [], "total_results": total, "format": "STRING", "results": results, "warning": []}

@@ -1,0 +1,508 @@
+"""Find the documents of one shard that match a query, in slices. No I/O.
+
+The document numbers are divided into windows, each of which takes less than a millisecond. A document keeps its number
+while it exists, so one that does not change during a query is seen exactly once. Matches that are kept while a query is
+suspended are evaluated again if the index has changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from heapq import merge
+from itertools import islice
+from typing import Any, ClassVar
+
+from msgspec import Struct
+
+from hashslot.node.keyspace.reachable import RowHolder
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.steps import Steps
+from hashslot.node.queries.gathering import gather
+from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.tasks import KeyScope, ShardTask, T
+from hashslot.node.search import plan, scoring, syntax
+from hashslot.node.search.documents import Document, load_all_fields, open_document
+from hashslot.node.search.index import SearchIndex
+from hashslot.node.search.kernels import KERNEL_COST, Matches, TermTable
+from hashslot.node.search.options import QueryOptions, show
+from hashslot.node.search.planner import QueryPlanner, find_vector_field
+from hashslot.node.search.schema import FieldKind, SchemaField
+from hashslot.node.search.scoring import TermStatistics
+from hashslot.node.search.tables import Domain
+
+BATCH_SIZE = 256
+_WINDOW_COST = 100_000
+_GRAPH_COST_MAX = 400_000
+_COMPARISONS_PER_EFFORT = 25
+"""About how many vectors a search of the graph compares for each one that it returns."""
+_MERGED_PER_STEP = 512
+REDEFINED = "TRYAGAIN The index was rebuilt while the query was running"
+
+Row = tuple[Any, ...]
+
+
+class PreparedQuery(Struct, dict=True):
+    """A valid query, with what its shards must agree on.
+
+    Attributes:
+        statistics: Those of the whole cluster; None if a shard's own are those of all documents, or none are needed.
+        nearest_count: The k of a KNN clause.
+        fingerprint: That of the index for which the query was authorized and planned. Older releases send none.
+    """
+
+    options: QueryOptions
+    needs_scores: bool
+    ties_by_key: bool
+    nearest_count: int | None = None
+    distance_names: list[bytes] = []
+    statistics: TermStatistics | None = None
+    fingerprint: bytes = b""
+
+    def get_tree(self) -> syntax.Clause:
+        """Return the parsed query. It is parsed once on each node."""
+        if (tree := self.__dict__.get("tree")) is None:
+            options = self.options
+            tree = self.__dict__["tree"] = syntax.parse_query(options.query, options.dialect, options.params or {})
+        return tree
+
+
+def check_definition(index: SearchIndex, fingerprint: bytes) -> None:
+    """Raise CommandError (TRYAGAIN) if a query has begun with a `fingerprint` that is not that of `index`."""
+    if fingerprint and fingerprint != index.fingerprint:
+        raise CommandError(REDEFINED)
+
+
+def gather_from_index(shard: LocalShard, index: SearchIndex, task: ShardTask[T]) -> Steps[list[T]]:
+    """Return the results of `task` from the shards of `index`.
+
+    Raises: CommandError as `gather` does, or if the index has been replaced, which a shard of an older release ignores.
+    """
+    results = yield from gather(shard, task, index.only_slot)
+    if shard.search.indexer is not None and (current := shard.search.indexer.find(index.name)) is not None:
+        check_definition(current, index.fingerprint)
+    return results
+
+
+def prepare_query(shard: LocalShard, index: SearchIndex, options: QueryOptions, needs_scores: bool) -> Steps[PreparedQuery]:
+    """Parse a query and, if it `needs_scores`, collect its statistics from all shards.
+
+    Raises: CommandError if it is invalid.
+    """
+    options.index = index.name
+    prepared = PreparedQuery(
+        options, needs_scores, shard.core.clustered or shard.core.config.search_ties_by_key, fingerprint=index.fingerprint
+    )
+    tree = prepared.get_tree()
+    if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
+        prepared.nearest_count = tree.count
+    if options.params:
+        prepared.distance_names = names = syntax.list_distance_names(tree)
+        for position, name in enumerate(names):
+            if name in index.schema.fields or name in names[:position]:
+                where = "already exists in schema" if name in index.schema.fields else "specified more than once"
+                raise CommandError(f"Property `{show(name)}` {where}")
+    index.uses += 1
+    if needs_scores and shard.core.clustered and options.scorer not in ("DISMAX", "DOCSCORE"):
+        prepared.statistics = scoring.add_statistics((yield from gather_from_index(shard, index, StatisticsTask(prepared))))
+    return prepared
+
+
+class StatisticsTask(Struct):
+    """Counts a shard's documents, and those with each term of a query."""
+
+    result_type: ClassVar[Any] = TermStatistics
+
+    prepared: PreparedQuery
+
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[TermStatistics]:
+        """Return the statistics of the documents in `scope`."""
+        selection = yield from Selection.start(shard, self.prepared, scope, is_scored=False)
+        return (yield from selection.collect_statistics())
+
+
+def select_documents(
+    shard: LocalShard,
+    prepared: PreparedQuery,
+    scope: KeyScope,
+    consume: Callable[[MatchBatch], None],
+    size: int = BATCH_SIZE,
+) -> Steps[int]:
+    """Pass the documents in `scope` that match a query to `consume`, `size` at a time, and return how many there were."""
+    selection = yield from Selection.start(shard, prepared, scope, is_scored=prepared.needs_scores)
+    return (yield from selection.visit_batches(consume, size))
+
+
+def merge_rows(runs: list[list[Row]], count: int, is_descending: bool = False) -> Steps[list[Row]]:
+    """Return the first `count` rows of `runs`, each of which is sorted."""
+    if len(runs) == 1 or sum(map(len, runs)) <= _MERGED_PER_STEP:
+        return (runs[0] if len(runs) == 1 else sorted([row for run in runs for row in run], reverse=is_descending))[:count]
+    merged, rows = islice(merge(*runs, reverse=is_descending), count), []
+    while step := list(islice(merged, _MERGED_PER_STEP)):
+        rows += step
+        yield None
+    return rows
+
+
+class BestRows(RowHolder):
+    """Collects rows, and keeps the first `count` in their order."""
+
+    def __init__(self, count: int, is_descending: bool = False) -> None:
+        """Start without rows."""
+        self._count, self._is_descending, self._size = count, is_descending, 0
+        self._runs: list[list[Row]] = []
+
+    def add(self, rows: Iterable[Row]) -> None:
+        """Add a batch of `rows`, in any order."""
+        self._runs.append(sorted(rows, reverse=self._is_descending)[: self._count])
+        self._size += len(self._runs[-1])
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether enough surplus rows have accumulated to call `reduce`."""
+        return self._size > 3 * self._count + _MERGED_PER_STEP
+
+    def reduce(self) -> Steps[list[Row]]:
+        """Drop all but the first rows, and return those in order."""
+        rows = yield from merge_rows(self._runs, self._count, self._is_descending)
+        self._runs, self._size = [rows], len(rows)
+        return rows
+
+
+class Selection:
+    """One query on the keys of one shard. `planner` knows its terms."""
+
+    def __init__(
+        self, shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, scope: KeyScope, is_scored: bool
+    ) -> None:
+        """Prepare to plan a query. Use `start` instead."""
+        indexer = shard.search.indexer
+        assert indexer is not None
+        self._indexer, self._context, self._scope, self._is_scored = indexer, shard.core.context, scope, is_scored
+        self.index, self.prepared, self._memory = index, prepared, shard.memory
+        self.planner = QueryPlanner(index, prepared.options, shard.core.config.search_max_prefix_expansions)
+        self._root: plan.Operator
+        self._nearest: syntax.VectorClause | None = None
+        self._spread_groups: list[list[bytes]] = []
+        self._excluded = (
+            plan.KeysOperator(index.documents, list(scope.excluded), lambda: index.version) if scope.excluded else None
+        )
+
+    @staticmethod
+    def start(shard: LocalShard, prepared: PreparedQuery, scope: KeyScope, *, is_scored: bool) -> Steps[Selection]:
+        """Wait until the index is current, and plan the query. Raises: CommandError if there is no such index."""
+        indexer, name = shard.search.indexer, prepared.options.index
+        index = None if indexer is None else indexer.find(name)
+        if indexer is not None and index is not None and not indexer.is_current(index):
+            index = yield from shard.memory.run_uncharged(indexer.catch_up(name))
+        if indexer is None or index is None:
+            raise CommandError(f"{show(name)}: no such index")
+        check_definition(index, prepared.fingerprint)
+        self, tree = Selection(shard, index, prepared, scope, is_scored), prepared.get_tree()
+        if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
+            self._nearest = tree if find_vector_field(index, tree) else None
+            self.planner.yielded += [tree] * (self._nearest is not None)
+            tree = tree.filter if self._nearest else syntax.Combination("UNION", [])
+        self._root = yield from self.planner.plan_query(tree)
+        if is_scored:
+            yield from self._choose_scoring()
+        if self._is_behind():
+            yield from self._catch_up()
+        return self
+
+    def _choose_scoring(self) -> Steps[None]:
+        """Give the operators their scoring, from the statistics of the cluster, or else of this index."""
+        scorer, shared, documents = self.prepared.options.scorer, self.prepared.statistics, self.index.documents
+        statistics = shared or TermStatistics(len(documents), documents.total_length, {})
+        for position, term in enumerate(self.planner.terms, 1):
+            count = term.count if shared is None else shared.counts.get((term.field, term.term), 0)
+            term.scoring = scoring.choose_scoring(scorer, term.weight, count, statistics)
+            if not position % 256:
+                yield None
+        for wildcard in self.planner.wildcards:
+            wildcard.scoring = scoring.choose_scoring(scorer, wildcard.weight, None, statistics)
+        top = self._root.operand if isinstance(self._root, plan.FilterOperator) else self._root
+        if scorer in scoring.PENALIZES_SPREAD and isinstance(top, plan.IntersectOperator | plan.UnionOperator):
+            is_union = isinstance(top, plan.UnionOperator)
+            groups = [operand.list_text_terms() for operand in top.operands]
+            if len(groups) > 1 and (any(groups) or not is_union):
+                self._spread_groups = groups
+                self._root = plan.FilterOperator(
+                    self._root,
+                    lambda found: self._penalize_spread(found, is_union),
+                    self.planner.estimate_position_cost(groups),
+                )
+
+    def _penalize_spread(self, matches: Matches, ignores_absent: bool) -> Matches:
+        """Divide the score of each of `matches` by how far apart its words are, and return them."""
+        text, scores = self.index.text, []
+        for number, score in zip(matches.list_numbers(), matches.list_scores(), strict=True):
+            positions = [text.list_positions(number, terms, b"") for terms in self._spread_groups]
+            scores.append(score / plan.measure_spread([each for each in positions if each or not ignores_absent]))
+        matches.set_scores(scores)
+        return matches
+
+    # Windows ----------------------------------------------------------------------------------------------------------
+
+    def _is_behind(self) -> bool:
+        """Return whether the index lacks a change of the keys, or has been dropped or replaced."""
+        return self._indexer.indexes.get(self.index.name) is not self.index or not self._indexer.is_current(self.index)
+
+    def _catch_up(self) -> Steps[None]:
+        """Wait until the index is current. Raises: CommandError if it has been dropped or replaced."""
+        if (yield from self._memory.run_uncharged(self._indexer.catch_up(self.index.name))) is not self.index:
+            raise CommandError(REDEFINED)
+
+    def pause(self) -> Steps[None]:
+        """Let the query be suspended, and then wait until the index is current again."""
+        yield None
+        if self._is_behind():
+            yield from self._catch_up()
+
+    def _split_windows(self, total_cost: int, cost: int) -> Iterator[range]:
+        """Yield the windows for work that takes `total_cost` in all, and at most `cost` for each document."""
+        end = self.index.documents.end
+        width = end
+        if total_cost > _WINDOW_COST:
+            width = min(
+                end * _WINDOW_COST // total_cost, max(4 * _WINDOW_COST // cost, end * _WINDOW_COST // (8 * total_cost))
+            )
+        return (range(start, min(end, start + max(1, width))) for start in range(0, end, max(1, width)))
+
+    def _keep_scope(self, matches: Matches) -> Matches:
+        """Return those of `matches` for which this shard answers."""
+        if self._scope.slots is not None:
+            matches = self.index.documents.keep_slots(matches, self._scope.slots)
+        return matches if self._excluded is None else matches.subtract(self._excluded.match(matches))
+
+    def _evaluate(self, within: Domain) -> Matches:
+        """Return the documents `within` a domain that match, apart from a KNN clause, with their final scores."""
+        matches, scorer = self._keep_scope(self._root.match(within)), self.prepared.options.scorer
+        if self._is_scored and scorer in scoring.DIVISORS and (scorer != "BM25STD" or self.index.has_document_scores):
+            if scorer == "DOCSCORE":
+                matches.fill_scores(1.0)
+            self.index.documents.weigh_scores(matches, scoring.DIVISORS[scorer])
+        return matches
+
+    def match_at_once(self) -> Matches | None:
+        """Return all matches if one window is enough for them, and otherwise None. KNN is not applied."""
+        root = self._root
+        return self._evaluate(range(self.index.documents.end)) if root.total_cost + root.count <= _WINDOW_COST else None
+
+    def visit(self, consume: Callable[[Matches], Steps[None] | None], size: int, extra_cost: int = 0) -> Steps[int]:
+        """Pass all matches to `consume`, at most `size` at a time, and return their number. KNN is not applied.
+
+        `consume` costs `extra_cost` for each. It may return steps, which are run before the next call.
+        """
+        root, index, total, is_first = self._root, self.index, 0, True
+        for window in self._split_windows(root.total_cost + root.count * extra_cost, root.cost + extra_cost):
+            if not is_first:
+                yield from self.pause()
+            matches, version, is_first = self._evaluate(window), index.version, False
+            for start in range(0, len(matches), size):
+                if start:
+                    yield from self.pause()
+                part = matches if len(matches) <= size else matches.slice(start, start + size)
+                if part := part if version == index.version else self._evaluate(part):
+                    total += len(part)
+                    if (steps := consume(part)) is not None:
+                        yield from steps
+        return total
+
+    def visit_keys(self, keys: list[bytes], consume: Callable[[MatchBatch], None], size: int = BATCH_SIZE) -> Steps[int]:
+        """Pass those of `keys` that still match to `consume`, in batches of `size`, and return their number."""
+        total = 0
+        for start in range(0, len(keys), size):
+            if start or self._is_behind():
+                yield from self.pause()
+            if matches := self._evaluate(plan.find_documents(self.index.documents, keys[start : start + size])):
+                total += len(matches)
+                consume(MatchBatch(self, matches))
+        return total
+
+    def visit_batches(self, consume: Callable[[MatchBatch], None], size: int = BATCH_SIZE) -> Steps[int]:
+        """Pass all matches to `consume`, or the nearest if there is a KNN clause, and return their number."""
+        if self._nearest is None:
+            return (yield from self.visit(lambda matches: consume(MatchBatch(self, matches)), size))
+        return (yield from self.visit_keys((yield from self._find_nearest(self._nearest)), consume, min(size, BATCH_SIZE)))
+
+    # Nearest neighbours -------------------------------------------------------------------------------------------------
+
+    def _find_nearest(self, clause: syntax.VectorClause) -> Steps[list[bytes]]:
+        """Return the keys of the matches that are nearest to the vector of the KNN `clause`."""
+        documents, table, count = self.index.documents, self.index.vectors[clause.field], clause.count
+        best, cost, by_key = BestRows(count), plan.estimate_distance_cost(clause.vector), self.prepared.ties_by_key
+
+        seen: set[bytes] = set()
+
+        def consume(matches: Matches) -> Steps[None]:
+            """Keep the nearest of `matches`."""
+            nearest = documents.select_best(table.measure(clause.vector, matches), count, 0, by_key)
+            keys = documents.list_keys(nearest)
+            rows = zip(nearest.list_scores(), keys if by_key else documents.list_sequences(nearest), keys, strict=True)
+            best.add([row for row in rows if row[2] not in seen])  # A vector may be linked, and so found again, meanwhile.
+            seen.update(keys)
+            if best.is_crowded:
+                yield from best.reduce()
+
+        was_scored, self._is_scored = self._is_scored, False
+        if count and not (yield from self._search_graph(clause, consume)):
+            best, seen = BestRows(count), set()
+            yield from self.visit(consume, 1 << 30 if count <= BATCH_SIZE else 4 * BATCH_SIZE, cost)
+        self._is_scored = was_scored
+        return [row[2] for row in (yield from best.reduce())]
+
+    def _search_graph(self, clause: syntax.VectorClause, consume: Callable[[Matches], Steps[None]]) -> Steps[bool]:
+        """Pass matches from the HNSW graph, and those that are not linked yet, to `consume`. Return False if comparing
+        the vectors of all matches is cheaper, or the graph has not yielded enough.
+        """
+        table, layout = self.index.vectors[clause.field], self.index.schema.fields[clause.field].vector
+        attributes, cost = clause.attributes or {}, plan.estimate_distance_cost(clause.vector)
+        assert layout is not None
+        if (
+            not table.linked_count
+            or table.linkable_count > table.linked_count
+            or attributes.get(b"hybrid_policy", b"").upper() == b"ADHOC_BF"
+        ):
+            return False
+        matching = max(1, min(self._root.count, len(table)))
+        effort = max(int(attributes.get(b"ef_runtime", layout.search_effort)), clause.count * len(table) // matching)
+        affordable = min(matching, _GRAPH_COST_MAX // cost) // _COMPARISONS_PER_EFFORT
+        if effort > affordable:
+            return False
+        for window in self._split_windows(table.linkable_count * cost, cost) if table.linkable_count else ():
+            yield from consume(self._evaluate(table.match_unlinked(window)))
+            yield from self.pause()
+        while len(matches := self._evaluate(table.search_graph(clause.vector, effort))) < clause.count:
+            effort *= 3
+            if effort > affordable:
+                return False
+            yield from self.pause()
+        yield from consume(matches)
+        return True
+
+    # Statistics -------------------------------------------------------------------------------------------------------
+
+    def collect_statistics(self) -> Steps[TermStatistics]:
+        """Return the statistics of the documents for which this shard answers."""
+        documents, terms = self.index.documents, {(term.field, term.term): term for term in self.planner.terms}
+        if self._scope.slots is None and self._excluded is None:
+            return TermStatistics(
+                len(documents), documents.total_length, {key: term.table.count(term.term) for key, term in terms.items()}
+            )
+        total = TermStatistics(0, 0, dict.fromkeys(terms, 0))
+        everything = plan.UnionOperator([plan.AllOperator(documents, 1.0), *terms.values()])
+        for window in self._split_windows(everything.total_cost, everything.cost):
+            own = self._keep_scope(documents.match_all(window, None))
+            total.document_count += len(own)
+            total.total_length += documents.sum_lengths(own)
+            for key, term in terms.items():
+                total.counts[key] += len(term.table.match(term.term, b"", own, None, documents))
+            yield from self.pause()
+        return total
+
+    def has_term(self, table: TermTable, term: bytes) -> Steps[bool]:
+        """Return whether a document for which this shard answers has `term`."""
+        if self._scope.slots is None and self._excluded is None:
+            return table.count(term) > 0
+        for window in self._split_windows(table.count(term) * KERNEL_COST, KERNEL_COST):
+            if self._keep_scope(table.match(term, b"", window, None, self.index.documents)):
+                return True
+            yield from self.pause()
+        return False
+
+    def load_all(self, keys: list[bytes]) -> list[list[bytes]]:
+        """Return the names and values of all fields of each of `keys`."""
+        cutoff_ms, as_array = self._context.expired_until_ms, self.prepared.options.dialect >= 3
+        return [load_all_fields(found[0], cutoff_ms, as_array) for found in map(self._indexer.database.data.peek, keys)]
+
+    def open_documents(self, keys: list[bytes]) -> list[Document | None]:
+        """Return a reader for each of `keys`."""
+        peek, on_json, cutoff_ms = (
+            self._indexer.database.data.peek,
+            self.index.schema.on_json,
+            self._context.expired_until_ms,
+        )
+        return [open_document(peek(key)[0], on_json, cutoff_ms) for key in keys]
+
+
+class MatchBatch:
+    """Some matches of a query. It is valid only until the query is suspended.
+
+    Its lists have one element for each document. `ranks` order ties as a single server does.
+    """
+
+    __slots__ = ("_documents", "_keys", "_selection", "matches", "schema")
+
+    def __init__(self, selection: Selection, matches: Matches) -> None:
+        """Describe the `matches` of `selection`."""
+        self._selection, self.matches, self.schema = selection, matches, selection.index.schema
+        self._keys: list[bytes] | None = None
+        self._documents: list[Document | None] | None = None
+
+    def __len__(self) -> int:
+        return len(self.matches)
+
+    @property
+    def keys(self) -> list[bytes]:
+        """The keys."""
+        if self._keys is None:
+            self._keys = self._selection.index.documents.list_keys(self.matches)
+        return self._keys
+
+    @property
+    def scores(self) -> list[float]:
+        """The scores, which are meaningful only if the query was prepared with `needs_scores`."""
+        return self.matches.list_scores()
+
+    @property
+    def ranks(self) -> list[Any]:
+        """The keys in a cluster, and otherwise numbers in the order of the documents' last writes."""
+        return (
+            self.keys
+            if self._selection.prepared.ties_by_key
+            else self._selection.index.documents.list_sequences(self.matches)
+        )
+
+    @property
+    def distances(self) -> dict[bytes, list[float | None]]:
+        """The distances that the vector clauses yield, by name. One is None if the document is outside that range."""
+        selection, numbers = self._selection, self.matches.list_numbers()
+        found: dict[bytes, list[float | None]] = {name: [None] * len(numbers) for name in selection.prepared.distance_names}
+        for clause in selection.planner.yielded:
+            measured = selection.index.vectors[clause.field].measure(clause.vector, self.matches)
+            if clause.filter is None:
+                measured = measured.keep_up_to(clause.radius)
+            by_number = dict(zip(measured.list_numbers(), measured.list_scores(), strict=True))
+            found[clause.distance_name or b""] = list(map(by_number.get, numbers))
+        return found
+
+    def get_column(self, field: SchemaField) -> list[Any]:
+        """Return the values of a NUMERIC or SORTABLE `field` from the index: floats or bytes, and None where missing."""
+        index = self._selection.index
+        if field.kind is FieldKind.NUMERIC:
+            return index.numbers[field.name].list_first(self.matches)
+        return self.matches.take(index.columns[field.name].pages)
+
+    def group_by(self, name: bytes) -> dict[bytes | None, MatchBatch]:
+        """Return the documents that have each value of the SORTABLE field `name`, which is not NUMERIC."""
+        groups = self.matches.group_by(self._selection.index.columns[name].pages)
+        return {value: MatchBatch(self._selection, matches) for value, matches in groups.items()}
+
+    def _get_documents(self) -> list[Document | None]:
+        """Return a reader for each document."""
+        if self._documents is None:
+            self._documents = self._selection.open_documents(self.keys)
+        return self._documents
+
+    def load(self, name: bytes, *, first_only: bool = False) -> list[bytes | None]:
+        """Return the values of a field of the schema, a hash field or a JSONPath, from the keys.
+
+        From dialect 3 on, a JSON value is the array of all that the path matches, unless `first_only` is set.
+        """
+        path = self.schema.fields[name].path if name in self.schema.fields else name
+        as_array = self._selection.prepared.options.dialect >= 3 and not first_only
+        return [None if document is None else document.load(path, as_array) for document in self._get_documents()]
+
+    def load_all(self) -> list[list[bytes]]:
+        """Return the names and values of all fields, alternating. A JSON document is the one field `$`."""
+        return self._selection.load_all(self.keys)

@@ -1,0 +1,80 @@
+"""The saved states to which REHEARSE returns a node between an application's tests."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct, field
+
+from hashslot.cluster.catalog import Catalog
+from hashslot.node.keyspace.database import Value
+
+BaselineKey = tuple[int, Value, int | None]
+"""(slot, value, TTL in ms or None)"""
+
+
+class BaselineData(Struct, frozen=True):
+    """A copy of the replicated state.
+
+    Attributes:
+        keys: The keys, by database number and name.
+        functions: The source code of the function libraries.
+        fixed_base_ms: The time from which the TTLs count, if they do not start again at each reset. Keys that were written
+            under a mocked clock keep their expiry times.
+        catalog: The definitions of the search indexes.
+        documents: The result of `SearchState.list_documents`.
+    """
+
+    keys: dict[int, dict[bytes, BaselineKey]] = field(default_factory=dict)
+    functions: tuple[bytes, ...] = ()
+    fixed_base_ms: int | None = None
+    catalog: Catalog = field(default_factory=Catalog)
+    documents: dict[bytes, list[bytes]] = field(default_factory=dict)
+
+    def get_base_ms(self, now_ms: int) -> int:
+        """Return the time from which the TTLs count if this data is restored at `now_ms`."""
+        return now_ms if self.fixed_base_ms is None else self.fixed_base_ms
+
+    @property
+    def has_expiring_keys(self) -> bool:
+        """Whether any key in this saved copy of the data has a TTL."""
+        return any(left_ms is not None for keys in self.keys.values() for _, _, left_ms in keys.values())
+
+
+class BaselineConfig(Struct, frozen=True):
+    """A copy of the state that is not replicated.
+
+    Attributes:
+        settings: All settings, by attribute name.
+        users: All ACL users, by name.
+        scripts: The source code of the cached scripts, by SHA-1.
+    """
+
+    settings: dict[str, Any]
+    users: Mapping[str, Any]
+    scripts: dict[bytes, bytes]
+
+
+class Baselines(Struct):
+    """All saved states of one node.
+
+    Attributes:
+        kept_data: The data at the last KEEP.
+        data: The data that RESET restores: `kept_data`, or the data at the last PIN.
+        data_ms: The time from which the TTLs in `data` count; None if it has never been saved or restored.
+        initial_config: The configuration before the first test.
+        config: The configuration that RESET restores: `initial_config`, or the configuration at the last PIN.
+        checkpoint: The data that ROLLBACK restores, and the time from which its TTLs count. None stands for `data`.
+        clean_marker: The change counters when the data was last known to equal `data`.
+        replicas_restored: Whether the replicas had then acknowledged the same data.
+    """
+
+    kept_data: BaselineData = field(default_factory=BaselineData)
+    data: BaselineData = field(default_factory=BaselineData)
+    data_ms: int | None = None
+    initial_config: BaselineConfig | None = None
+    config: BaselineConfig | None = None
+    checkpoint: tuple[BaselineData, int] | None = None
+    clean_marker: tuple[int, ...] = ()
+    replicas_restored: bool = False

@@ -1,0 +1,342 @@
+"""Fault injection for users' tests (the REHEARSE command): faults for matching requests, and for the network.
+
+This costs nothing when unused: requests are matched against faults only while `SlowPathFlags.FAULT_INJECTION` is set.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from hashslot.cluster.slots import key_slot
+from hashslot.cluster.views import ClusterView, client_endpoint, client_port
+from hashslot.node.clients.blocking import BlockedClients
+from hashslot.node.engine.executor import Executor, Postponed
+from hashslot.node.protocol.errors import CommandError, InjectedError
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
+from hashslot.node.state.adjustable_clock import AdjustableClock, ClockState
+from hashslot.node.state.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
+from hashslot.node.state.core import NodeCore
+from hashslot.node.state.expiry import ActiveExpiry
+from hashslot.node.state.redirection import get_viewer
+from hashslot.node.text import glob
+
+if TYPE_CHECKING:
+    from hashslot.gossip.ids import NodeId
+
+_TIMEOUT_TICK_MS = 10
+_KEYSPACE_COMMANDS = frozenset(("dbsize", "keys", "scan", "randomkey"))
+"""The commands that touch all keys of a database."""
+
+
+class InjectedFault(Struct, eq=False):
+    """A fault for the next requests that match.
+
+    Attributes:
+        pattern: A key, or a glob pattern for keys.
+        times: How many requests are affected.
+        command: The only command that is affected, as in "get" or "xgroup|create"; "" for all that have keys.
+        error: The error reply, or "" for none.
+        redirect: "MOVED" or "ASK" to reply with a redirect, or "".
+        target: The `host:port` of the redirect, or "" for this node.
+        delay_ms: How long to delay each request.
+        closes: Whether to close the client's connection. Without `error` the request still runs, and only its reply is lost.
+        name: The name under which REHEARSE FIRED reports it, or b"".
+        is_shared: Whether `times` counts the requests on all nodes, in `rehearse-dir`.
+        fired: How many requests it has affected on this node.
+    """
+
+    pattern: bytes
+    times: int
+    command: str = ""
+    error: str = ""
+    redirect: str = ""
+    target: str = ""
+    delay_ms: int = 0
+    closes: bool = False
+    name: bytes = b""
+    is_shared: bool = False
+    fired: int = 0
+
+    def match(self, command: Command, args: Args, queued: Sequence[tuple[Command, Args]] | None) -> bytes | None:
+        """Return the key by which a request matches (b"" if none is needed), or None if it does not match.
+
+        `queued` holds the client's queued requests inside MULTI. The reply to lose in a transaction is that of EXEC,
+        because nothing has run before. All other faults affect the request as it is queued, like real errors.
+        """
+        loses_reply = self.closes and not self.error
+        if queued is not None and command.name == "exec":
+            if self.command == "exec":
+                return self._match_keys([key for request in queued for key in _get_keys(*request)])
+            matches = (self.match(*request, None) for request in queued if loses_reply)
+            return next((key for key in matches if key is not None), None)
+        if queued is not None and loses_reply and command.name not in NOT_QUEUED_IN_MULTI:
+            return None
+        if self.command and self.command not in (command.name, command.name.partition("|")[0]):
+            return None
+        return self._match_keys(_get_keys(command, args))
+
+    def _match_keys(self, keys: Sequence[bytes]) -> bytes | None:
+        """Return the first of `keys` that matches, b"" if the command alone decides, or else None."""
+        if not keys and self.command and self.pattern == b"*":
+            return b""
+        return next((key for key in keys if key == self.pattern or glob.match(self.pattern, key)), None)
+
+
+def _get_keys(command: Command, args: Args) -> Sequence[bytes]:
+    """Return the keys of the request `args`."""
+    return command.get_keys(args) if command.key_index else ()
+
+
+class MonitoredInstance(Struct, frozen=True):
+    """A server that a test's Sentinel endpoint reports. `role` is "master", "slave" or "sentinel"."""
+
+    role: str
+    host: bytes
+    port: int
+    run_id: bytes
+    is_down: bool
+    offset: int
+
+
+class MonitoredService(Struct, frozen=True):
+    """What a test's Sentinel endpoint reports. The first of `instances` is the primary."""
+
+    name: bytes
+    epoch: int
+    instances: tuple[MonitoredInstance, ...]
+
+
+class FaultInjector:
+    """The state of REHEARSE: pending faults, the simulated partition and the clock."""
+
+    def __init__(
+        self,
+        core: NodeCore,
+        directory: RehearseDirectory | None,
+        clock: AdjustableClock,
+        executor: Executor,
+        blocking: BlockedClients,
+        expiry: ActiveExpiry,
+    ) -> None:
+        """Create the state of the REHEARSE test command for a node: no faults and no partition."""
+        self._core, self.directory, self.clock, self._executor = core, directory, clock, executor
+        self._blocking, self._expiry = blocking, expiry
+        config = core.config
+        self._port = config.port or config.tls_port
+        self._is_used: bool | None = None
+        """What `set_used` has last recorded. An earlier process may have left either value."""
+        self._is_counting_down = False
+        """Whether a timer counts down timeouts, because the clock is frozen with `ClockState.real_timeouts`."""
+        self._faults: list[InjectedFault] = []
+        self.named_faults: dict[bytes, InjectedFault] = {}
+        """The faults that have a name, including those that are used up."""
+        self._delayed: dict[int, bool] = {}
+        """For each client ID with a delayed request, whether the delay has elapsed."""
+        self.unreachable: frozenset[NodeId] = frozenset()
+        """The members on the other side of the simulated partition."""
+        self.latency_ms = 0
+        """How long input from other nodes is delayed."""
+        self._delays_clients = False
+        """Whether `latency_ms` also applies to clients."""
+        self.is_lagging = False
+        """Whether this node receives nothing from its primary."""
+        self.monitored: MonitoredService | None = None
+        """Set if this node serves as a Sentinel endpoint."""
+        self._update_slow_path_flag()
+
+    def set_used(self, is_used: bool = True) -> None:
+        """Tell the controlling program whether its next reset must include this node."""
+        if self.directory is not None and is_used != self._is_used:
+            self._is_used = is_used
+            with suppress(OSError):  # The directory is being removed.
+                self.directory.set_used(self._port, is_used)
+
+    def serve_as_sentinel(self, service: MonitoredService) -> None:
+        """Make SENTINEL commands report `service`."""
+        self.monitored = service
+        self._update_slow_path_flag()
+
+    def set_clock_state(self, state: ClockState) -> None:
+        """Shift, freeze or restore the clock, without acting on the time that has passed."""
+        self.clock.set_state(state)
+        self._update_slow_path_flag()
+
+    def _follow_mocked_time(self, client: Client, command: Command, args: Args) -> None:
+        """Let a followed clock take effect on the request `args`: start it if it waits, and expire what is touched."""
+        core, state = self._core, self.clock.state
+        if state.start_id and self.directory is not None:
+            self.set_clock_state(self.directory.start_clock(state, core.io.system_us() // 1000))
+            core.io.clock_ms()
+        queued = client.transaction.queued if command.name == "exec" and client.transaction is not None else None
+        for touching, its_args in queued or [(command, args)]:
+            if touching.name in _KEYSPACE_COMMANDS:
+                self._expiry.expire_all_keys(client.database, core.context.expired_until_ms)
+            else:
+                self._expiry.expire_hashes(client.database, _get_keys(touching, its_args))
+
+    def shift_timeouts(self, delta_ms: int) -> None:
+        """Add `delta_ms` to the deadlines of blocked requests and of CLIENT PAUSE."""
+        self._blocking.shift_timeouts(delta_ms)
+        self._core.pause.shift_timeout(delta_ms)
+
+    def count_down_timeouts(self) -> None:
+        """Let timeouts pass in real time for as long as the clock is frozen with `ClockState.real_timeouts`."""
+        if not self._is_counting_down:
+            self._count_down(self._core.io.monotonic_ms())
+
+    def _count_down(self, since_ms: int) -> None:
+        """Bring timeouts forward by the real time since `since_ms`, and schedule the next step."""
+        now_ms = self._core.io.monotonic_ms()
+        self._is_counting_down = self.clock.state.real_timeouts
+        if self._is_counting_down:
+            if now_ms > since_ms:
+                self.shift_timeouts(since_ms - now_ms)
+                self._blocking.check_timeouts()
+            self._core.io.call_later(_TIMEOUT_TICK_MS, lambda: self._count_down(now_ms))
+
+    def add_fault(self, fault: InjectedFault) -> None:
+        """Queue `fault` after the faults that are already queued. It replaces one of the same name."""
+        if fault.name:
+            self._faults = [queued for queued in self._faults if queued.name != fault.name]
+            self.named_faults[fault.name] = fault
+        self._faults.append(fault)
+        self._update_slow_path_flag()
+
+    def clear_faults(self) -> None:
+        """Remove all queued faults, the latency and the lag. Requests that a queued fault has delayed stay delayed."""
+        if self.latency_ms or self.is_lagging:
+            self.set_lagging(False)
+            self.set_latency(0, delays_clients=False)
+        self._faults.clear()
+        self.named_faults.clear()
+        self._delayed = {number: over for number, over in self._delayed.items() if number in self._core.clients}
+        self._update_slow_path_flag()
+
+    def _update_slow_path_flag(self) -> None:
+        """Keep requests on the slow path while a fault may affect them, or the clock follows a mocked one.
+
+        The native engine's handlers do not know either that this node is a Sentinel endpoint.
+        """
+        is_needed = self._faults or self._delayed or self.latency_ms or self.clock.state.is_followed or self.monitored
+        self._core.flags.set(SlowPathFlags.FAULT_INJECTION, bool(is_needed))
+
+    def inject_fault(self, client: Client, command: Command, args: Args) -> None:
+        """Apply the first queued fault that matches the request `args`: an error, a delay or a disconnect.
+
+        Returns normally if the request should run now, which is always so if no fault matches.
+
+        Raises: CommandError for an injected error, or Postponed for an injected delay.
+        """
+        if client.is_internal or client.is_replica:
+            return
+        if self.clock.state.is_followed:
+            self._follow_mocked_time(client, command, args)
+        if client.id in self._delayed:
+            if not self._delayed[client.id]:
+                raise Postponed(args)
+            del self._delayed[client.id]
+            self._update_slow_path_flag()
+            return
+        queued = None if client.transaction is None else client.transaction.queued
+        for fault in list(self._faults):
+            key = fault.match(command, args, queued)
+            if key is None:
+                continue
+            # A request that is redirected anyway must meet the fault on the node that serves it.
+            self._executor.bind_context(client, command, args, client.slow_path_flags)
+            if self._consume_fault(fault):
+                self._apply_fault(fault, client, command, args, key)
+                return
+
+    def _consume_fault(self, fault: InjectedFault) -> bool:
+        """Count a request that matches `fault`, and remove a fault that is used up. Return whether the fault fires."""
+        number = fault.fired + 1
+        if fault.is_shared and self.directory is not None:
+            try:
+                number = self.directory.add_match(fault.name)
+            except OSError as error:
+                raise CommandError(f"ERR Cannot count the injected fault in rehearse-dir: {error.strerror}") from None
+        if number >= fault.times:
+            self._faults.remove(fault)
+            self._update_slow_path_flag()
+        fault.fired += number <= fault.times
+        return number <= fault.times
+
+    def _apply_fault(self, fault: InjectedFault, client: Client, command: Command, args: Args, key: bytes) -> None:
+        """Inject `fault` into the request `args`, which matched by `key`: close the connection, fail it or delay it.
+
+        Raises: CommandError for an error, or Postponed for a delay, after which the request runs.
+        """
+        if fault.closes:
+            client.close()
+        if fault.error or fault.redirect:
+            raise InjectedError(fault.error or f"{fault.redirect} {key_slot(key)} {fault.target or self._locate(client)}")
+        if fault.delay_ms:
+            self._delayed[client.id] = False
+            self._update_slow_path_flag()
+            self._core.io.call_later(fault.delay_ms, lambda: self._on_delay_elapsed(client))
+            raise Postponed(args)
+
+    def _locate(self, client: Client) -> str:
+        """Return this node's `host:port` as a redirect would give it to `client`."""
+        cluster = self._core.cluster
+        if cluster is None:
+            return client.local_address
+        view, viewer = cluster.node_view(cluster.myself), get_viewer(self._core, client)
+        port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), view, viewer)
+        return f"{(client_endpoint(view, viewer) or b'').decode()}:{port}"
+
+    def _on_delay_elapsed(self, client: Client) -> None:
+        """Let the client's delayed request run, or discard the delay if the client has disconnected."""
+        if client.id in self._core.clients:
+            self._delayed[client.id] = True
+        else:
+            self._delayed.pop(client.id, None)
+            self._update_slow_path_flag()
+        self._core.io.resume_clients()
+
+    # The network ------------------------------------------------------------------------------------------------------
+
+    def set_latency(self, latency_ms: int, *, delays_clients: bool) -> None:
+        """Delay all input from other nodes, and from clients if `delays_clients`, by `latency_ms`. 0 ends the delay."""
+        self.latency_ms, self._delays_clients = latency_ms, delays_clients
+        self._update_slow_path_flag()
+        self._core.io.apply_network_faults()
+
+    def set_lagging(self, is_lagging: bool) -> None:
+        """Hold back everything that this node's primary sends, or deliver it."""
+        self.is_lagging = is_lagging
+        self._core.io.apply_network_faults()
+
+    def get_input_delay_ms(self, client: Client) -> int:
+        """Return how long the input of `client` is delayed."""
+        is_affected = client.is_replica or (self._delays_clients and not client.is_controller)
+        return self.latency_ms if is_affected else 0
+
+    @property
+    def stream_delay_ms(self) -> float:
+        """How long the input from this node's primary is delayed; infinite while it lags."""
+        return math.inf if self.is_lagging else self.latency_ms
+
+    def set_partition(self, members: frozenset[NodeId], admitted: Client | None) -> None:
+        """Simulate a network partition between this node and the nodes in `members`. An empty set ends the partition.
+
+        If `admitted` is given, the commands of all other clients are paused; with None, all clients are served.
+        """
+        self.unreachable = members
+        self._core.pause.pause_all_except(admitted)
+        self._core.io.apply_network_faults()
+
+    def is_partitioned_from(self, ip: str, port: int) -> bool:
+        """Return whether the member at this client or bus address is on the other side of the simulated partition."""
+        cluster = self._core.cluster
+        if cluster is None or not self.unreachable:
+            return False
+        addresses = [cluster.members[item].address for item in self.unreachable if item in cluster.members]
+        return any(item.ip == ip and port in (item.port, item.secondary_port, item.bus_port) for item in addresses)

@@ -1,0 +1,144 @@
+"""The last requests of a test server's clients, with their replies, for the report of a failed test. No I/O.
+
+Both engines record only the beginning of each request and reply, and nothing is parsed before a report asks for it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, CommandTable
+from hashslot.node.state.client import Client
+from hashslot.node.text.quoting import quote_bytes
+
+_ARGUMENTS_MAX = 12
+_ARGUMENT_BYTES_MAX = 48
+_REPLY_BYTES_MAX = 2048
+"""The limit for the replies of one batch together."""
+_BATCHES_MAX = 32
+_PIPELINE_MAX = 20
+"""The number of requests that are kept from the end of a pipeline on the slow path."""
+_ERROR_BYTES_MAX = 200
+_SETUP_COMMANDS = (b"auth", b"hello", b"command", b"readonly", b"cluster slots", b"cluster shards")
+"""Client libraries send these by themselves. They are listed only if they fail."""
+_OPTIONAL_COMMANDS = (b"client setinfo", b"client maint_notifications")
+"""Client libraries send these by themselves, and ignore an error."""
+
+
+class RecentRequests:
+    """A ring of the latest batches of requests. It records nothing until `restart` is called."""
+
+    arguments_kept = _ARGUMENTS_MAX + 1
+    argument_bytes_kept = _ARGUMENT_BYTES_MAX + 1
+    """One more than is shown, which reveals that there was more."""
+    reply_bytes_kept = _REPLY_BYTES_MAX
+
+    def __init__(self, commands: CommandTable, redact: Callable[[Args], Args], on_first: Callable[[], None]) -> None:
+        """Start disabled. `redact` removes the passwords from a request.
+
+        `on_first` is called for the first request after each `restart`, before its reply is sent.
+        """
+        self._commands, self._redact, self._on_first = commands, redact, on_first
+        self.is_enabled = False
+        self._batches: deque[tuple[int, int, Sequence[Args], bytes]] = deque(maxlen=_BATCHES_MAX)
+        """The client's ID, the time, the requests and their replies."""
+
+    def restart(self) -> None:
+        """Forget all requests, and record from now on."""
+        self.is_enabled = True
+        self._batches.clear()
+
+    def add(self, client: Client, time_ns: int, requests: Sequence[Args], replies: Sequence[bytes]) -> None:
+        """Record `requests` with their encoded `replies`. The last ones have no reply if they are waiting."""
+        first = max(0, len(requests) - _PIPELINE_MAX)
+        for index, args in enumerate(requests[first:], first):
+            shortened = [arg[: self.argument_bytes_kept] for arg in args[: self.arguments_kept]]
+            self.add_shortened(
+                client, time_ns + index, [shortened], replies[index][:_REPLY_BYTES_MAX] if index < len(replies) else b""
+            )
+
+    def add_shortened(self, client: Client, time_ns: int, requests: Sequence[Args], replies: bytes) -> None:
+        """Record `requests` and their concatenated `replies`, which the caller has cut to the limits."""
+        if not (client.is_internal or client.is_replica):
+            if not self._batches:
+                self._on_first()
+            self._batches.append((client.id, time_ns, requests, replies))
+
+    def describe(self) -> Iterator[tuple[int, bytes, bytes]]:
+        """Yield the time, the request and the reply of each request, as one line of text each, without passwords.
+
+        The times of a batch differ by a nanosecond each, so that sorting keeps their order. The handshakes of other nodes
+        are left out.
+        """
+        nodes = {batch[0] for batch in self._batches if any(args[0].lower() == b"replconf" for args in batch[2])}
+        for client_id, time_ns, requests, replies in self._batches:
+            if client_id in nodes:
+                continue
+            position: int | None = 0
+            for offset, args in enumerate(requests):
+                reply, is_error = b"...", False
+                if position is not None:
+                    reply, is_error, position = _summarize_reply(replies, position)
+                names = args[0].lower(), b" ".join(args[:2]).lower()
+                if names[1] in _OPTIONAL_COMMANDS or (not is_error and any(name in _SETUP_COMMANDS for name in names)):
+                    continue
+                redacted = self._redact_renamed(args)
+                if redacted != args and is_error:
+                    reply = reply.partition(b" ")[0]  # The text may quote an argument.
+                yield time_ns + offset, _format_request(redacted), reply
+
+    def _redact_renamed(self, args: Args) -> Args:
+        """Return `args` without passwords, also if `rename-command` has given the command another name."""
+        original = args
+        with suppress(CommandError):
+            original = self._commands.restore_original_name(args)
+        return [args[0], *self._redact(original)[1:]]
+
+
+def _format_request(args: Args) -> bytes:
+    """Return the shortened request `args` as it would be typed into redis-cli, with dots for what is missing."""
+    shown = [_format_text(arg) for arg in args[:_ARGUMENTS_MAX]]
+    return b" ".join([*shown, b"..."] if len(args) > _ARGUMENTS_MAX else shown)
+
+
+def _format_text(text: bytes) -> bytes:
+    """Return the beginning of `text`, in quotes unless it is one printable token."""
+    start = text[:_ARGUMENT_BYTES_MAX]
+    quoted = quote_bytes(start)
+    shown = start if start and b" " not in start and quoted[1:-1] == start else quoted
+    return shown + b"..." if len(text) > _ARGUMENT_BYTES_MAX else shown
+
+
+def _summarize_reply(data: bytes, position: int) -> tuple[bytes, bool, int | None]:
+    """Describe the RESP reply at `position` in `data`, which may be cut off.
+
+    Returns the text, whether the reply is an error, and the position of the next reply, or None if that is not in `data`.
+    Of an aggregate, only the size and the first error are shown, because the elements may be passwords.
+    """
+    summary, is_error, missing = b"", False, 1
+    while missing:
+        end = data.find(b"\r\n", position)
+        if end < 0:
+            return summary or (b"..." if position < len(data) or position >= _REPLY_BYTES_MAX else b"(waiting)"), False, None
+        kind, text, position = data[position : position + 1], data[position + 1 : end], end + 2
+        size = int(text) if text.isdigit() else -1
+        missing -= 1
+        if kind == b"-":
+            error = quote_bytes(text[:_ERROR_BYTES_MAX])[1:-1]
+            if not summary:
+                summary, is_error = error, True
+            elif b", with " not in summary:
+                summary += b", with " + error
+        elif kind in b"$=" and size >= 0:
+            is_short = size <= _ARGUMENT_BYTES_MAX and position + size <= len(data)
+            summary = summary or (quote_bytes(data[position : position + size]) if is_short else b"(%d bytes)" % size)
+            position += size + 2
+        elif kind in b"*~>%" and size >= 0:
+            summary = summary or b"(%d element%b)" % (size, b"" if size == 1 else b"s")
+            missing += 2 * size if kind == b"%" else size
+        else:
+            summary = summary or (b"(nil)" if kind in b"$*_" else _format_text(text))
+    return summary, is_error, position

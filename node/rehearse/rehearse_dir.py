@@ -1,0 +1,120 @@
+"""The directory that the nodes of a test cluster share with the program that controls them (`rehearse-dir`).
+
+Performs I/O: files. It holds the state that must be the same on all nodes at once, or outlive a killed node:
+
+    clock       the adjusted clock, which a restarted node needs before it loads keys with TTLs
+    start-N     when the clock that waited for the first request has started
+    control     the address of the control port, for error messages
+    temporary   exists if the cluster's files are deleted at its end, so that they need no fsync
+    used-PORT   exists while the node on that port has had a client's request since its last reset
+    fault-HEX   one byte for each request that has matched an injected fault
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from hashslot.node.base.files import open_descriptor
+from hashslot.node.state.adjustable_clock import ClockState
+
+DIRECTORY_NAME = "rehearse"
+"""Its name in the cluster's directory."""
+CATALOG_RESTORED = b"catalog"
+"""In the reply to RESET: the index definitions had changed, so another node may have passed them on since its own reset."""
+
+
+class RehearseDirectory:
+    """Reads and writes the shared files."""
+
+    def __init__(self, path: str | Path) -> None:
+        """Use the existing directory at `path`."""
+        self._path = Path(path)
+
+    def read_clock(self) -> ClockState:
+        """Return the clock that a starting node must adopt. It is the system's if none has been written."""
+        try:
+            return ClockState.decode((self._path / "clock").read_bytes())
+        except (OSError, ValueError):
+            return ClockState()
+
+    def write_clock(self, state: ClockState) -> None:
+        """Record the clock for the nodes that start from now on."""
+        (self._path / "clock").write_bytes(state.encode())
+
+    def start_clock(self, state: ClockState, system_ms: int) -> ClockState:
+        """Return the waiting clock `state` as started at `system_ms`, or when another node has started it.
+
+        Raises: OSError if the file cannot be written.
+        """
+        with (self._path / f"start-{state.start_id}").open("ab") as file:
+            file.write(b"%d\n" % system_ms)  # Appending is atomic, so all nodes see the same first line.
+        return self.read_started_clock(state)
+
+    def read_started_clock(self, state: ClockState) -> ClockState:
+        """Return the clock `state`, as it runs if it has waited for the first request and a node has received one."""
+        with suppress(FileNotFoundError, IndexError):
+            if state.start_id:
+                return state.start(int((self._path / f"start-{state.start_id}").read_bytes().split()[0]))
+        return state
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the cluster's files are deleted at its end."""
+        return (self._path / "temporary").exists()
+
+    def mark_temporary(self) -> None:
+        """Record that the cluster's files are deleted at its end."""
+        (self._path / "temporary").touch()
+
+    def set_used(self, port: int, is_used: bool) -> None:
+        """Record whether the node on `port` needs a reset."""
+        path = f"{self._path}/used-{port}"  # This runs in every test, and pathlib would take longer than the system calls.
+        if is_used:
+            os.close(open_descriptor(path, os.O_WRONLY | os.O_CREAT, 0o600))
+        else:
+            with suppress(FileNotFoundError):
+                os.unlink(path)
+
+    def list_used_ports(self) -> set[int]:
+        """Return the ports of the nodes that need a reset."""
+        return {int(name.removeprefix("used-")) for name in os.listdir(self._path) if name.startswith("used-")}
+
+    def read_control_address(self) -> str:
+        """Return the control port's `host:port`, or "" if there is no control port."""
+        with suppress(OSError):
+            return (self._path / "control").read_text()
+        return ""
+
+    def write_control_address(self, address: str) -> None:
+        """Record the control port's `host:port`."""
+        (self._path / "control").write_text(address)
+
+    def add_match(self, name: bytes) -> int:
+        """Count a request that matches the fault `name`, and return how many have matched on all nodes, including it.
+
+        Appending is atomic, so no two nodes get the same number.
+
+        Raises: OSError if the file cannot be written.
+        """
+        handle = open_descriptor(self._get_fault_path(name), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+        try:
+            os.write(handle, b".")
+            return os.lseek(handle, 0, os.SEEK_CUR)
+        finally:
+            os.close(handle)
+
+    def count_matches(self, name: bytes) -> int:
+        """Return how many requests have matched the fault `name` on all nodes."""
+        with suppress(FileNotFoundError):
+            return self._get_fault_path(name).stat().st_size
+        return 0
+
+    def remove_matches(self, name: bytes) -> None:
+        """Delete the count of the fault `name`."""
+        self._get_fault_path(name).unlink(missing_ok=True)
+
+    def _get_fault_path(self, name: bytes) -> Path:
+        """Return the file that counts the matches of the fault `name`. Any name stays inside the directory."""
+        return self._path / f"fault-{name.hex()}"

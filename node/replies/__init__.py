@@ -1,0 +1,1 @@
+"""Replies that wait for replicas, the disk or a lease."""

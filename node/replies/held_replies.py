@@ -1,0 +1,171 @@
+"""The queue of replies that may not be sent yet, which both engines and the simulator use. No I/O.
+
+At the end of an event-loop iteration, each connection with output asks `HeldReplies.decide`. The output waits while the
+offset that it reveals is beyond the `ReplyTracker`'s, or while the `LeaseGuard` doubts that this node is still the
+primary. A connection that waits is not read from, so it holds at most one iteration's replies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum
+
+from hashslot.node.replies.gate import GuardVerdict, HeldConnection, LeaseGuard
+from hashslot.node.replies.reply_tracker import UNLIMITED, ReplyPolicy, ReplyTracker
+
+UNSENT_STREAM_WAIT_MAX_NS = 500_000_000
+"""The longest time that replies wait for a replica that is not reading the replication stream."""
+
+
+class _HoldReason(Enum):
+    """Why output was queued."""
+
+    POLICY = "a disk or the in-sync set is behind"
+    DOUBT = "the writes may exist only in this process, which may be replaced"
+
+
+class HeldReplies:
+    """The connections whose output waits, each with the replication offset that its output reveals.
+
+    Attributes:
+        guard: The lease guard of a cluster node, or None on a standalone server.
+        is_synchronous: The shard replicates synchronously, so all output that reveals data waits for the commit.
+        on_wait: Called when output starts to wait, if that is what makes the node ask for progress.
+        unsent_since_ns: Since when part of the replication stream has not left this host, or 0 if all of it has.
+    """
+
+    __slots__ = ("_held", "_ticks_stalled", "guard", "is_synchronous", "on_wait", "tracker", "unsent_since_ns")
+
+    def __init__(self) -> None:
+        """Create an empty queue with no policy in force."""
+        self.tracker = ReplyTracker()
+        self.guard: LeaseGuard | None = None
+        self.is_synchronous = False
+        self.on_wait: Callable[[], None] | None = None
+        self.unsent_since_ns = 0
+        self._held: dict[HeldConnection, tuple[int, _HoldReason]] = {}
+        self._ticks_stalled = 0
+
+    def __bool__(self) -> bool:
+        """Return whether any output is held."""
+        return bool(self._held)
+
+    def attach_guard(self, guard: LeaseGuard) -> None:
+        """Also hold output while `guard` doubts that this cluster node is still the primary."""
+        self.guard = guard
+
+    def get_revealed_offset(self, stream_offset: int, write_offset: int) -> int:
+        """Return the offset that a client's replies wait for: the stream's end, or that of the client's own last write.
+
+        Normally it is the former, so that no client sees data that could be lost. See `ReplyTracker.spares_readers`.
+        """
+        spares_readers = self.tracker.spares_readers and not self.is_synchronous
+        return min(stream_offset, write_offset) if spares_readers else stream_offset
+
+    def decide(self, connection: HeldConnection, offset: int) -> GuardVerdict:
+        """Return whether `connection` may send output that reveals the data at `offset`, must wait, or must drop it.
+
+        `offset` is 0 for output that depends on no recent write. After WAIT, `connection.on_released` ends the wait.
+        """
+        tracker = self.tracker
+        verdict = GuardVerdict.WAIT if offset > tracker.offset else self._ask_guard(offset)
+        if verdict is GuardVerdict.WAIT:
+            in_doubt = offset <= tracker.offset or tracker.is_limited_by(ReplyPolicy.SENT, offset)
+            self._held[connection] = offset, _HoldReason.DOUBT if in_doubt else _HoldReason.POLICY
+            if in_doubt and self.guard is not None:
+                self.guard.recheck_while(lambda: bool(self._held and self.unsent_since_ns))
+            if self.on_wait is not None:
+                self.on_wait()
+        return verdict
+
+    def call_when_released(self, offset: int, action: Callable[[bool], object]) -> None:
+        """Call `action(True)` once the data at `offset` may be revealed, which may be now, or `action(False)` if never."""
+        verdict = self.decide(_HeldAction(action), offset)
+        if verdict is not GuardVerdict.WAIT:
+            action(verdict is GuardVerdict.PROCEED)
+
+    def remove(self, connection: HeldConnection) -> None:
+        """Forget `connection`, which has been closed."""
+        self._held.pop(connection, None)
+
+    # Progress ---------------------------------------------------------------------------------------------------------
+
+    def set_limit(self, policy: ReplyPolicy, offset: int) -> None:
+        """Let `policy` allow replies up to `offset`, and release the output that no longer has to wait."""
+        if self.tracker.set_limit(policy, offset) and self._held:
+            self._release()
+
+    def set_on_disk(self, offset: int, *, spares_readers: bool) -> None:
+        """Let replies reveal data up to `offset`, which is on disk. See `ReplyTracker.spares_readers`."""
+        self.tracker.spares_readers = spares_readers
+        self.set_limit(ReplyPolicy.ON_DISK, offset)
+
+    def set_stream_sent(self, *, sent: bool) -> None:
+        """Hold replies to writes while part of the replication stream is unsent (`sent` is False), or release them.
+
+        Data that has not left this host is lost if the process is killed. The wait is bounded, so that a stalled replica
+        cannot stop its primary.
+        """
+        assert self.guard is not None, "only a cluster node waits for its replicas' sockets"
+        if sent or self.is_synchronous:
+            self.unsent_since_ns = 0
+            self.set_limit(ReplyPolicy.SENT, UNLIMITED)
+            return
+        now_ns = self.guard.clock_ns()
+        self.unsent_since_ns = self.unsent_since_ns or now_ns
+        self.set_limit(ReplyPolicy.SENT, 0 if now_ns - self.unsent_since_ns < UNSENT_STREAM_WAIT_MAX_NS else UNLIMITED)
+
+    def set_committed(self, offset: int | None) -> None:
+        """Let replies reveal data up to the committed `offset`. None means that the shard is not synchronous."""
+        self.is_synchronous = offset is not None
+        self.set_limit(ReplyPolicy.COMMITTED, UNLIMITED if offset is None else offset)
+
+    def tick(self, ticks_max: int) -> None:
+        """In synchronous mode, give up on the held output if none has been released for `ticks_max` calls in a row."""
+        self._ticks_stalled = self._ticks_stalled + 1 if self._held and self.is_synchronous else 0
+        if self._ticks_stalled > ticks_max:
+            self.drop_all()
+
+    def on_released(self, kept: bool) -> None:
+        """Continue after waiting for the lease guard. Unless this node has `kept` its slots, drop all held output."""
+        if kept:
+            self._release()
+        else:
+            self.drop_all()
+
+    def drop_all(self) -> None:
+        """End all waits without sending the output, because the writes that it reveals may be lost."""
+        held, self._held, self._ticks_stalled = self._held, {}, 0
+        for connection in held:
+            connection.on_released(False)
+
+    def _release(self) -> None:
+        """End the wait of each connection whose output may now be sent, or must be dropped."""
+        for connection, (offset, reason) in list(self._held.items()):
+            if offset > self.tracker.offset or connection not in self._held:
+                continue
+            verdict = self._ask_guard(offset)
+            if verdict is GuardVerdict.WAIT or self._held.pop(connection, None) is None:
+                continue
+            self._ticks_stalled = 0
+            is_deposed = reason is _HoldReason.DOUBT and self.guard is not None and not self.guard.is_serving_primary()
+            connection.on_released(verdict is GuardVerdict.PROCEED and not is_deposed)
+
+    def _ask_guard(self, offset: int) -> GuardVerdict:
+        """Return the lease guard's verdict on output that reveals the data at `offset`, or no recent write if that is 0."""
+        guard = self.guard
+        if guard is None or guard.clock_ns() < (guard.reply_until_ns if offset else guard.lease_end_ns):
+            return GuardVerdict.PROCEED
+        return guard.decide(self, executed=True)
+
+
+class _HeldAction:
+    """A callback that waits in the queue like a connection."""
+
+    def __init__(self, action: Callable[[bool], object]) -> None:
+        """Wrap `action`, which takes the argument of `on_released`."""
+        self._action = action
+
+    def on_released(self, kept: bool) -> None:
+        """Call the action."""
+        self._action(kept)

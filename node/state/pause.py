@@ -1,0 +1,146 @@
+"""The reasons for postponing requests: CLIENT PAUSE, a shutdown, a failover, unconfirmed writes and simulated partitions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import IntEnum, auto
+
+from hashslot.node.protocol.registry import Command, Flag
+from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.context import Context
+from hashslot.node.state.node_flags import NodeFlags
+from hashslot.node.text.numbers import LLONG_MAX
+
+
+class PausePurpose(IntEnum):
+    """Why requests wait. Each purpose has its own pause, which only its owner ends."""
+
+    CLIENT = auto()
+    """CLIENT PAUSE. It ends at a Unix time."""
+    FAILOVER = auto()
+    """A replica is catching up for a manual failover. It ends at a time of `NodeIO.monotonic_ms`."""
+    SHUTDOWN = auto()
+    UNCONFIRMED_WRITES = auto()
+    PARTITION = auto()
+
+
+class Pauses:
+    """The node's pauses, by purpose.
+
+    Attributes:
+        only_writes: Whether CLIENT PAUSE applies only to writes.
+        admitted_client_id: The only client that is served while a test has partitioned this node.
+    """
+
+    def __init__(
+        self, flags: NodeFlags, context: Context, on_paused: Callable[[], None], on_resumed: Callable[[], None]
+    ) -> None:
+        """Start with no pause. `on_paused` is called when one begins, and `on_resumed` when one ends."""
+        self._flags, self._context, self._on_paused, self._on_resumed = flags, context, on_paused, on_resumed
+        self._ends_ms: dict[PausePurpose, int] = {}
+        self.admitted_client_id = 0
+        self.only_writes = False
+
+    @property
+    def is_active(self) -> bool:
+        """Whether there is any pause."""
+        return bool(self._ends_ms)
+
+    @property
+    def until_ms(self) -> int:
+        """The end of CLIENT PAUSE, or 0 if there is none."""
+        return self._ends_ms.get(PausePurpose.CLIENT, 0)
+
+    @property
+    def failover_until_ms(self) -> int:
+        """The end of a manual failover's pause, or 0 if there is none."""
+        return self._ends_ms.get(PausePurpose.FAILOVER, 0)
+
+    @property
+    def writes_unconfirmed(self) -> bool:
+        """Whether writes wait because earlier writes are unconfirmed (`cluster/write_confirmation.py`)."""
+        return PausePurpose.UNCONFIRMED_WRITES in self._ends_ms
+
+    @property
+    def pauses_replication(self) -> bool:
+        """Whether a replica must stop applying its primary's stream: during any CLIENT PAUSE, and a shutdown."""
+        return PausePurpose.CLIENT in self._ends_ms or PausePurpose.SHUTDOWN in self._ends_ms
+
+    @property
+    def allows_redirects(self) -> bool:
+        """Whether a paused request is redirected at once. A failover's pause hides a change of the routes instead."""
+        return self.pauses_replication and not self.admitted_client_id
+
+    def pause_clients(self, until_ms: int, only_writes: bool) -> None:
+        """Pause all commands, or only writes, until Unix time `until_ms` (CLIENT PAUSE).
+
+        An active pause is never shortened or made less strict.
+        """
+        if self.until_ms > self._context.now_ms:
+            until_ms = max(until_ms, self.until_ms)
+            only_writes = only_writes and self.only_writes
+        self.only_writes = only_writes
+        self._set_end(PausePurpose.CLIENT, until_ms)
+
+    def unpause_clients(self) -> None:
+        """End the pause started by `pause_clients` (CLIENT UNPAUSE)."""
+        self._set_end(PausePurpose.CLIENT, 0)
+
+    def pause_for_failover(self, until_ms: int) -> None:
+        """Pause writes until the monotonic time `until_ms`, so that a replica can catch up. 0 ends the pause."""
+        self._set_end(PausePurpose.FAILOVER, until_ms)
+
+    def pause_for_shutdown(self, is_shutting_down: bool) -> None:
+        """Pause writes while the node `is_shutting_down`, so that its replicas and its files get every write."""
+        self._set_end(PausePurpose.SHUTDOWN, LLONG_MAX if is_shutting_down else 0)
+
+    def pause_while_unconfirmed(self, unconfirmed: bool) -> None:
+        """Pause new write commands if `unconfirmed` is true, and lift that pause otherwise.
+
+        `unconfirmed` means that earlier writes still lack confirmation that this primary has not been replaced. A
+        paused write has not been executed, so its client can still be safely redirected or given an error.
+        """
+        self._set_end(PausePurpose.UNCONFIRMED_WRITES, LLONG_MAX if unconfirmed else 0)
+
+    def pause_all_except(self, client: Client | None) -> None:
+        """Pause every client except `client`, to simulate a partition (REHEARSE CUT). None ends this pause."""
+        self.admitted_client_id = 0 if client is None else client.id
+        self._set_end(PausePurpose.PARTITION, 0 if client is None else LLONG_MAX)
+
+    def shift_timeout(self, delta_ms: int) -> None:
+        """Move the end of CLIENT PAUSE by `delta_ms`, because a test has moved or frozen the clock."""
+        if self.until_ms:
+            self._ends_ms[PausePurpose.CLIENT] = max(1, self.until_ms + delta_ms)
+
+    def end_expired_pauses(self, monotonic_ms: int) -> None:
+        """End CLIENT PAUSE and a manual failover's write pause if their time is up, and resume the clients."""
+        for purpose, now_ms in ((PausePurpose.CLIENT, self._context.now_ms), (PausePurpose.FAILOVER, monotonic_ms)):
+            if now_ms >= self._ends_ms.get(purpose, LLONG_MAX):
+                self._set_end(purpose, 0)
+
+    def _set_end(self, purpose: PausePurpose, end_ms: int) -> None:
+        """Pause for `purpose` until `end_ms`. If that is 0, end the pause, and have the paused requests retried."""
+        if end_ms:
+            self._ends_ms[purpose] = end_ms
+        else:
+            self._ends_ms.pop(purpose, None)
+        self._flags.set(SlowPathFlags.PAUSED, self.is_active)
+        (self._on_paused if end_ms else self._on_resumed)()
+
+    def should_postpone(self, client: Client, command: Command, flags: int) -> bool:
+        """Return whether a request must wait. Call this only while a pause is active.
+
+        Writes wait during any pause, and other commands during CLIENT PAUSE ALL. In a simulated partition, all clients
+        but the test's own wait. Replicas are never paused, and the primary's stream is paused through
+        `pauses_replication` instead. `flags` are the command's flags; for EXEC, those of the queued commands.
+        """
+        if client.is_primary or client.is_replica:
+            return False
+        writes = bool(flags & (Flag.WRITE | Flag.MAY_REPLICATE))
+        if client.is_controller and not writes:  # The launcher must be able to inspect a node that a test has paused.
+            return False
+        if self.admitted_client_id:
+            return client.id != self.admitted_client_id
+        if command.name in ("client|pause", "client|unpause", "replconf", "psync", "rehearse"):
+            return False
+        return (self.until_ms > 0 and not self.only_writes) or writes

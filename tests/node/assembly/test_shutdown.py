@@ -1,0 +1,92 @@
+"""A node that is shutting down accepts no write that its replicas or its files would lack."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.gossip.messages import NodeFlag
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.protocol.errors import CommandError
+from tests.support.harness import Harness
+from tests.support.machines import ME, NOW, SETTINGS, D, make_saved_state, primary, replica
+
+REPLICA = 7
+
+
+def make_primary_with_lagging_replica():
+    redis = Harness(settings={"save": ""})
+    redis.node.replication.offset = 100
+    redis.node.reply_gate.acknowledge(REPLICA, 50)
+    return redis
+
+
+def assert_writes_wait(redis):
+    with pytest.raises(Postponed):
+        redis.run("FLUSHALL")
+
+
+def test_client_unpause_does_not_end_the_pause_of_a_shutdown():
+    redis = make_primary_with_lagging_replica()
+    redis.run("SHUTDOWN")
+    redis.run("CLIENT", "UNPAUSE")
+    assert_writes_wait(redis)
+    redis.run("SHUTDOWN", "ABORT")
+    assert redis.run("SET", "b", 1) == "OK"
+
+
+def test_shutdown_abort_does_not_end_client_pause():
+    redis = make_primary_with_lagging_replica()
+    redis.run("SHUTDOWN")
+    redis.run("CLIENT", "PAUSE", 60_000, "WRITE")
+    redis.run("SHUTDOWN", "ABORT")
+    assert_writes_wait(redis)
+
+
+def test_nothing_resumes_writes_after_the_final_save():
+    redis = make_primary_with_lagging_replica()
+    redis.run("SHUTDOWN")
+    redis.run("SHUTDOWN", "NOW")
+    redis.run("CLIENT", "UNPAUSE")
+    assert redis.error("SHUTDOWN", "ABORT") == "ERR No shutdown in progress."
+    assert_writes_wait(redis)
+
+
+@pytest.mark.parametrize("is_refused", [True, False])
+def test_shutdown_waits_for_the_writes_made_during_a_failover_that_fails(is_refused):
+    cluster = ClusterMachine.from_saved(
+        make_saved_state(primary(ME, 1, NodeFlag.MYSELF), replica(D, ME)), SETTINGS, Random(1), now_ms=NOW
+    )
+    cluster.members[D].link = 1
+    redis = Harness(cluster=cluster, settings={"save": ""})
+    node = redis.node
+    node.reply_gate.acknowledge(REPLICA, 0)
+    redis.run("SHUTDOWN", "FAILOVER")
+    node.replication.offset = 100
+    if is_refused:
+        (done,) = [call[3] for call in redis.io.calls if call[:3] == ("send_to_peer", D, [b"CLUSTER", b"FAILOVER"])]
+        done(CommandError("ERR refused"))
+    else:
+        redis.advance(node.config.cluster_manual_failover_timeout)
+    node.shutdown.tick(node.io.monotonic_ms())
+    redis.io.timers.pop()()
+    assert not node.flags.is_exiting
+    assert_writes_wait(redis)
+    node.reply_gate.acknowledge(REPLICA, 100)
+    redis.io.timers.pop()()
+    assert node.flags.is_exiting
+
+
+@pytest.mark.parametrize("is_aborted", [False, True])
+def test_loss_of_the_lagging_replica_ends_a_shutdown_without_a_tick_unless_it_was_aborted(is_aborted):
+    redis = make_primary_with_lagging_replica()
+    redis.run("SHUTDOWN")
+    redis.io.timers.pop()()
+    assert not redis.io.timers
+    redis.node.reply_gate.remove_replica(REPLICA)
+    if is_aborted:
+        redis.run("SHUTDOWN", "ABORT")
+    redis.io.timers.pop()()
+    assert redis.node.flags.is_exiting != is_aborted
