@@ -16,10 +16,12 @@ from __future__ import annotations
 from functools import reduce
 from operator import or_
 
-from hashslot.cluster import epochs, lease, roles, sync_queries
+from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, SlotsLost
+from hashslot.cluster.failover import lease
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
+from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import verification
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, BusLink, Member

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.events import Effect, ResumeWrites, RoleChanged
-from hashslot.cluster.failover_state import (
+from hashslot.cluster.failover.failover_state import (
     NO_LINK,
     Challenge,
     DataHistory,
@@ -23,10 +23,10 @@ from hashslot.cluster.failover_state import (
     Succession,
     Vote,
 )
-from hashslot.cluster.lease_state import Lease, WriteConfirmation
+from hashslot.cluster.failover.lease_state import Lease, WriteConfirmation
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import SlotMap
-from hashslot.cluster.sync_state import SyncState
+from hashslot.cluster.synchronous.sync_state import SyncState
 from hashslot.gossip.ids import Address, NodeId, RandomSource
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member

@@ -8,9 +8,9 @@ also needs a confirmed sync epoch (`sync_epochs.py`).
 
 from __future__ import annotations
 
-from hashslot.cluster import lease, restarts
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, StateChanged
+from hashslot.cluster.failover import lease, restarts
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
 from hashslot.gossip.messages import SLOT_COUNT

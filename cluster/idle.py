@@ -7,8 +7,8 @@ A tick only sends pings that are due and ends waits. While there is no wait, the
 from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.failover_state import ChallengeStage
-from hashslot.cluster.sync_state import RoundPhase
+from hashslot.cluster.failover.failover_state import ChallengeStage
+from hashslot.cluster.synchronous.sync_state import RoundPhase
 from hashslot.gossip import cron
 from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
 

@@ -8,33 +8,26 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from hashslot.cluster import (
-    claims,
+from hashslot.cluster import claims, epochs, health, idle, roles
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
+from hashslot.cluster.failover import (
     elections,
-    epochs,
-    health,
-    idle,
-    in_sync_set,
     lease,
     manual_failover,
     primary_link,
     replica_migration,
     restarts,
-    roles,
-    sync_epochs,
-    sync_queries,
-    sync_waits,
-    unowned_slots,
     voting,
     write_confirmation,
 )
-from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
-from hashslot.cluster.failover_state import DataOrigin, ReplicationLinkState
+from hashslot.cluster.failover.failover_state import DataOrigin, ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
+from hashslot.cluster.resharding import unowned_slots
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.settings import MachineSettings
-from hashslot.cluster.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, is_synchronous_epoch
+from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries, sync_waits
+from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, is_synchronous_epoch
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.gossip import hostnames
 from hashslot.gossip.detector import count_reports

@@ -12,14 +12,16 @@ from ipaddress import ip_address
 
 from msgspec import Struct
 
-from hashslot.cluster import epochs, lease, manual_failover, roles, sync_epochs
+from hashslot.cluster import epochs, roles
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DataDropped, Effect, Level
-from hashslot.cluster.manual_failover import FailoverMode
-from hashslot.cluster.migration_events import OwnershipStatus
-from hashslot.cluster.migration_job import MigrationJob
+from hashslot.cluster.failover import lease, manual_failover
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.resharding.migration_events import OwnershipStatus
+from hashslot.cluster.resharding.migration_job import MigrationJob
 from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, slots_to_bits
+from hashslot.cluster.synchronous import sync_epochs
 from hashslot.gossip import handshake
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import Address, NodeId, ShardId, is_id, random_id

@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
-from hashslot.cluster import sync_epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, RoleChanged
-from hashslot.cluster.failover_state import Challenge, DataHistory, DataOrigin, RecoveryStage, RestartRecovery, Succession
+from hashslot.cluster.failover.failover_state import (
+    Challenge,
+    DataHistory,
+    DataOrigin,
+    RecoveryStage,
+    RestartRecovery,
+    Succession,
+)
+from hashslot.cluster.synchronous import sync_epochs
 from hashslot.gossip.ids import ShardId, random_id
 from hashslot.gossip.members import MIGRATE_TO, MYSELF, PRIMARY, REPLICA, Member
 from hashslot.gossip.messages import BusHeader

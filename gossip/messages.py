@@ -66,7 +66,7 @@ class MessageFlag(IntFlag):
     """The first of the header's three message-flag bytes.
 
     The last two are specific to hashslot, and other servers ignore them. HASHSLOT marks a sender that understands them and
-    the sync status. `cluster/restarts.py` explains RECOVERING.
+    the sync status. `cluster/failover/restarts.py` explains RECOVERING.
     """
 
     NONE = 0

@@ -1,6 +1,6 @@
 """What a hashslot node tells other hashslot nodes about synchronous replication: a ping extension, and its encoding.
 
-`cluster/sync_epochs.py` has the rules. A status describes its sender's whole state, so a lost or repeated one is harmless.
+`cluster/synchronous/sync_epochs.py` has the rules. A status describes its sender's whole state, so a lost or repeated one is harmless.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class ShardRecord(Struct, frozen=True, array_like=True):
 
 
 class SyncStatus(Struct, frozen=True, array_like=True):
-    """A node's state in synchronous replication. `cluster/sync_state.py` describes the fields."""
+    """A node's state in synchronous replication. `cluster/synchronous/sync_state.py` describes the fields."""
 
     shard: str
     stage: SyncStage = SyncStage.OFF

@@ -9,7 +9,7 @@ import redis.utils
 
 from deploy.build_native import is_outdated
 from hashslot.node.native.choice import ENGINE, NATIVE
-from hashslot.node.types.json import OPEN_DOCUMENTS
+from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 from tests.support.certificates import good
 from tests.support.scheduling import UnitScheduling, get_start_rank
 from tests.support.seeds import FUZZ_SEED, ORACLE_SEED

@@ -17,13 +17,13 @@ from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types import get_type_name
 from hashslot.node.types.array import INDEX_MAX, Array
+from hashslot.node.types.documents.json import Json, serialize
 from hashslot.node.types.hash import Hash
-from hashslot.node.types.json import Json, serialize
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import ConsumerGroup
-from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.types.streams.groups import ConsumerGroup
+from hashslot.node.types.streams.ids import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.types.streams.stream import Stream
 from hashslot.node.types.string import STRING_TYPES, to_bytes
 from hashslot.node.types.zset import ZSet
 

@@ -9,8 +9,8 @@ from heapq import heappush, heappushpop
 from hashslot.node.keyspace.database import Value
 from hashslot.node.persistence.records import AuxField, EndOfFile, FunctionRecord, KeyRecord, RdbHeader, RdbRecord
 from hashslot.node.types import get_type_name
+from hashslot.node.types.series.time_series import TimeSeries
 from hashslot.node.types.string import STRING_TYPES
-from hashslot.node.types.time_series import TimeSeries
 
 
 @dataclass(slots=True)

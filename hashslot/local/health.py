@@ -12,7 +12,7 @@ from typing import Any
 from hashslot.client.replies import NodeReplyError, parse_info_fields, reply_to_text
 from hashslot.cluster.admin.observed import NodeEntry, parse_nodes_reply
 from hashslot.cluster.slots import SlotRange
-from hashslot.cluster.wait_advice import explain_wait
+from hashslot.cluster.synchronous.wait_advice import explain_wait
 from hashslot.gossip.messages import SLOT_COUNT
 
 STATUS_REQUESTS = (("CLUSTER", "INFO"), ("INFO", "replication"), ("INFO", "persistence"), ("CLUSTER", "NODES"))

@@ -14,7 +14,7 @@ from random import Random
 from typing import Any
 
 from hashslot.cluster.events import ClusterError
-from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.topology import TopologyError, plan_zones
 from hashslot.formats.units import parse_value

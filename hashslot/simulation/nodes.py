@@ -14,12 +14,14 @@ from itertools import product
 from random import Random
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import events, in_sync_set, restarts
-from hashslot.cluster.failover_state import ChallengeStage, RecoveryStage, ReplicationLinkState
+from hashslot.cluster import events
+from hashslot.cluster.failover import restarts
+from hashslot.cluster.failover.failover_state import ChallengeStage, RecoveryStage, ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import LightPublish, Message, MessageFlag, Ping

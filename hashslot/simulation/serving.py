@@ -9,9 +9,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import events, in_sync_set
+from hashslot.cluster import events
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.synchronous import in_sync_set
 from hashslot.node.replies.gate import GuardVerdict, LeaseGuard
 from hashslot.node.replies.held_replies import HeldReplies
 from hashslot.simulation.nodes import SimNode

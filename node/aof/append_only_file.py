@@ -16,7 +16,7 @@ import logging
 import os
 from typing import TYPE_CHECKING
 
-from hashslot.cluster.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
+from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import ReplicationPosition
 from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking

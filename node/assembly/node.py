@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from hashslot.cluster import restarts
+from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.gossip.ids import RandomSource, random_id

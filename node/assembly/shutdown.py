@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import sync_queries
+from hashslot.cluster.synchronous import sync_queries
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage

@@ -32,7 +32,7 @@ from hashslot.node.state.context import STILL_BLOCKED, Context
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.text.numbers import LLONG_MAX
 from hashslot.node.types.list import List
-from hashslot.node.types.stream import Stream
+from hashslot.node.types.streams.stream import Stream
 from hashslot.node.types.zset import ZSet
 
 if TYPE_CHECKING:

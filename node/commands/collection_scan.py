@@ -11,7 +11,7 @@ from hashslot.node.commands.arguments import OptionReader, parse_scan_count, par
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.state.context import Context, T
-from hashslot.node.types.field_tables import AnyFieldTable
+from hashslot.node.types.tables.field_tables import AnyFieldTable
 
 _DEFAULT_COUNT = 10
 """The page size if the request has no COUNT."""

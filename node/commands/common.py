@@ -9,7 +9,7 @@ from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERS
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.types.hash import Hash
-from hashslot.node.types.time_series import TimeSeries
+from hashslot.node.types.series.time_series import TimeSeries
 
 if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node

@@ -3,7 +3,7 @@
 A background save is an incremental snapshot (`snapshot.py`) that runs between requests and writes each key as it was
 when the save began. The file's replication position (`repl-id`, `repl-offset`) is from the same moment, so a node that
 starts from the file resumes exactly there. A cluster node also records its shard (`SHARD_AUX_FIELD`), for a replica
-that restarts together with its primary (`cluster/restarts.py`); other servers ignore that field.
+that restarts together with its primary (`cluster/failover/restarts.py`); other servers ignore that field.
 """
 
 from __future__ import annotations

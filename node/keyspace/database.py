@@ -23,8 +23,8 @@ from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.text.glob import compile_glob
 from hashslot.node.types import EncodingSettings
-from hashslot.node.types.field_tables import AnyFieldTable
 from hashslot.node.types.hash import Hash
+from hashslot.node.types.tables.field_tables import AnyFieldTable
 
 Keyspace = prefer_native("Keyspace", DictKeyspace)
 """The key store of the engine in use. Its mappings behave like dicts."""

@@ -12,7 +12,7 @@ from sys import getsizeof
 from typing import Any
 
 from hashslot.node.keyspace.value_size import estimate_value_size
-from hashslot.node.types.json import Json
+from hashslot.node.types.documents.json import Json
 
 KEY_OVERHEAD_BYTES = 176
 """The cost of a key beyond its name and value: its object header, its share of a dict, and its LRU or LFU record."""

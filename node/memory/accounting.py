@@ -23,7 +23,7 @@ from hashslot.node.memory.clients import estimate_client_memory
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.state.client import Client
 from hashslot.node.state.node_io import NodeIO
-from hashslot.node.types.json import OPEN_DOCUMENTS
+from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 
 _UNSETTLED_MAX = 256
 _BYTES_PER_OPEN_DOCUMENT = 256 * 1024

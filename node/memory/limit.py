@@ -27,7 +27,7 @@ from hashslot.node.search.state import SearchState
 from hashslot.node.state.client import SlowPathFlags, list_busy_clients
 from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
-from hashslot.node.types.json import OPEN_DOCUMENTS
+from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 
 log = logging.getLogger("hashslot")
 

@@ -8,7 +8,7 @@ from hashslot.node.memory.accounting import Accounting
 from hashslot.node.memory.process import read_resident_bytes, trim_heap
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.state.scheduler import STEP_NS
-from hashslot.node.types.json import OPEN_DOCUMENTS
+from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 
 _TRIM_EVERY_TICKS = 10
 _TRIM_MIN_BYTES = 4 << 20

@@ -1,5 +1,5 @@
 """Slot and key migration on a node.
 
-Start with `jobs.py`, which applies the decisions of `cluster/migration.py` to the data. MIGRATE is in
+Start with `jobs.py`, which applies the decisions of `cluster/resharding/migration.py` to the data. MIGRATE is in
 `key_migration.py`.
 """

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from hashslot.cluster import migration
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage
+from hashslot.cluster.resharding import migration
+from hashslot.cluster.resharding.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage
 from hashslot.cluster.slots import SlotRange, format_range
 from hashslot.gossip.ids import NodeId, RandomSource, random_id
 from hashslot.node.protocol.resp import Reply

@@ -11,8 +11,9 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
-from hashslot.cluster import in_sync_set, migration, write_confirmation
-from hashslot.cluster.migration import (
+from hashslot.cluster.failover import write_confirmation
+from hashslot.cluster.resharding import migration
+from hashslot.cluster.resharding.migration import (
     FINAL_STAGES,
     Event,
     ExportJob,
@@ -24,6 +25,7 @@ from hashslot.cluster.migration import (
 )
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
 from hashslot.cluster.slots import SlotRange
+from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId, random_id
 from hashslot.gossip.messages import SLOT_COUNT

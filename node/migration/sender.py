@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import migration
-from hashslot.cluster.migration import ExportJob
+from hashslot.cluster.resharding import migration
+from hashslot.cluster.resharding.migration import ExportJob
 from hashslot.node.keyspace.database import Database
 from hashslot.node.migration.send_queue import SendQueue
 from hashslot.node.migration.slot_snapshot import SlotSnapshot

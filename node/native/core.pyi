@@ -26,16 +26,16 @@ def register_packed_type(
     """Let small values of class `cls` be stored packed in their entries, with entry kind `kind`."""
 
 def add_all(buffer: bytearray, elements: list[bytes], sparse_max: int) -> int:
-    """Add `elements` to the HyperLogLog in `buffer`, like `add_all` in node/types/hyperloglog.py."""
+    """Add `elements` to the HyperLogLog in `buffer`, like `add_all` in node/types/probabilistic/hyperloglog.py."""
 
 def append_sample(chunk: bytearray, timestamp: int, value: float, bits_max: int, count_max: int) -> bool:
-    """Append a sample to `chunk` if it fits, as in node/types/sample_chunks.py."""
+    """Append a sample to `chunk` if it fits, as in node/types/series/sample_chunks.py."""
 
 def encode_chunk(timestamps: array[int], values: array[float], start: int, bits_max: int, count_max: int) -> bytes:
-    """Return a chunk of the samples from `start` on that fit, as in node/types/sample_chunks.py."""
+    """Return a chunk of the samples from `start` on that fit, as in node/types/series/sample_chunks.py."""
 
 def decode_chunk(chunk: bytes | bytearray) -> tuple[array[int], array[float]]:
-    """Return the samples of `chunk`, as in node/types/sample_chunks.py."""
+    """Return the samples of `chunk`, as in node/types/series/sample_chunks.py."""
 
 def fold_samples(
     samples: tuple[array[int], array[float]],
@@ -46,22 +46,22 @@ def fold_samples(
     totals: array[float],
     closed: tuple[array[int], array[float]],
 ) -> int:
-    """Add `samples` to their buckets, as in node/types/sample_buckets.py."""
+    """Add `samples` to their buckets, as in node/types/series/sample_buckets.py."""
 
 def select_samples(samples: tuple[array[int], array[float]], low: float, high: float) -> tuple[array[int], array[float]]:
-    """Return the samples whose values are from `low` to `high`, as in node/types/sample_buckets.py."""
+    """Return the samples whose values are from `low` to `high`, as in node/types/series/sample_buckets.py."""
 
 def integrate_samples(samples: tuple[array[int], array[float]], start: int, end: int, area: float) -> float:
-    """Return `area` plus that under a slice of `samples`, as in node/types/sample_buckets.py."""
+    """Return `area` plus that under a slice of `samples`, as in node/types/series/sample_buckets.py."""
 
 def format_samples(timestamps: array[int], values: array[float], resp: int) -> bytes | None:
     """Return samples as the pairs of a reply, as in node/commands/time_series/ranges.py, or None if Python must."""
 
 def murmur64(text: bytes, seed: int) -> int:
-    """Return the 64-bit MurmurHash2 of `text`, as in node/types/murmur.py."""
+    """Return the 64-bit MurmurHash2 of `text`, as in node/types/probabilistic/murmur.py."""
 
 def murmur32(text: bytes, seed: int) -> int:
-    """Return the 32-bit MurmurHash2 of `text`, as in node/types/murmur.py."""
+    """Return the 32-bit MurmurHash2 of `text`, as in node/types/probabilistic/murmur.py."""
 
 def encode_vector(kind: int, vector: bytes, size: int) -> tuple[bytes, float]:
     """Return the floats in `vector` normalized and encoded as `kind` in `size` bytes, and their original length."""

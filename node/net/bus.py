@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from hashslot.cluster import events
-from hashslot.cluster.failover_state import ReplicationLinkState
+from hashslot.cluster.failover.failover_state import ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.settings import MachineSettings

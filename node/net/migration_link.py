@@ -1,6 +1,6 @@
 """The connections of atomic slot migration: the link from source to target, and short-lived control requests. Performs I/O.
 
-They speak Valkey's protocol. The state machine in `cluster/migration.py` decides what the messages mean.
+They speak Valkey's protocol. The state machine in `cluster/resharding/migration.py` decides what the messages mean.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Any
 
 import hiredis
 
-from hashslot.cluster import migration
-from hashslot.cluster.migration import ExportJob, MigrationJob, Stage, SyncSlotsMessage, infer_takeover
+from hashslot.cluster.resharding import migration
+from hashslot.cluster.resharding.migration import ExportJob, MigrationJob, Stage, SyncSlotsMessage, infer_takeover
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.node.migration.jobs import SlotMigrations

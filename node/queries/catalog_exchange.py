@@ -8,7 +8,7 @@ from msgspec import Struct, msgpack
 
 from hashslot.cluster.catalog import RETRY_DELAY_MS, Catalog, CatalogRound, VoterAnswer
 from hashslot.cluster.routing import UNBOUND
-from hashslot.cluster.sync_queries import is_foreign
+from hashslot.cluster.synchronous.sync_queries import is_foreign
 from hashslot.gossip.ids import NodeId
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps

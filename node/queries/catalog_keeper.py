@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct, msgpack
 
 from hashslot.cluster.catalog import Catalog, Stamp, admit_loaded_catalog, choose_catalog_without_slots
-from hashslot.cluster.sync_queries import is_foreign
+from hashslot.cluster.synchronous.sync_queries import is_foreign
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from msgspec import DecodeError, msgpack
 
 from hashslot.cluster.routing import DOWN
-from hashslot.cluster.sync_queries import is_foreign
+from hashslot.cluster.synchronous.sync_queries import is_foreign
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps

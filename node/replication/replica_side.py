@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hashslot.cluster.failover_state import DataOrigin
+from hashslot.cluster.failover.failover_state import DataOrigin
 from hashslot.node.base.logs import NOTICE
 from hashslot.node.base.version import REPLICA_VERSION
 from hashslot.node.binary.errors import RdbError

@@ -1,4 +1,4 @@
-"""Connect synchronous replication (`cluster/in_sync_set.py`) to a node's replication links, replies and files.
+"""Connect synchronous replication (`cluster/synchronous/in_sync_set.py`) to a node's replication links, replies and files.
 
 A replica acknowledges each batch of the stream unasked, as `REPLCONF ACK <offset> SYNC <link>`. With an AOF, it
 acknowledges only what the file has. The primary passes those offsets to the cluster state machine, and lets replies
@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import in_sync_set, sync_queries, sync_state, sync_waits
 from hashslot.cluster.events import Effect
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.synchronous import in_sync_set, sync_queries, sync_state, sync_waits
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.state.core import NodeCore

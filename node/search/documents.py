@@ -13,9 +13,10 @@ from hashslot.node.search.schema import FieldKind, SchemaField, VectorLayout
 from hashslot.node.search.text import fold_case
 from hashslot.node.search.values import format_number
 from hashslot.node.text.numbers import parse_double
-from hashslot.node.types import geohash, json
+from hashslot.node.types import geohash
+from hashslot.node.types.documents import json
+from hashslot.node.types.documents.json_path import PathError, parse_path_argument
 from hashslot.node.types.hash import Hash
-from hashslot.node.types.json_path import PathError, parse_path_argument
 
 _PACKING = {"FLOAT32": "f", "FLOAT64": "d", "FLOAT16": "e", "BFLOAT16": "f", "INT8": "b", "UINT8": "B"}
 MISSING: list[Any] = []

@@ -13,7 +13,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.options import ArgumentReader, refuse_feature, show
 from hashslot.node.search.text import DEFAULT_STOP_WORDS, fold_case, parse_language
 from hashslot.node.text.numbers import parse_double, parse_int
-from hashslot.node.types.json_path import PathError, parse_path_argument
+from hashslot.node.types.documents.json_path import PathError, parse_path_argument
 
 FIELDS_MAX, TEXT_FIELDS_MAX, DIMENSIONS_MAX, LINKS_MAX, EFFORT_MAX = 1024, 128, 32768, 512, 4096
 VECTOR_TYPES = {"FLOAT32": 4, "FLOAT64": 8, "FLOAT16": 2, "BFLOAT16": 2, "INT8": 1, "UINT8": 1}

@@ -58,7 +58,7 @@ class Pauses:
 
     @property
     def writes_unconfirmed(self) -> bool:
-        """Whether writes wait because earlier writes are unconfirmed (`cluster/write_confirmation.py`)."""
+        """Whether writes wait because earlier writes are unconfirmed (`cluster/failover/write_confirmation.py`)."""
         return PausePurpose.UNCONFIRMED_WRITES in self._ends_ms
 
     @property

@@ -13,23 +13,23 @@ from msgspec import Struct
 
 from hashslot.node.types import sizes, string
 from hashslot.node.types.array import Array
-from hashslot.node.types.bloom import Bloom
-from hashslot.node.types.count_min import CountMin
-from hashslot.node.types.cuckoo import Cuckoo
+from hashslot.node.types.documents.json import Json
 from hashslot.node.types.hash import Hash, HashLimits
-from hashslot.node.types.json import Json
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import ListLimits
+from hashslot.node.types.probabilistic.bloom import Bloom
+from hashslot.node.types.probabilistic.count_min import CountMin
+from hashslot.node.types.probabilistic.cuckoo import Cuckoo
+from hashslot.node.types.probabilistic.tdigest import TDigest
+from hashslot.node.types.probabilistic.top_k import TopK
 from hashslot.node.types.rebuild import Commands, Recipient, basic, rebuild_from_dump
 from hashslot.node.types.rebuild.json import rebuild_document
 from hashslot.node.types.rebuild.stream import rebuild_stream
 from hashslot.node.types.rebuild.time_series import rebuild_series
+from hashslot.node.types.series.time_series import TimeSeries
 from hashslot.node.types.set import Set, SetLimits
-from hashslot.node.types.stream import Stream, StreamLimits
+from hashslot.node.types.streams.stream import Stream, StreamLimits
 from hashslot.node.types.suggestions import Suggestions
-from hashslot.node.types.tdigest import TDigest
-from hashslot.node.types.time_series import TimeSeries
-from hashslot.node.types.top_k import TopK
 from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet, ZSetLimits
 

@@ -17,8 +17,8 @@ from typing import Any, Protocol, TypeAlias, cast
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.native.boundary import shared_constant, shared_slots
-from hashslot.node.types.field_tables import AnyFieldTable, to_table
-from hashslot.node.types.random_members import RandomSampling, shuffle_front
+from hashslot.node.types.tables.field_tables import AnyFieldTable, to_table
+from hashslot.node.types.tables.random_members import RandomSampling, shuffle_front
 
 _FIELD, _VALUE, _ESCAPE = b"\xc1", b"\xc0", b"\xff"
 _FIELD_BYTE = ord(_FIELD)  # Searching for an int is faster than searching for bytes.

@@ -13,16 +13,18 @@ from typing import cast
 
 from hashslot.node.native import core
 from hashslot.node.native.boundary import shared_constant
-from hashslot.node.types import field_tables, murmur, native_tables, vector_set
-from hashslot.node.types.expiry_tables import NativeExpiryTable
+from hashslot.node.types import vector_set
+from hashslot.node.types.documents.json import Json
 from hashslot.node.types.hash import Hash, HashLimits, set_expiry_table_class
-from hashslot.node.types.json import Json
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import ListLimits
+from hashslot.node.types.probabilistic import murmur
 from hashslot.node.types.set import Set, SetLimits
-from hashslot.node.types.stream import Stream, StreamLimits
-from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
-from hashslot.node.types.stream_node import StreamNode
+from hashslot.node.types.streams.ids import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.types.streams.nodes import StreamNode
+from hashslot.node.types.streams.stream import Stream, StreamLimits
+from hashslot.node.types.tables import field_tables, native_tables
+from hashslot.node.types.tables.expiry_tables import NativeExpiryTable
 from hashslot.node.types.zset import ZSet, ZSetLimits
 
 _LIST_HEAD = Struct("=II")

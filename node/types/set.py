@@ -20,8 +20,8 @@ from typing import Any, Protocol, TypeAlias
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.native.boundary import shared_slots
 from hashslot.node.text.numbers import parse_int
-from hashslot.node.types.field_tables import AnyFieldTable, to_table
-from hashslot.node.types.random_members import RandomSampling, shuffle_front
+from hashslot.node.types.tables.field_tables import AnyFieldTable, to_table
+from hashslot.node.types.tables.random_members import RandomSampling, shuffle_front
 
 _INTSET_ENTRIES_MAX = 1 << 30
 _WIDER = {"h": "i", "i": "q"}

@@ -5,15 +5,15 @@ Measuring is quick. Where it would not be, counting stops somewhere above `LARGE
 
 from __future__ import annotations
 
-from hashslot.node.types.bloom import Bloom
-from hashslot.node.types.count_min import CountMin
-from hashslot.node.types.cuckoo import Cuckoo
+from hashslot.node.types.documents.json import Json, count_values_up_to
 from hashslot.node.types.hash import Hash
-from hashslot.node.types.json import Json, count_values_up_to
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.tdigest import TDigest
-from hashslot.node.types.time_series import TimeSeries
-from hashslot.node.types.top_k import TopK
+from hashslot.node.types.probabilistic.bloom import Bloom
+from hashslot.node.types.probabilistic.count_min import CountMin
+from hashslot.node.types.probabilistic.cuckoo import Cuckoo
+from hashslot.node.types.probabilistic.tdigest import TDigest
+from hashslot.node.types.probabilistic.top_k import TopK
+from hashslot.node.types.series.time_series import TimeSeries
+from hashslot.node.types.streams.stream import Stream
 from hashslot.node.types.vector_set import VectorSet
 
 LARGE_ELEMENTS = 1024

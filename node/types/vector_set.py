@@ -15,7 +15,7 @@ from zlib import crc32
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.types import vector_graph
-from hashslot.node.types.paged_dict import IdDict, NameDict
+from hashslot.node.types.tables.paged_dict import IdDict, NameDict
 from hashslot.node.types.vector_graph import (
     BITS,
     FLOATS,

@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol
 
 from hashslot.gossip.ids import RandomSource
 from hashslot.node.native.boundary import shared_constant, shared_slots
-from hashslot.node.types.score_tables import DictScoreTable, ScoreSnapshot, ScoreTable, create_score_table
+from hashslot.node.types.tables.score_tables import DictScoreTable, ScoreSnapshot, ScoreTable, create_score_table
 
 _SAMPLE_FROM_LIST_MAX = 128
 _PACKED_MEMBERS_MAX = shared_constant("ZSET_PACKED_MEMBERS_MAX", 256)

@@ -8,8 +8,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import elections, lease, manual_failover, restarts, roles, voting
-from hashslot.cluster.elections import DELAY_MS, JITTER_MS, RANK_DELAY_MS
+from hashslot.cluster import roles
 from hashslot.cluster.events import (
     ClusterError,
     Effect,
@@ -22,11 +21,13 @@ from hashslot.cluster.events import (
     SendMessage,
     Tick,
 )
-from hashslot.cluster.failover_state import DataOrigin, ElectionStage, RecoveryStage, ReplicationLinkState, Vote
+from hashslot.cluster.failover import elections, lease, manual_failover, restarts, voting
+from hashslot.cluster.failover.elections import DELAY_MS, JITTER_MS, RANK_DELAY_MS
+from hashslot.cluster.failover.failover_state import DataOrigin, ElectionStage, RecoveryStage, ReplicationLinkState, Vote
+from hashslot.cluster.failover.manual_failover import OUTCOME_WAIT_MS, FailoverMode
+from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.manual_failover import OUTCOME_WAIT_MS, FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.restarts import max_wait_ms
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, BusLink, Member
 from hashslot.gossip.messages import (

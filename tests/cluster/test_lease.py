@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import lease
 from hashslot.cluster.events import SendMessage, Tick
+from hashslot.cluster.failover import lease
 from hashslot.cluster.health import rejoin_delay_ms
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL

@@ -9,7 +9,6 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import in_sync_set
 from hashslot.cluster.events import (
     ClusterError,
     Connect,
@@ -21,11 +20,12 @@ from hashslot.cluster.events import (
     SendMessage,
     Tick,
 )
+from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slotmap import slots_to_bits
-from hashslot.cluster.sync_state import next_sync_epoch
+from hashslot.cluster.synchronous import in_sync_set
+from hashslot.cluster.synchronous.sync_state import next_sync_epoch
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL, PRIMARY, REPLICA
 from hashslot.gossip.messages import (

@@ -7,11 +7,12 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import claims, epochs, unowned_slots
+from hashslot.cluster import claims, epochs
 from hashslot.cluster.events import Log, Persist, SendMessage, SlotsLost
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.operations import SetSlotRequest, SlotAction
+from hashslot.cluster.resharding import unowned_slots
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import bitmap_to_slots
 from hashslot.gossip.events import Tick

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import write_confirmation
 from hashslot.cluster.events import Effect, RequestReplicaAcks, SendMessage
+from hashslot.cluster.failover import write_confirmation
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import NOFAILOVER
 from hashslot.gossip.messages import MessageType, Ping

@@ -31,7 +31,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.settings.config import Config
 from hashslot.node.state.client import Client
 from hashslot.node.state.scheduler import Scheduler
-from hashslot.node.types.json import Json
+from hashslot.node.types.documents.json import Json
 
 START_MS = 1_700_000_000_000
 

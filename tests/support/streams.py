@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from hashslot.node.types.stream import Stream
+from hashslot.node.types.streams.stream import Stream
 from tests.support.harness import Harness
 from tests.support.oracle.command_metadata import reply_to_python
 from tests.support.oracle.replies import parse_single_reply

@@ -13,8 +13,8 @@ from typing import Any
 
 from hashslot.cluster import views
 from hashslot.cluster.events import ClusterError, Effect
+from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.topology_cache import build_cached

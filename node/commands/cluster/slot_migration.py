@@ -6,9 +6,9 @@ target. The subcommands join the command group of `commands.py`.
 
 from __future__ import annotations
 
-from hashslot.cluster import restarts
+from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage, SyncSlotsMessage
+from hashslot.cluster.resharding.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage, SyncSlotsMessage
 from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.node.commands.cluster import commands as cluster_commands

@@ -20,7 +20,7 @@ from hashslot.node.protocol.resp import OK, BulkStrings, Reply
 from hashslot.node.text.glob import Matcher
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types import get_type_name
-from hashslot.node.types.time_series import TimeSeries
+from hashslot.node.types.series.time_series import TimeSeries
 
 if TYPE_CHECKING:
     from hashslot.node.state.context import Context

@@ -35,8 +35,8 @@ from hashslot.node.text.numbers import (
     parse_float,
     parse_int,
 )
-from hashslot.node.types.field_tables import AnyFieldTable
 from hashslot.node.types.hash import Hash
+from hashslot.node.types.tables.field_tables import AnyFieldTable
 
 group = CommandGroup("hash")
 

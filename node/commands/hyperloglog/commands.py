@@ -7,7 +7,7 @@ from hashslot.node.protocol.errors import WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import KEY_INSERT, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types import hyperloglog as hll
+from hashslot.node.types.probabilistic import hyperloglog as hll
 from hashslot.node.types.string import STRING_TYPES, StringValue, to_buffer
 from hashslot.node.types.string_snapshot import before_overwrite
 

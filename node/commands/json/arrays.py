@@ -30,8 +30,8 @@ from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX, parse_int
-from hashslot.node.types.json import Json, deep_copy, is_equal, serialize
-from hashslot.node.types.json_path import ROOT, JsonMatch, JsonPath
+from hashslot.node.types.documents.json import Json, deep_copy, is_equal, serialize
+from hashslot.node.types.documents.json_path import ROOT, JsonMatch, JsonPath
 
 group = CommandGroup("module")
 

@@ -33,7 +33,7 @@ from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types.json import (
+from hashslot.node.types.documents.json import (
     DOCUMENT_DEPTH_MAX,
     TOO_DEEP,
     Json,
@@ -44,8 +44,8 @@ from hashslot.node.types.json import (
     serialize,
     serialize_pretty,
 )
-from hashslot.node.types.json_floats import TYPES, describe_overflow, narrow_floats
-from hashslot.node.types.json_path import ROOT, VISITS_MAX, JsonMatch, JsonPath, MissingLibrary, PathError
+from hashslot.node.types.documents.json_floats import TYPES, describe_overflow, narrow_floats
+from hashslot.node.types.documents.json_path import ROOT, VISITS_MAX, JsonMatch, JsonPath, MissingLibrary, PathError
 
 group = CommandGroup("module")
 

@@ -20,8 +20,8 @@ from hashslot.node.protocol.repeats import FREE_USES, check_repeats
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
-from hashslot.node.types import json_path
-from hashslot.node.types.json import (
+from hashslot.node.types.documents import json_path
+from hashslot.node.types.documents.json import (
     DOCUMENT_DEPTH_MAX,
     TOO_DEEP,
     Json,
@@ -31,7 +31,7 @@ from hashslot.node.types.json import (
     parse,
     serialize,
 )
-from hashslot.node.types.json_path import CompiledPath, JsonMatch, JsonPath, PathError
+from hashslot.node.types.documents.json_path import CompiledPath, JsonMatch, JsonPath, PathError
 
 ACL = ("json",)
 KEY_CHANGED = (KeySpec("RW access update"),)

@@ -30,7 +30,7 @@ from hashslot.node.protocol.errors import CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types.json import (
+from hashslot.node.types.documents.json import (
     Arithmetic,
     Json,
     JsonError,
@@ -40,7 +40,7 @@ from hashslot.node.types.json import (
     is_number,
     serialize,
 )
-from hashslot.node.types.json_path import JsonMatch, JsonPath
+from hashslot.node.types.documents.json_path import JsonMatch, JsonPath
 
 group = CommandGroup("module")
 

@@ -19,7 +19,7 @@ from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError, arit
 from hashslot.node.protocol.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types.bloom import (
+from hashslot.node.types.probabilistic.bloom import (
     DEFAULT_CAPACITY,
     DEFAULT_ERROR_RATE,
     DEFAULT_EXPANSION,

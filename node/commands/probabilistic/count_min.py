@@ -14,7 +14,13 @@ from hashslot.node.protocol.errors import CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types.count_min import COUNTER_MAX, CountMin, CountMinOverflow, CountMinTooLarge, compute_dimensions
+from hashslot.node.types.probabilistic.count_min import (
+    COUNTER_MAX,
+    CountMin,
+    CountMinOverflow,
+    CountMinTooLarge,
+    compute_dimensions,
+)
 
 group = CommandGroup("module")
 

@@ -15,8 +15,8 @@ from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError, arit
 from hashslot.node.protocol.registry import KEY_DELETE, KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types.bloom import BadDump, FilterFull, FilterTooLarge
-from hashslot.node.types.cuckoo import (
+from hashslot.node.types.probabilistic.bloom import BadDump, FilterFull, FilterTooLarge
+from hashslot.node.types.probabilistic.cuckoo import (
     BUCKET_SIZE_MAX,
     DEFAULT_BUCKET_SIZE,
     DEFAULT_CAPACITY,

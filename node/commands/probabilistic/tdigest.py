@@ -15,7 +15,13 @@ from hashslot.node.protocol.errors import CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types.tdigest import DEFAULT_COMPRESSION, WEIGHT_MAX, DigestOverflow, DigestTooLarge, TDigest
+from hashslot.node.types.probabilistic.tdigest import (
+    DEFAULT_COMPRESSION,
+    WEIGHT_MAX,
+    DigestOverflow,
+    DigestTooLarge,
+    TDigest,
+)
 
 group = CommandGroup("module")
 

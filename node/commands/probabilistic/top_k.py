@@ -14,7 +14,7 @@ from hashslot.node.protocol.errors import CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types.top_k import (
+from hashslot.node.types.probabilistic.top_k import (
     DEFAULT_DECAY,
     DEFAULT_DEPTH,
     DEFAULT_WIDTH,

@@ -38,7 +38,7 @@ from hashslot.node.types import get_encoding, get_type_name
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
-from hashslot.node.types.stream import Stream
+from hashslot.node.types.streams.stream import Stream
 from hashslot.node.types.vector_set import VectorSet
 from hashslot.node.types.zset import ZSet
 

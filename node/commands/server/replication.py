@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from hashslot.cluster import restarts
+from hashslot.cluster.failover import restarts
 from hashslot.node.base.logs import NOTICE
 from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
 from hashslot.node.protocol.errors import SYNTAX, CommandError

@@ -36,7 +36,7 @@ from hashslot.node.protocol.registry import (
 from hashslot.node.protocol.resp import NULL_ARRAY, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LONG_MAX, format_double, format_double_17g
-from hashslot.node.types.field_tables import AnyFieldTable
+from hashslot.node.types.tables.field_tables import AnyFieldTable
 from hashslot.node.types.zset import ZSet, ZSetLimits
 
 group = CommandGroup("sorted-set")

@@ -24,9 +24,9 @@ from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply, encode_bulk, join_encoded_array
 from hashslot.node.text.numbers import LONG_MAX
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import DELIVERIES_MAX, Consumer, ConsumerGroup
-from hashslot.node.types.stream_id import format_id, parse_id
+from hashslot.node.types.streams.groups import DELIVERIES_MAX, Consumer, ConsumerGroup
+from hashslot.node.types.streams.ids import format_id, parse_id
+from hashslot.node.types.streams.stream import Stream
 
 if TYPE_CHECKING:
     from hashslot.node.state.context import Context

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import EncodedArray, encode_bulk, encode_request, join_encoded_array
-from hashslot.node.types.pending_entries import Delivery
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import NEVER, Consumer, ConsumerGroup
-from hashslot.node.types.stream_id import ID_MAX, SEQUENCE_MASK, format_id, parse_bound, parse_id
+from hashslot.node.types.streams.groups import NEVER, Consumer, ConsumerGroup
+from hashslot.node.types.streams.ids import ID_MAX, SEQUENCE_MASK, format_id, parse_bound, parse_id
+from hashslot.node.types.streams.pending_entries import Delivery
+from hashslot.node.types.streams.stream import Stream
 
 if TYPE_CHECKING:
     from hashslot.node.state.context import Context

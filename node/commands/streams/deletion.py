@@ -21,7 +21,7 @@ from hashslot.node.commands.streams.common import (
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_DELETE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply
-from hashslot.node.types.stream import Stream
+from hashslot.node.types.streams.stream import Stream
 
 if TYPE_CHECKING:
     from hashslot.node.state.context import Context

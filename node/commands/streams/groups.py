@@ -22,9 +22,9 @@ from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import UNKNOWN, ConsumerGroup
-from hashslot.node.types.stream_id import format_id
+from hashslot.node.types.streams.groups import UNKNOWN, ConsumerGroup
+from hashslot.node.types.streams.ids import format_id
+from hashslot.node.types.streams.stream import Stream
 
 if TYPE_CHECKING:
     from hashslot.node.state.context import Context

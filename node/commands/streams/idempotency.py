@@ -1,4 +1,4 @@
-"""Idempotent stream producers of Redis 8.6: XCFGSET and XIDMPRECORD. The state is in `node/types/stream_producers.py`.
+"""Idempotent stream producers of Redis 8.6: XCFGSET and XIDMPRECORD. The state is in `node/types/streams/producers.py`.
 
 XADD IDMP itself is in `commands.py`. It is propagated as a plain XADD followed by XIDMPRECORD, which is left out for
 replicas that do not support it.
@@ -13,9 +13,9 @@ from hashslot.node.commands.streams.common import parse_stream_id
 from hashslot.node.protocol.errors import NO_SUCH_KEY, SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_id import format_id
-from hashslot.node.types.stream_producers import DURATION_S_LIMIT, MESSAGES_LIMIT, Producers
+from hashslot.node.types.streams.ids import format_id
+from hashslot.node.types.streams.producers import DURATION_S_LIMIT, MESSAGES_LIMIT, Producers
+from hashslot.node.types.streams.stream import Stream
 
 if TYPE_CHECKING:
     from hashslot.node.state.context import Context

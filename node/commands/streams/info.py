@@ -14,9 +14,9 @@ from hashslot.node.protocol.changes import declare_new_fields
 from hashslot.node.protocol.errors import NO_SUCH_KEY, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import EncodedArray, Reply
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import NEVER, UNKNOWN, Consumer, ConsumerGroup
-from hashslot.node.types.stream_id import ID_MAX, format_id
+from hashslot.node.types.streams.groups import NEVER, UNKNOWN, Consumer, ConsumerGroup
+from hashslot.node.types.streams.ids import ID_MAX, format_id
+from hashslot.node.types.streams.stream import Stream
 
 if TYPE_CHECKING:
     from hashslot.node.state.context import Context

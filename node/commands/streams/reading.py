@@ -22,9 +22,9 @@ from hashslot.node.protocol.changes import NewOptions, NewUsage
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply, join_encoded_array
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import Consumer, ConsumerGroup
-from hashslot.node.types.stream_id import ID_MAX, format_id
+from hashslot.node.types.streams.groups import Consumer, ConsumerGroup
+from hashslot.node.types.streams.ids import ID_MAX, format_id
+from hashslot.node.types.streams.stream import Stream
 
 if TYPE_CHECKING:
     from hashslot.node.state.context import Context

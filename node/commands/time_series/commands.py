@@ -33,9 +33,9 @@ from hashslot.node.protocol.registry import (
 )
 from hashslot.node.protocol.resp import OK, NamedPairs, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.types.sample_buckets import Sample
-from hashslot.node.types.sample_chunks import HEADER, TIMESTAMP_MAX, summarize_chunk
-from hashslot.node.types.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample
+from hashslot.node.types.series.sample_buckets import Sample
+from hashslot.node.types.series.sample_chunks import HEADER, TIMESTAMP_MAX, summarize_chunk
+from hashslot.node.types.series.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample
 
 group = CommandGroup("module")
 

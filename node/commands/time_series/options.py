@@ -14,10 +14,10 @@ from msgspec import Struct
 
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.text.numbers import parse_double, parse_int
-from hashslot.node.types.sample_buckets import Aggregator
-from hashslot.node.types.sample_chunks import TIMESTAMP_MAX
-from hashslot.node.types.series_labels import Label
-from hashslot.node.types.time_series import CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, DuplicatePolicy, TimeSeries
+from hashslot.node.types.series.labels import Label
+from hashslot.node.types.series.sample_buckets import Aggregator
+from hashslot.node.types.series.sample_chunks import TIMESTAMP_MAX
+from hashslot.node.types.series.time_series import CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, DuplicatePolicy, TimeSeries
 
 _AGGREGATORS = {aggregator.text.encode(): aggregator for aggregator in Aggregator}
 _POLICIES = {policy.name.encode(): policy for policy in DuplicatePolicy if policy}

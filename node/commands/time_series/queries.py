@@ -43,10 +43,10 @@ from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.tasks import KeyScope
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.context import Context
-from hashslot.node.types.sample_buckets import Aggregator, Sample
-from hashslot.node.types.sample_chunks import TIMESTAMP_MAX, Samples, create_samples
-from hashslot.node.types.series_labels import LABEL_INDEX, Label
-from hashslot.node.types.time_series import TimeSeries
+from hashslot.node.types.series.labels import LABEL_INDEX, Label
+from hashslot.node.types.series.sample_buckets import Aggregator, Sample
+from hashslot.node.types.series.sample_chunks import TIMESTAMP_MAX, Samples, create_samples
+from hashslot.node.types.series.time_series import TimeSeries
 
 group = CommandGroup("module")
 

@@ -15,7 +15,7 @@ from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.resp import EncodedReply
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.text.numbers import format_double
-from hashslot.node.types.sample_buckets import (
+from hashslot.node.types.series.sample_buckets import (
     COUNT,
     Aggregator,
     Sample,
@@ -29,8 +29,8 @@ from hashslot.node.types.sample_buckets import (
     select_samples,
     weigh_inner_buckets,
 )
-from hashslot.node.types.sample_chunks import TIMESTAMP_MAX, Samples, create_chunk, create_samples, summarize_chunk
-from hashslot.node.types.time_series import TimeSeries, find_sample, read_samples
+from hashslot.node.types.series.sample_chunks import TIMESTAMP_MAX, Samples, create_chunk, create_samples, summarize_chunk
+from hashslot.node.types.series.time_series import TimeSeries, find_sample, read_samples
 
 EMPTY_BUCKETS_MAX = 1_000_000
 """The most buckets that a query with EMPTY may span on one node. Other replies are no larger than the data."""

@@ -11,9 +11,9 @@ from hashslot.node.keyspace.database import Database
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.state.context import Context
 from hashslot.node.state.core import NodeCore
-from hashslot.node.types.sample_buckets import Aggregator, Sample
-from hashslot.node.types.sample_chunks import TIMESTAMP_MAX
-from hashslot.node.types.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample
+from hashslot.node.types.series.sample_buckets import Aggregator, Sample
+from hashslot.node.types.series.sample_chunks import TIMESTAMP_MAX
+from hashslot.node.types.series.time_series import DuplicatePolicy, Rule, TimeSeries, find_sample
 
 _SEPARATED = "TRYAGAIN The other key of a compaction rule is being migrated to another node"
 

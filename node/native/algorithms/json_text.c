@@ -5,7 +5,7 @@
 #include <math.h>
 
 enum {
-    DEPTH_MAX = 128, /* TEXT_DEPTH_MAX of node/types/json.py */
+    DEPTH_MAX = 128, /* TEXT_DEPTH_MAX of node/types/documents/json.py */
     NAMES_MAX = 256, /* in all objects that are open at one time; each name is compared with those of its object */
     INTEGER_DIGITS_MAX = 18,
     EXACT_DIGITS_MAX = 15, /* a decimal with so few digits is the shortest form of its nearest double */

@@ -1,4 +1,4 @@
-/* The MurmurHash2 variants that the probabilistic types use. node/types/murmur.py specifies them. */
+/* The MurmurHash2 variants that the probabilistic types use. node/types/probabilistic/murmur.py specifies them. */
 #ifndef HASHSLOT_ALGORITHMS_MURMUR_H
 #define HASHSLOT_ALGORITHMS_MURMUR_H
 #include <stddef.h>

@@ -14,7 +14,7 @@ cdef extern from "algorithms/hyperloglog.h":
 
 
 def add_all(bytearray buffer not None, list elements not None, size_t sparse_max):
-    """Add `elements` to the HyperLogLog in `buffer`, like `add_all` in node/types/hyperloglog.py.
+    """Add `elements` to the HyperLogLog in `buffer`, like `add_all` in node/types/probabilistic/hyperloglog.py.
 
     Return the number of register changes.
     Raises: CorruptedError if the HyperLogLog is corrupt.
@@ -34,16 +34,16 @@ def add_all(bytearray buffer not None, list elements not None, size_t sparse_max
     if size != <size_t>PyByteArray_GET_SIZE(buffer):
         PyByteArray_Resize(buffer, size)
     if result < 0:
-        from hashslot.node.types.hyperloglog import CorruptedError
+        from hashslot.node.types.probabilistic.hyperloglog import CorruptedError
         raise CorruptedError
     return changed
 
 
 def murmur64(bytes text not None, uint64_t seed):
-    """Return the 64-bit MurmurHash2 of `text`, as in node/types/murmur.py."""
+    """Return the 64-bit MurmurHash2 of `text`, as in node/types/probabilistic/murmur.py."""
     return c_murmur64(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text), seed)
 
 
 def murmur32(bytes text not None, uint32_t seed):
-    """Return the 32-bit MurmurHash2 of `text`, as in node/types/murmur.py."""
+    """Return the 32-bit MurmurHash2 of `text`, as in node/types/probabilistic/murmur.py."""
     return c_murmur32(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text), seed)

@@ -1,4 +1,4 @@
-/* The samples of time series: their chunks (node/types/sample_chunks.py), their aggregates (node/types/sample_buckets.py)
+/* The samples of time series: their chunks (node/types/series/sample_chunks.py), their aggregates (node/types/series/sample_buckets.py)
  * and their form in replies (node/commands/time_series/ranges.py). Those modules define every function here. */
 #ifndef HASHSLOT_ALGORITHMS_SAMPLES_H
 #define HASHSLOT_ALGORITHMS_SAMPLES_H

@@ -1,4 +1,4 @@
-/* Fast paths for Bloom filters (node/types/bloom.py). */
+/* Fast paths for Bloom filters (node/types/probabilistic/bloom.py). */
 #include "commands/module_value.h"
 #include "algorithms/murmur.h"
 #include <float.h>

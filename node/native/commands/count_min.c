@@ -1,4 +1,4 @@
-/* Fast paths for count-min sketches (node/types/count_min.py). */
+/* Fast paths for count-min sketches (node/types/probabilistic/count_min.py). */
 #include "commands/module_value.h"
 #include "algorithms/murmur.h"
 #include "bridge/pyarray.h"

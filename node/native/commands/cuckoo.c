@@ -1,4 +1,4 @@
-/* Fast paths for cuckoo filters (node/types/cuckoo.py). */
+/* Fast paths for cuckoo filters (node/types/probabilistic/cuckoo.py). */
 #include "commands/module_value.h"
 #include "algorithms/murmur.h"
 

@@ -3,7 +3,7 @@
 #include "store/heap.h"
 #include "store/poison.h"
 
-#define JSON_MODULE "hashslot.node.types.json"
+#define JSON_MODULE "hashslot.node.types.documents.json"
 
 enum {
     SMALL_VALUES_MAX = 128, /* the largest part of an open document that is converted to text for one request */

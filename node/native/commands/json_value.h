@@ -1,4 +1,4 @@
-/* Reads and changes a JSON document by path, in both of its forms (node/types/json.py).
+/* Reads and changes a JSON document by path, in both of its forms (node/types/documents/json.py).
  *
  * Handlers see only text. A closed document is searched and spliced as it is. In an open one, the path's leading names and
  * indexes are followed through the Python values. The value there, if it is small, is serialized, and parsed again after a

@@ -1,4 +1,4 @@
-/* Consumer groups as handlers see them. node/types/stream_groups.py defines them.
+/* Consumer groups as handlers see them. node/types/streams/groups.py defines them.
  *
  * Groups and consumers are Python objects, and their pending entries lists are tables (store/zset_table.h). A member is an
  * ID in big-endian order, and its score is the ID's milliseconds. In a group's list, the payload is the delivery time and

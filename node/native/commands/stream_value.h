@@ -1,4 +1,4 @@
-/* Streams as handlers see them, in either of their forms. node/types/stream.py and node/types/stream_node.py define the
+/* Streams as handlers see them, in either of their forms. node/types/streams/stream.py and node/types/streams/nodes.py define the
  * value.
  *
  * A small stream (one node, no consumer groups) is packed in its entry: see store/packed_stream.h. Any other is a Python
@@ -11,7 +11,7 @@
 
 /* IDs ------------------------------------------------------------------------------------------------------------------- */
 
-typedef unsigned __int128 StreamId; /* ms * 2^64 + sequence, as in node/types/stream_id.py */
+typedef unsigned __int128 StreamId; /* ms * 2^64 + sequence, as in node/types/streams/ids.py */
 #define ID_MAX (~(StreamId)0)
 #define ID_TEXT_MAX 44
 

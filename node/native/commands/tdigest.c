@@ -1,4 +1,4 @@
-/* Fast paths for t-digests (node/types/tdigest.py). Queries of an empty digest, and weights that doubles cannot hold, are
+/* Fast paths for t-digests (node/types/probabilistic/tdigest.py). Queries of an empty digest, and weights that doubles cannot hold, are
  * left to Python. */
 #include "commands/module_value.h"
 #include "algorithms/tdigest.h"

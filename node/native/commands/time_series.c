@@ -1,4 +1,4 @@
-/* Fast paths for time series (node/types/time_series.py): appending to the last chunk, and reading short ranges. */
+/* Fast paths for time series (node/types/series/time_series.py): appending to the last chunk, and reading short ranges. */
 #include "commands/module_value.h"
 #include "algorithms/samples.h"
 #include "bridge/pyarray.h"

@@ -53,7 +53,7 @@ void zset_table_remove(ZsetTable *t, Entry *e);
 /* Remove and free `count` entries from `rank` on. This cannot fail. */
 void zset_table_remove_ranks(ZsetTable *t, int64_t rank, int64_t count);
 
-/* Like `SortedIndex.count_below_member` in node/types/sorted_index.py. */
+/* Like `SortedIndex.count_below_member` in node/types/tables/sorted_index.py. */
 int64_t zset_table_count_below_member(const ZsetTable *t, const Slice *member, int or_equal);
 
 /* Snapshots ------------------------------------------------------------------------------------------------------------- */

@@ -1,4 +1,4 @@
-# The Python type for the tables of store/zset_table.h. node/types/native_tables.py builds on it.
+# The Python type for the tables of store/zset_table.h. node/types/tables/native_tables.py builds on it.
 
 cdef extern from "store/zset_table.h":
     ctypedef struct ZsetTree:

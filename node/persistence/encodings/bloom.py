@@ -16,7 +16,14 @@ from hashslot.node.persistence.encodings.modules import (
     load_at_end,
     split_buffer,
 )
-from hashslot.node.types.bloom import DEFAULT_EXPANSION, BadDump, Bloom, BloomLayer, FilterTooLarge, restore_layer
+from hashslot.node.types.probabilistic.bloom import (
+    DEFAULT_EXPANSION,
+    BadDump,
+    Bloom,
+    BloomLayer,
+    FilterTooLarge,
+    restore_layer,
+)
 
 _SIZE_MAX = 1 << 62
 

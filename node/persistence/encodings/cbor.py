@@ -13,7 +13,7 @@ from typing import Any
 
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.binary.primitives import SharedTables
-from hashslot.node.types.json import DOCUMENT_DEPTH_MAX
+from hashslot.node.types.documents.json import DOCUMENT_DEPTH_MAX
 
 _TAG_DEFINE, _TAG_REFERENCE = 6, 7
 _PLAIN, _RDB_TABLE, _RDB_TABLE_RESET, _OWN_TABLE = range(4)

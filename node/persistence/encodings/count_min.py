@@ -17,7 +17,7 @@ from hashslot.node.persistence.encodings.modules import (
     SplitString,
     load_at_end,
 )
-from hashslot.node.types.count_min import CELLS_MAX, CountMin, decode_array, encode_array
+from hashslot.node.types.probabilistic.count_min import CELLS_MAX, CountMin, decode_array, encode_array
 
 _PIECE_CELLS = 8192
 

@@ -16,8 +16,8 @@ from hashslot.node.persistence.encodings.modules import (
     load_at_end,
     split_buffer,
 )
-from hashslot.node.types.bloom import BadDump, FilterTooLarge
-from hashslot.node.types.cuckoo import LAYERS_MAX, Cuckoo
+from hashslot.node.types.probabilistic.bloom import BadDump, FilterTooLarge
+from hashslot.node.types.probabilistic.cuckoo import LAYERS_MAX, Cuckoo
 
 _NUMBER_MAX = (1 << 63) - 1
 

@@ -18,7 +18,7 @@ from hashslot.node.persistence.encodings import cbor
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks
 from hashslot.node.persistence.encodings.modules import decode_type_id, encode_type_id
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.types.json import (
+from hashslot.node.types.documents.json import (
     DOCUMENT_DEPTH_MAX,
     Json,
     JsonError,

@@ -20,8 +20,8 @@ from hashslot.node.persistence.encodings.base import (
     snapshot_native_table,
 )
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.types.field_tables import create_table
 from hashslot.node.types.set import Set
+from hashslot.node.types.tables.field_tables import create_table
 
 TAG_SET = 2
 TAG_SET_INTSET = 11

@@ -19,12 +19,12 @@ from hashslot.node.binary.errors import RdbError
 from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.persistence.encodings.base import RdbEncoding, RemainingItems, ValueChunks, ValueLoader
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.types.pending_entries import Delivery, PendingEntries
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import UNKNOWN, Consumer, ConsumerGroup
-from hashslot.node.types.stream_id import MS_SHIFT, SEQUENCE_MASK
-from hashslot.node.types.stream_node import StreamNode
-from hashslot.node.types.stream_producers import Producers
+from hashslot.node.types.streams.groups import UNKNOWN, Consumer, ConsumerGroup
+from hashslot.node.types.streams.ids import MS_SHIFT, SEQUENCE_MASK
+from hashslot.node.types.streams.nodes import StreamNode
+from hashslot.node.types.streams.pending_entries import Delivery, PendingEntries
+from hashslot.node.types.streams.producers import Producers
+from hashslot.node.types.streams.stream import Stream
 
 TAG_STREAM_5 = 15
 TAG_STREAM_7 = 19

@@ -23,8 +23,8 @@ from hashslot.node.persistence.encodings.modules import (
     PartReader,
     load_at_end,
 )
-from hashslot.node.types.count_min import decode_array
-from hashslot.node.types.tdigest import COMPRESSION_MAX, WEIGHT_MAX, TDigest
+from hashslot.node.types.probabilistic.count_min import decode_array
+from hashslot.node.types.probabilistic.tdigest import COMPRESSION_MAX, WEIGHT_MAX, TDigest
 
 
 def _to_parts(value: TDigest) -> Iterator[ModulePart]:

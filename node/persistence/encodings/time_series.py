@@ -21,9 +21,9 @@ from hashslot.node.persistence.encodings.modules import (
     ModuleType,
     PartReader,
 )
-from hashslot.node.types.sample_buckets import COUNT, FIRST, LAST, MAX, MIN, SQUARES, SUM, Aggregator, WeightedAverage
-from hashslot.node.types.sample_chunks import HEADER, NO_WINDOW, TIMESTAMP_MAX, Chunk, decode_chunk, summarize_chunk
-from hashslot.node.types.time_series import (
+from hashslot.node.types.series.sample_buckets import COUNT, FIRST, LAST, MAX, MIN, SQUARES, SUM, Aggregator, WeightedAverage
+from hashslot.node.types.series.sample_chunks import HEADER, NO_WINDOW, TIMESTAMP_MAX, Chunk, decode_chunk, summarize_chunk
+from hashslot.node.types.series.time_series import (
     CHUNK_BYTES_MAX,
     CHUNK_SAMPLES_MAX,
     RAW_SAMPLE_BYTES,

@@ -24,8 +24,8 @@ from hashslot.node.persistence.encodings.modules import (
     load_at_end,
     split_buffer,
 )
-from hashslot.node.types.count_min import decode_array, encode_array
-from hashslot.node.types.top_k import CELLS_MAX, COUNT_MAX, INITIAL_RNG_STATE, K_MAX, TopK
+from hashslot.node.types.probabilistic.count_min import decode_array, encode_array
+from hashslot.node.types.probabilistic.top_k import CELLS_MAX, COUNT_MAX, INITIAL_RNG_STATE, K_MAX, TopK
 
 _HEAP_ENTRY = Struct("<IIQI4x")
 _PIECE_BUCKETS, _PIECE_HEAP_ENTRIES = 4096, 256

@@ -16,8 +16,8 @@ from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_str
 from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, ValueLoader, join_in_chunks
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.text.numbers import format_double, parse_double
-from hashslot.node.types.score_tables import ScoreSnapshot, create_score_table
-from hashslot.node.types.sorted_index import BLOCK_SIZE
+from hashslot.node.types.tables.score_tables import ScoreSnapshot, create_score_table
+from hashslot.node.types.tables.sorted_index import BLOCK_SIZE
 from hashslot.node.types.zset import ZSet
 
 TAG_ZSET = 3

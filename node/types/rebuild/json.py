@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from hashslot.node.types import sizes
-from hashslot.node.types.json import Json, count_values_up_to, serialize
+from hashslot.node.types.documents.json import Json, count_values_up_to, serialize
 from hashslot.node.types.rebuild import Commands, Recipient, rebuild_from_dump
 
 _CONTAINERS = frozenset((dict, list))

@@ -16,10 +16,10 @@ from operator import itemgetter
 
 from hashslot.node.types import sizes
 from hashslot.node.types.rebuild import COMMAND_ELEMENTS, Commands, Recipient, rebuild_from_dump
-from hashslot.node.types.stream import Stream
-from hashslot.node.types.stream_groups import ConsumerGroup
-from hashslot.node.types.stream_id import format_id
-from hashslot.node.types.stream_producers import Producers
+from hashslot.node.types.streams.groups import ConsumerGroup
+from hashslot.node.types.streams.ids import format_id
+from hashslot.node.types.streams.producers import Producers
+from hashslot.node.types.streams.stream import Stream
 
 _PLACEHOLDER = (b"x", b"y")
 

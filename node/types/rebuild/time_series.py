@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from hashslot.node.types import sizes
 from hashslot.node.types.rebuild import COMMAND_ELEMENTS, Commands, Recipient, rebuild_from_dump
-from hashslot.node.types.sample_chunks import Chunk, count_samples
-from hashslot.node.types.time_series import CHUNK_BYTES_MIN, TimeSeries
+from hashslot.node.types.series.sample_chunks import Chunk, count_samples
+from hashslot.node.types.series.time_series import CHUNK_BYTES_MIN, TimeSeries
 
 
 def rebuild_series(key: bytes, series: TimeSeries, recipient: Recipient) -> Commands:

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from hashslot.node.protocol.errors import CommandError
-from hashslot.node.types import hyperloglog as hll
+from hashslot.node.types.probabilistic import hyperloglog as hll
 from tests.support.harness import Harness, record_events
 
 

@@ -518,7 +518,7 @@ def test_command_info_metadata(redis: Harness) -> None:
 def test_json_libraries_are_imported_only_on_first_use() -> None:
     script = (
         "import sys; from tests.support.harness import Harness; node = Harness(); node.run('SET', 'a', 'b')\n"
-        "libraries = {'orjson', 're2', 'hashslot.node.types.json_path_syntax'}\n"
+        "libraries = {'orjson', 're2', 'hashslot.node.types.documents.json_path_syntax'}\n"
         "assert not libraries & set(sys.modules)\n"
         "node.run('JSON.SET', 'd', '$', '[\"x\"]'); node.run('JSON.GET', 'd', '$[?(@ =~ \"x\")]')\n"
         "assert libraries <= set(sys.modules)"

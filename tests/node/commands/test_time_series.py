@@ -15,8 +15,8 @@ from hashslot.node.commands.time_series.queries import FindSeries
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.tasks import ALL_KEYS, KeyScope
-from hashslot.node.types.sample_buckets import Aggregator
-from hashslot.node.types.series_labels import LABEL_INDEX
+from hashslot.node.types.series.labels import LABEL_INDEX
+from hashslot.node.types.series.sample_buckets import Aggregator
 from tests.support.harness import START_MS, Harness, RecordingObserver
 from tests.support.machines import ME, B
 from tests.support.simulated.shards import ShardsWithoutBus

@@ -10,9 +10,9 @@ import pytest
 
 from hashslot.node.keyspace.lazy_free import LAZY_FREE_THRESHOLD, LazyFreeQueue, is_slow_to_free
 from hashslot.node.settings.config import Config
-from hashslot.node.types import field_tables, score_tables
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
+from hashslot.node.types.tables import field_tables, score_tables
 from hashslot.node.types.zset import ZSet
 from tests.support.harness import Harness
 

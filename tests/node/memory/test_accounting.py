@@ -15,7 +15,7 @@ from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.types import VALUE_TYPES
-from hashslot.node.types.json import OPEN_DOCUMENTS, PACKED_BYTES_MAX
+from hashslot.node.types.documents.json import OPEN_DOCUMENTS, PACKED_BYTES_MAX
 from tests.support.harness import Harness
 from tests.support.value_shapes import SHAPES
 

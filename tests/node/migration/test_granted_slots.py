@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.migration import TAKEOVER_WINDOW_MS
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.resharding.migration import TAKEOVER_WINDOW_MS
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from hashslot.cluster.events import LinkOpened, MessageReceived, SendMessage, Tick
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.migration import Stage
+from hashslot.cluster.resharding.migration import Stage
 from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import key_slot, ranges_to_bitmap

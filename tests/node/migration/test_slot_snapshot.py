@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from hashslot.cluster.migration import ExportJob
+from hashslot.cluster.resharding.migration import ExportJob
 from hashslot.cluster.slots import key_slot
 from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.keyspace.memory_accounts import MemoryAccount

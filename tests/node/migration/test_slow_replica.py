@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.cluster.migration import Stage
+from hashslot.cluster.resharding.migration import Stage
 from hashslot.cluster.slots import key_slot
 from hashslot.node.net import server
 from hashslot.node.replies.held_replies import UNSENT_STREAM_WAIT_MAX_NS

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from hashslot.node.migration.value_encoder import TargetFeatures, ValueEncoder
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from hashslot.node.types import sizes
-from hashslot.node.types.json import PACKED_BYTES_MAX
+from hashslot.node.types.documents.json import PACKED_BYTES_MAX
 from hashslot.node.types.rebuild import json as json_commands
 from tests.support.harness import Harness
 from tests.support.large_values import FUTURE_MS, LARGE_VALUES, split_request

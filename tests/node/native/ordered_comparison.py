@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from hashslot.node.types.list import List
-from hashslot.node.types.stream import Stream
+from hashslot.node.types.streams.stream import Stream
 from hashslot.node.types.zset import ZSet
 from tests.node.native.value_comparison import ValueComparison
 from tests.support.list_invariants import check as check_list

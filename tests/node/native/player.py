@@ -37,9 +37,10 @@ from hashslot.node.persistence import payload
 from hashslot.node.persistence.encodings import MODULE_CLASSES
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.protocol import resp
-from hashslot.node.types import field_tables, get_encoding
-from hashslot.node.types.json import Json
-from hashslot.node.types.stream import Stream
+from hashslot.node.types import get_encoding
+from hashslot.node.types.documents.json import Json
+from hashslot.node.types.streams.stream import Stream
+from hashslot.node.types.tables import field_tables
 from tests.support.engines.random_scripts import Script
 from tests.support.engines.socketless import ClientTransport, ReplicaTransport, SocketlessServer, two_node_cluster
 from tests.support.oracle.oracle import value_to_python

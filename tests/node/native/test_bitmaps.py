@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from hashslot.node.types import hyperloglog
+from hashslot.node.types.probabilistic import hyperloglog
 from hashslot.node.types.string_snapshot import StringSnapshot
 from tests.node.native.handler_comparison import one_of, random_request, seeded_random, some_of
 from tests.node.native.strict_comparison import StrictComparison

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hashslot.node.types.json import PACKED_BYTES_MAX, Json
+from hashslot.node.types.documents.json import PACKED_BYTES_MAX, Json
 from tests.node.native.handler_comparison import one_of, random_request, seeded_random
 from tests.node.native.value_comparison import ValueComparison
 

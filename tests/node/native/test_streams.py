@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from hashslot.node.text.numbers import LLONG_MAX
-from hashslot.node.types.stream_id import ID_MAX, format_id
-from hashslot.node.types.stream_radix import RadixNodeCounter
+from hashslot.node.types.streams.ids import ID_MAX, format_id
+from hashslot.node.types.streams.radix import RadixNodeCounter
 from tests.node.native.handler_comparison import ArgGenerator, one_of, random_request, seeded_random
 from tests.node.native.ordered_comparison import OrderedValueComparison
 from tests.support.harness import START_MS

@@ -10,9 +10,9 @@ from itertools import accumulate, count
 from random import Random
 
 from hashslot.node.commands.time_series import ranges
-from hashslot.node.types import sample_buckets, sample_chunks
-from hashslot.node.types.sample_buckets import Aggregator, create_totals
-from hashslot.node.types.sample_chunks import HEADER, Chunk, Samples, create_samples
+from hashslot.node.types.series import sample_buckets, sample_chunks
+from hashslot.node.types.series.sample_buckets import Aggregator, create_totals
+from hashslot.node.types.series.sample_chunks import HEADER, Chunk, Samples, create_samples
 from tests.node.native.handler_comparison import core, one_of, random_request, seeded_random
 from tests.node.native.value_comparison import ValueComparison
 

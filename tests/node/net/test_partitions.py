@@ -2,7 +2,7 @@
 
 import pytest
 
-from hashslot.cluster.migration import Stage
+from hashslot.cluster.resharding.migration import Stage
 from hashslot.cluster.slots import key_slot
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.state.node_io import PeerFailure

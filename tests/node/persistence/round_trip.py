@@ -36,9 +36,9 @@ from hashslot.node.replication.propagation import REPL_AOF, REPL_REPLICA
 from hashslot.node.settings.config import Config
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.types import get_type_name
+from hashslot.node.types.documents.json import Json
 from hashslot.node.types.hash import Hash
-from hashslot.node.types.json import Json
-from hashslot.node.types.stream import Stream
+from hashslot.node.types.streams.stream import Stream
 from tests.node.persistence import random_writes
 from tests.support.engines.random_scripts import RequestGenerator
 from tests.support.engines.request_templates import Args

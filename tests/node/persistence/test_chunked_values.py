@@ -17,8 +17,8 @@ from hashslot.node.persistence.payload import dump, dump_chunks, restore
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
-from hashslot.node.types import json as json_types
 from hashslot.node.types import sizes
+from hashslot.node.types.documents import json as json_types
 from tests.support.harness import Harness
 
 OPTIONS = SaveOptions(version=11)

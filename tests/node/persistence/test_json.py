@@ -18,7 +18,7 @@ from hashslot.node.persistence.encodings import LOADERS
 from hashslot.node.persistence.encodings.json import TYPE_NAME
 from hashslot.node.persistence.encodings.modules import decode_type_id, encode_type_id
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.types.json import DOCUMENT_DEPTH_MAX, Json, is_equal
+from hashslot.node.types.documents.json import DOCUMENT_DEPTH_MAX, Json, is_equal
 from tests.support.json_values import VALUES
 from tests.support.rdb_samples import seal
 from tests.support.servers import start

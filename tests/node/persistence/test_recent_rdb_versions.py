@@ -16,9 +16,9 @@ from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOp
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
+from hashslot.node.types.documents.json import Json
 from hashslot.node.types.hash import Hash
-from hashslot.node.types.json import Json
-from hashslot.node.types.stream import Stream
+from hashslot.node.types.streams.stream import Stream
 from tests.support import rdb_samples as samples
 from tests.support.harness import Harness
 

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.types import field_tables
 from hashslot.node.types.set import Set, difference, intersection, union
+from hashslot.node.types.tables import field_tables
 
 
 @dataclass(frozen=True)

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.node.types import score_tables, sorted_index
-from hashslot.node.types.score_tables import DictScoreTable
-from hashslot.node.types.sorted_index import SortedIndex, SortedIndexBuilder
+from hashslot.node.types.tables import score_tables, sorted_index
+from hashslot.node.types.tables.score_tables import DictScoreTable
+from hashslot.node.types.tables.sorted_index import SortedIndex, SortedIndexBuilder
 from hashslot.node.types.zset import LexBound, LexRange, ScoreRange, ZSet
 
 

@@ -27,7 +27,7 @@ from hashslot.node.types.array import INDEX_MAX, Array
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
-from hashslot.node.types.stream import Stream as StreamValue
+from hashslot.node.types.streams.stream import Stream as StreamValue
 from hashslot.node.types.string import STRING_TYPES, to_bytes
 from hashslot.node.types.zset import ZSet
 from tests.support.harness import Harness, encode_argument

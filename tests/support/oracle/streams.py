@@ -7,7 +7,7 @@ from typing import Any
 
 from hashslot.node.persistence import payload
 from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.types.stream import Stream
+from hashslot.node.types.streams.stream import Stream
 from tests.support.oracle.replies import ReplyTree
 
 _FOOTER = 10

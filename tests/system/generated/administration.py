@@ -19,8 +19,8 @@ from hashslot.admin.cli import cluster as cluster_command
 from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.options import ConnectOptions
-from hashslot.cluster import replica_migration
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.cluster.failover import replica_migration
 from tests.system.generated.actors import Finding
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply
 from tests.system.generated.hosts import Host

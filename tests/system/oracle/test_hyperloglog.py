@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.commands.hyperloglog import commands as hyperloglog
-from hashslot.node.types import hyperloglog as hll
+from hashslot.node.types.probabilistic import hyperloglog as hll
 from tests.support.oracle.command_metadata import fetch_metadata, get_declared_metadata
 from tests.support.oracle.oracle import SEED, Oracle
 from tests.system.oracle.hypothesis_settings import seeded_settings

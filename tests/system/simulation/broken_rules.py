@@ -7,9 +7,10 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from unittest.mock import patch
 
-from hashslot.cluster import claims, elections, epochs, lease, voting, write_confirmation
+from hashslot.cluster import claims, epochs
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.failover_state import Vote
+from hashslot.cluster.failover import elections, lease, voting, write_confirmation
+from hashslot.cluster.failover.failover_state import Vote
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slotmap import SlotMap
 from hashslot.gossip import inbound

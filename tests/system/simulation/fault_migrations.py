@@ -6,10 +6,12 @@ from collections.abc import Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import in_sync_set, migration, write_confirmation
-from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, Stage
+from hashslot.cluster.failover import write_confirmation
+from hashslot.cluster.resharding import migration
+from hashslot.cluster.resharding.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, Stage
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import SlotRange, expand_ranges
+from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import SyncStage

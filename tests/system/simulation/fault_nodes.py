@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import events, restarts
+from hashslot.cluster import events
+from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.saved_state import SavedState

@@ -18,13 +18,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from hashslot.cluster.failover_state import DataOrigin
-from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster.failover.failover_state import DataOrigin
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.failover.voting import grace_period_ms
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
-from hashslot.cluster.sync_queries import is_in_sync
-from hashslot.cluster.voting import grace_period_ms
+from hashslot.cluster.synchronous.sync_queries import is_in_sync
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER

@@ -8,7 +8,7 @@ from functools import partial
 from random import Random
 
 from hashslot.cluster.events import ClusterError, LinkAccepted, LinkClosed, MessageReceived
-from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.operations import SetSlotRequest, SlotAction
 from hashslot.gossip.messages import (
     Fail,

@@ -11,8 +11,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from hashslot.cluster import migration, restarts
-from hashslot.cluster.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, SendToPeer
+from hashslot.cluster.failover import restarts
+from hashslot.cluster.resharding import migration
+from hashslot.cluster.resharding.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, SendToPeer
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from hashslot.cluster import sync_epochs, sync_state
-from hashslot.cluster.manual_failover import FailoverMode
-from hashslot.cluster.sync_state import Membership, RoundPhase
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.synchronous import sync_epochs, sync_state
+from hashslot.cluster.synchronous.sync_state import Membership, RoundPhase
 from hashslot.gossip.sync_status import ShardRecord, SyncStatus
 from hashslot.simulation.nodes import SimNode
 from tests.system.simulation.fault_migrations import SLOTS

@@ -6,8 +6,8 @@ promise depends on that.
 
 from __future__ import annotations
 
-from hashslot.cluster import in_sync_set
 from hashslot.cluster.saved_state import SavedState
+from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.history import Action, Operation, Outcome

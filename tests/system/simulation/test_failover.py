@@ -7,17 +7,17 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import voting
-from hashslot.cluster.elections import QUICK_ATTEMPTS, attempt_timeout_ms
 from hashslot.cluster.events import Tick
-from hashslot.cluster.failover_state import DataOrigin
+from hashslot.cluster.failover import voting
+from hashslot.cluster.failover.elections import QUICK_ATTEMPTS, attempt_timeout_ms
+from hashslot.cluster.failover.failover_state import DataOrigin
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.failover.replica_migration import DELAY_MS as MIGRATION_DELAY_MS
+from hashslot.cluster.failover.restarts import max_wait_ms
+from hashslot.cluster.failover.voting import grace_period_ms
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.manual_failover import FailoverMode
 from hashslot.cluster.operations import SetSlotRequest, SlotAction
-from hashslot.cluster.replica_migration import DELAY_MS as MIGRATION_DELAY_MS
-from hashslot.cluster.restarts import max_wait_ms
-from hashslot.cluster.sync_state import INCOMPLETE_STORAGE
-from hashslot.cluster.voting import grace_period_ms
+from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld

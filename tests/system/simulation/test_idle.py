@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster import events
-from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
 

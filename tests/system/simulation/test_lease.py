@@ -10,8 +10,9 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from hashslot.cluster import events, write_confirmation
-from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster import events
+from hashslot.cluster.failover import write_confirmation
+from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.gossip.messages import MessageType
 from hashslot.node.replies.gate import GuardVerdict, LeaseGuard
 from hashslot.simulation.network import NetworkFaults

@@ -13,9 +13,9 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import migration
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.migration import ExportJob, ImportJob, JobAction, Stage
+from hashslot.cluster.resharding import migration
+from hashslot.cluster.resharding.migration import ExportJob, ImportJob, JobAction, Stage
 from hashslot.gossip.ids import random_id
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.cluster.manual_failover import FailoverMode
-from hashslot.cluster.migration import JobAction, Stage
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.resharding.migration import JobAction, Stage
 from hashslot.gossip.ids import random_id
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.shards import TIMEOUT_MS, Shard

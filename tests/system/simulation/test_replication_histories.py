@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.cluster.failover_state import DataOrigin
+from hashslot.cluster.failover.failover_state import DataOrigin
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
 

@@ -11,18 +11,10 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.cluster import (
-    elections,
-    in_sync_set,
-    lease,
-    migration,
-    operations,
-    restarts,
-    sync_epochs,
-    sync_queries,
-    voting,
-    write_confirmation,
-)
+from hashslot.cluster import operations
+from hashslot.cluster.failover import elections, lease, restarts, voting, write_confirmation
+from hashslot.cluster.resharding import migration
+from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
 from tests.support.checked_world import CheckedWorld
 from tests.support.tools import ROOT
 from tests.system.simulation.shards import Shard

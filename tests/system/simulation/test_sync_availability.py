@@ -7,10 +7,12 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import elections, epochs, in_sync_set, lease, sync_epochs, sync_waits, voting
+from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DropSilentLink
-from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster.failover import elections, lease, voting
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_waits
 from hashslot.gossip.members import Member
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
 from hashslot.simulation.network import NetworkFaults

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import in_sync_set, restarts, sync_epochs, sync_queries
-from hashslot.cluster.manual_failover import FailoverMode
+from hashslot.cluster.failover import restarts
+from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.sync_state import RoundPhase
+from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
+from hashslot.cluster.synchronous.sync_state import RoundPhase
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.fault_nodes import FaultRunNode

@@ -1,0 +1,1 @@
+"""Replace a primary: elections, votes, leases and restarts."""

@@ -1,0 +1,366 @@
+"""Keep a primary that restarts with less data than its replicas from overwriting them: a replica takes over first.
+
+A Redis primary would start empty and serve after two seconds, and its replicas would copy the empty dataset. Here both
+sides prevent that. Each can do so alone, because the other may be a Redis or Valkey server.
+
+- A restarted primary waits until its replicas have advertised their offsets. If one has a higher offset, the primary
+  waits for it to take over: its cluster state stays fail, it refuses full syncs, and it sets the RECOVERING flag on the
+  bus (which only hashslot understands). If that replica knows only Redis's rules, the primary soon stops answering pings,
+  so that the replica sees it fail. It still listens, votes and accepts a successor.
+- A primary that stopped before its files held the data of its last full sync knows that from nodes.conf. It counts its
+  offset as 0, and waits for every node of its shard without a time limit.
+- A replica refuses a full sync from the primary whose stream it holds if the offered history is different and shorter
+  than its own. It then requests votes with the flag that needs no failed primary, as CLUSTER FAILOVER FORCE does. It
+  does the same if its replication link is down while the primary's pings keep advertising a lower offset, because a
+  healthy primary's offset never decreases. This applies only to a replica that has received that stream since its own
+  start.
+- A replica that restarted together with its primary has only a file, which records the shard and the offset. The file
+  may be old, so this replica never refuses a full sync. It does request a failover if the primary sets RECOVERING and
+  has less data than the file. While the replica loads the file, it sets RECOVERING too, and the primary keeps waiting.
+
+A primary that does not hear from such a replica serves without waiting, and may then hold a lease (`lease.py`). So a
+replica that replaces a restarted primary also sets RECOVERING in its vote request, and each voter stops answering the
+old primary from its vote on. The winner serves no client until the old primary has stepped down, which normally takes
+one round trip, or until one node timeout has passed and the old lease has expired.
+
+The other waits are bounded. After `max_wait_ms` the primary serves what it has and the replica copies it, so a cluster in
+which no replica can win does not stay down forever. Replicas with `cluster-replica-no-failover` are not waited for and
+never refuse a full sync. Neither are replicas outside the in-sync set of a synchronous shard, where a primary that has
+lost data is *fenced* (`sync_epochs.py`) and no wait for its successor ends.
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Level
+from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin, RecoveryStage, Succession
+from hashslot.cluster.synchronous import sync_queries
+from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, Member
+from hashslot.gossip.messages import BusHeader, MessageFlag
+from hashslot.gossip.sync_status import SyncStage
+
+_DOWN = PFAIL | FAIL
+
+WAIT_TIMEOUTS = 4
+WAIT_EXTRA_MS = 5000
+MUTE_AFTER_MS = 1500
+LOWER_OFFSET_CONFIRM_MS = 300
+"""How long a primary must keep advertising a lower offset.
+
+Older pings may still be in flight when the replication link breaks.
+"""
+
+
+def max_wait_ms(timeout_ms: int) -> int:
+    """Return how long a restarted primary waits for a replica with more data to take over: 4 node timeouts plus 5 s.
+
+    `timeout_ms` is the node timeout. After the wait, the primary serves the data it has.
+    """
+    return WAIT_TIMEOUTS * timeout_ms + WAIT_EXTRA_MS
+
+
+# The primary ----------------------------------------------------------------------------------------------------------
+
+
+def _eligible_replicas(core: ClusterCore) -> list[Member]:
+    """Return the nodes that could take over from this primary: its replicas or, if it lacks its data, its whole shard."""
+    nodes = core.myself.replicas
+    if core.recovery.lacks_data:
+        nodes = [member for member in core.gossip.members.others() if core.get_shard_name(member) == core.shard_name]
+    willing = [member for member in nodes if not member.flags & NOFAILOVER]
+    return [member for member in willing if not member.has_answered or sync_queries.is_in_sync(core, member)]
+
+
+def _find_replica_ahead(core: ClusterCore) -> Member | None:
+    """Return a replica of this node that may fail over and has advertised a higher replication offset, or None.
+
+    A reachable one is preferred.
+    """
+    ahead = [replica for replica in _eligible_replicas(core) if replica.offset > core.advertised_offset]
+    return next((replica for replica in ahead if not replica.flags & _DOWN), ahead[0] if ahead else None)
+
+
+def _is_loading(member: Member) -> bool:
+    """Return whether the replica `member` is reachable and reports that it is still loading its data file."""
+    return (
+        member.verified_header is not None
+        and bool(member.verified_header.message_flags & MessageFlag.RECOVERING)
+        and not member.flags & _DOWN
+    )
+
+
+def should_wait_for_replica(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this restarted primary must not serve yet, because a replica may have more data and take over.
+
+    Also starts and ends the wait, which lasts at most `max_wait_ms` unless this node's files were incomplete.
+    """
+    recovery = core.recovery
+    if recovery.stage is RecoveryStage.DONE or not core.myself.slot_count:
+        return False
+    if recovery.lacks_data:
+        return _should_wait_for_shard(core, now_ms)
+    if recovery.stage is RecoveryStage.CHECKING and not core.rejoining:
+        return False
+    if core.loading:
+        return True
+    ahead = _find_replica_ahead(core) if core.offset_is_comparable else None
+    if ahead is None:
+        if recovery.stage is RecoveryStage.WAITING:
+            stop_waiting(core, now_ms)
+        return core.offset_is_comparable and any(
+            not replica.has_answered and not replica.flags & _DOWN for replica in _eligible_replicas(core)
+        )
+    if recovery.stage is RecoveryStage.CHECKING:
+        reason = f"Replica {ahead.display_name} has more data than this node (offset {ahead.offset} > {core.offset})"
+        _start_waiting(core, f"{reason}: waiting for it to take over", now_ms)
+    elif _is_loading(ahead):
+        recovery.since_ms = now_ms
+    if now_ms - recovery.since_ms > max_wait_ms(core.settings.node_timeout_ms):
+        core.outbox.log(Level.WARNING, "No replica with more data took over in time; serving this node's older data")
+        stop_waiting(core, now_ms)
+        return False
+    _mute_if_needed(core, ahead, now_ms)
+    return True
+
+
+def _should_wait_for_shard(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this primary, whose files were incomplete, must go on waiting for another node of its shard.
+
+    It must until all of them have answered and none has any data.
+    """
+    peers, ahead = _eligible_replicas(core), _find_replica_ahead(core)
+    if core.recovery.stage is RecoveryStage.CHECKING:
+        names = ", ".join(peer.display_name for peer in peers) or "none"
+        _start_waiting(
+            core,
+            "This node stopped before its files held its data. It serves no client and no replica, and waits for another "
+            f"node of its shard ({names}) to take over. To serve the files as they are, run CLUSTER FAILOVER TAKEOVER here.",
+            now_ms,
+        )
+    if ahead is not None:
+        _mute_if_needed(core, ahead, now_ms)
+    elif not core.loading and all(peer.has_answered and not _is_loading(peer) for peer in peers):
+        core.outbox.log(Level.WARNING, "No other node of this shard has any data; serving what this node has loaded")
+        stop_waiting(core, now_ms)
+    return core.recovery.lacks_data
+
+
+def _start_waiting(core: ClusterCore, reason: str, now_ms: int) -> None:
+    """Log `reason`, and tell this primary's replicas that it waits for one of them to take over."""
+    core.recovery.enter_stage(RecoveryStage.WAITING, now_ms)
+    core.outbox.log(Level.WARNING, reason)
+    for replica in core.myself.replicas:
+        core.gossip.push_state(replica, now_ms)
+
+
+def _mute_if_needed(core: ClusterCore, ahead: Member, now_ms: int) -> None:
+    """Stop answering pings after `MUTE_AFTER_MS` if the replica `ahead` takes over only from a primary that has failed."""
+    recovery = core.recovery
+    core.gossip.muted = not ahead.is_hashslot and now_ms - recovery.since_ms > MUTE_AFTER_MS and not recovery.successor_seen
+
+
+def unmute_if_superseded(core: ClusterCore, header: BusHeader, now_ms: int) -> None:
+    """Resume answering pings if `header` shows that another node claims this primary's slots in a higher config epoch.
+
+    A restarted primary stops answering so that a replica with more data takes over. The sender of `header` is unproven,
+    and its claim can be checked only by exchanging pings with the other nodes.
+    """
+    has_higher_epoch = header.config_epoch > core.myself.config_epoch
+    if core.gossip.muted and has_higher_epoch and int.from_bytes(header.slots, "little") & core.slotmap.bits(core.myself.id):
+        core.recovery.successor_seen = True
+        core.gossip.unmute(now_ms)
+
+
+def stop_waiting(core: ClusterCore, now_ms: int) -> None:
+    """End this restarted primary's wait for a replica with more data to take over, and resume answering pings."""
+    if core.recovery.lacks_data:
+        core.outbox.mark_changed()
+    core.recovery.enter_stage(RecoveryStage.DONE, now_ms)
+    core.gossip.unmute(now_ms)
+
+
+def refuses_replicas(core: ClusterCore) -> bool:
+    """Return whether no node may copy from this primary, because its data is known or suspected to be incomplete."""
+    return (core.recovery.lacks_data and core.myself.is_voter) or core.sync.stage in (SyncStage.PENDING, SyncStage.FENCED)
+
+
+def refuses_imports(core: ClusterCore) -> bool:
+    """Return whether this primary must not import slots, which could raise its offset above that of a better replica."""
+    recovery = core.recovery
+    is_unchecked = recovery.stage is RecoveryStage.CHECKING and core.rejoining
+    is_waiting = is_unchecked or recovery.stage is RecoveryStage.WAITING or recovery.lacks_data
+    return (is_waiting and core.myself.is_voter) or core.sync.stage is SyncStage.FENCED
+
+
+def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
+    """Return whether this just-restarted primary must postpone the full sync of a replica that may have more data.
+
+    True while the primary is still loading its data file, or if the replica's replication `offset` is above the
+    primary's.
+    """
+    recovery, myself = core.recovery, core.myself
+    undecided = core.rejoining or recovery.stage is RecoveryStage.WAITING
+    serves = myself.is_primary and myself.slot_count > 0
+    may_have_less = core.loading or (core.offset_is_comparable and offset > core.offset)
+    return serves and undecided and may_have_less and recovery.stage is not RecoveryStage.DONE
+
+
+# The replica ----------------------------------------------------------------------------------------------------------
+
+
+def _can_request_failover(core: ClusterCore) -> bool:
+    """Return whether this replica could take over from a primary that restarted with less data.
+
+    It must hold data of its own shard, have finished loading, not have `cluster-replica-no-failover` set, and not have
+    abandoned an earlier attempt.
+    """
+    is_willing = not core.settings.replica_no_failover and core.challenge.stage is not ChallengeStage.ABANDONED
+    has_data = core.has_shard_data and core.offset > 0 and sync_queries.is_in_sync(core, core.myself)
+    return is_willing and has_data and not core.loading
+
+
+def is_fenced(primary: Member) -> bool:
+    """Return whether `primary` says that it may lack acknowledged writes of its synchronous shard."""
+    return primary.sync is not None and primary.sync.stage is SyncStage.FENCED
+
+
+def can_replace_primary(core: ClusterCore, primary: Member) -> bool:
+    """Return whether this replica may start a failover if `primary` turns out to have lost data in a restart.
+
+    The replica must have synced with `primary` since the replica's process started. It must also hold data, be allowed
+    to fail over, and not have abandoned an earlier attempt.
+    """
+    return _can_request_failover(core) and core.history.synced_with == primary.id
+
+
+def on_data_loaded(core: ClusterCore, shard: str) -> None:
+    """Record whether the data file being loaded, which was saved in `shard`, is from this node's own shard.
+
+    A replica may use the data in a failover only if it is.
+    """
+    is_own_shard = shard == core.shard_name
+    if core.myself.is_replica and not is_own_shard:
+        core.history.set_origin(DataOrigin.FOREIGN)
+    core.history.shard = core.shard_primary(core.myself).shard_id if is_own_shard else None
+
+
+def check_primary_offset(core: ClusterCore, sender: Member, header: BusHeader, now_ms: int) -> None:
+    """Request a failover if `header` shows that this replica's primary has lost data, as in a restart.
+
+    The sign of that is a replication offset below the replica's own while the replication link is down, or a primary
+    that is fenced. Does nothing unless `sender` is this replica's primary. Called for every trusted message.
+    """
+    challenge = core.challenge
+    if sender is not core.myself.primary:
+        return
+    if is_fenced(sender):
+        if sync_queries.is_in_sync(core, core.myself) and not core.settings.replica_no_failover:
+            _request_failover(core, sender, now_ms)
+        return
+    if core.replication_link.connected:
+        return
+    primary_waits = bool(header.message_flags & MessageFlag.RECOVERING)
+    has_less = header.primary is None and header.offset < core.offset
+    if challenge.is_open:
+        if core.history.synced_with is None and not primary_waits and header.cluster_ok:
+            _abandon_failover(core)  # The primary has stopped waiting and is serving.
+    elif has_less and primary_waits and _can_request_failover(core):
+        _request_failover(core, sender, now_ms)
+    elif can_replace_primary(core, sender):
+        if not has_less:
+            challenge.enter_stage(ChallengeStage.WATCHING)
+        elif challenge.stage is ChallengeStage.WATCHING:
+            challenge.enter_stage(ChallengeStage.SUSPECTING, now_ms)
+        elif now_ms - challenge.since_ms >= LOWER_OFFSET_CONFIRM_MS:
+            _request_failover(core, sender, now_ms)
+
+
+def can_accept_full_sync(core: ClusterCore, offset: int) -> bool:
+    """Return whether this replica may discard its data for a full sync from a primary at the replication `offset`.
+
+    False if `offset` is below the replica's own offset and the replica is able to fail over. The primary has then lost
+    data, and the replica should replace it instead.
+    """
+    primary = core.myself.primary
+    return primary is None or not can_replace_primary(core, primary) or offset >= core.offset
+
+
+def on_full_sync_refused(core: ClusterCore, now_ms: int) -> None:
+    """Request a failover after this replica has refused a full sync from a primary with less data."""
+    primary = core.myself.primary
+    if primary is not None and can_replace_primary(core, primary):
+        _request_failover(core, primary, now_ms)
+
+
+def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
+    """Mark this replica as wanting to replace `primary`, which restarted with less data, and log that.
+
+    `elections.advance_election` then requests the votes. Does nothing if it is already marked.
+    """
+    if core.challenge.is_open:
+        return
+    core.challenge.enter_stage(ChallengeStage.CHALLENGING, now_ms)
+    core.outbox.log(
+        Level.WARNING,
+        f"Primary {primary.display_name} restarted with less data than this replica (replica offset {core.offset}); "
+        "requesting a failover",
+    )
+
+
+def tick(core: ClusterCore, now_ms: int) -> None:
+    """Abandon this replica's attempt to replace its restarted primary if it has taken longer than `max_wait_ms`."""
+    primary = core.myself.primary
+    if not core.challenge.is_open or (primary is not None and is_fenced(primary)):
+        return
+    is_late = now_ms - core.challenge.since_ms > max_wait_ms(core.settings.node_timeout_ms)
+    if is_late or not sync_queries.is_in_sync(core, core.myself):
+        _abandon_failover(core)
+
+
+def _abandon_failover(core: ClusterCore) -> None:
+    """Stop trying to replace the restarted primary, and accept its smaller dataset."""
+    core.outbox.log(Level.WARNING, "Failover abandoned; this replica will sync from its primary, which has less data")
+    core.challenge.enter_stage(ChallengeStage.ABANDONED)
+
+
+def on_election_won(core: ClusterCore, former: Member, now_ms: int) -> None:
+    """Make this newly elected node wait before serving, because the primary `former` may still be serving.
+
+    `former` does not know yet that it has been replaced. The wait ends when `former` steps down, or after one node
+    timeout.
+    """
+    core.succession = Succession(former.id, now_ms + core.settings.node_timeout_ms)
+
+
+def is_waiting_for_former_primary(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this newly elected primary must not serve yet, because its predecessor may still acknowledge writes."""
+    succession = core.succession
+    if succession.former_primary is None:
+        return False
+    former = core.members.get(succession.former_primary)
+    has_no_lease = now_ms > succession.lease_end_ms and core.sync.stage is not SyncStage.PENDING
+    if has_no_lease or (former is not None and (_has_stepped_down(core, former) or is_fenced(former))):
+        succession.former_primary = None
+    return succession.former_primary is not None
+
+
+def _has_stepped_down(core: ClusterCore, former: Member) -> bool:
+    """Return whether the `former` primary has become a replica or stopped claiming this node's slots."""
+    if former.is_replica:
+        return True
+    own_slots = core.slotmap.bits(core.myself.id)
+    return former.verified_header is not None and not int.from_bytes(former.verified_header.slots, "little") & own_slots
+
+
+def on_stream_started(core: ClusterCore) -> None:
+    """Record that this replica has synced with its primary and is receiving the replication stream.
+
+    Also cancels any failover that the replica had requested because the primary restarted with less data.
+    """
+    history, primary = core.history, core.myself.primary
+    if primary is not None:
+        history.set_origin(DataOrigin.LIVE)
+        history.shard, history.synced_with, history.shared_end = primary.shard_id, primary.id, None
+        core.sync.has_stream = True
+        if not is_fenced(primary):
+            core.challenge.enter_stage(ChallengeStage.WATCHING)

@@ -1,0 +1,327 @@
+"""The voter's side of a failover: decide whether to vote for a replica. The vote is on disk before it is sent.
+
+These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following additions:
+
+- A request must name the primary that this node knows the replica to have. Otherwise the vote would be judged against
+  one primary and replace another, whose lease was never checked.
+- A failed primary may still hold a lease (`lease.py`) if this node answered one of its PINGs less than a node timeout
+  ago. Until that time has passed, none of its replicas gets this node's vote, even if other nodes consider the primary
+  failed. (Failure reports last two node timeouts, and some reporters may have heard from the primary since.) From the
+  vote on, this node does not answer the old primary for at least a node timeout. A newly elected voter assumes that it
+  answered every member when it took over, because its predecessor may have.
+- A vote is binding until its outcome is known, even across a restart. The replica may have won and served writes, and
+  then been suspended or partitioned before any node heard of it. So this node neither answers the old primary nor
+  counts its answers until the replica reports that it has won, or answers too late to still win, or the primary has a
+  higher epoch than the vote. If none of that happens within `restarts.max_wait_ms`, the old primary may serve the data
+  it has.
+- A primary that no majority has answered for two node timeouts votes only on its own replacement. A successor may have
+  been elected, and would vote as well.
+- Replicas record vote requests. A replica that replaces a voter is bound by the votes that this voter may have granted.
+- A replica gets no vote while this node knows of a live sibling with more data. That sibling will request votes itself.
+  The refusal ends `grace_period_ms` after the failure in case the sibling never wins, since losing some data is better
+  than leaving slots without an owner. If the primary has not failed but restarted with less data, the refusal lasts
+  while the sibling requests votes.
+- A replica that got this node's vote may get it again at once in a later epoch. Redis waits two node timeouts so that a
+  winner can announce itself first, which is pointless when the same candidate asks again.
+- A replica that repeats its request in the same epoch is sent the same vote again, as the first may have been lost.
+- A replica that replaces a primary that restarted with less data need not wait for that primary's lease to expire. The
+  vote still stops its renewal, and the winner waits before it serves (`restarts.py`).
+- A restarted primary that is waiting for its replica to take over (`restarts.py`) votes for that replica, although the
+  primary has not failed.
+- In a synchronous shard, only a member of the in-sync set gets a vote. Any other would fail the fence (`sync_epochs.py`).
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster import claims
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Level
+from hashslot.cluster.failover import lease, restarts
+from hashslot.cluster.failover.failover_state import RecoveryStage, Vote
+from hashslot.cluster.saved_state import SavedVote
+from hashslot.cluster.slotmap import bits_to_slots
+from hashslot.cluster.synchronous import sync_queries
+from hashslot.gossip import inbound
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, NOFAILOVER, PFAIL, BusLink, Member
+from hashslot.gossip.messages import BusHeader, FailoverAuthAck, MessageFlag
+
+VOTE_TIMEOUTS = 2
+"""After a vote, no other replica of the same primary gets one for this many node timeouts."""
+GRACE_TIMEOUTS = 2
+MIN_GRACE_MS = 3000
+
+
+def grace_period_ms(timeout_ms: int) -> int:
+    """Return how long after a primary's failure only its replica with the most data can get votes.
+
+    This is twice the node timeout `timeout_ms`, and at least 3 s.
+    """
+    return max(GRACE_TIMEOUTS * timeout_ms, MIN_GRACE_MS)
+
+
+def vote_validity_ms(core: ClusterCore, is_manual: bool) -> int:
+    """Return how long a failover vote stays valid after it was first requested.
+
+    This is the manual failover timeout if `is_manual`, and otherwise the node timeout.
+
+    For at least this long, a voter does not renew the old primary's lease, and a primary that paused for a manual
+    failover accepts no writes.
+    """
+    return core.settings.manual_failover_timeout_ms if is_manual else core.settings.node_timeout_ms
+
+
+def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
+    """Vote for the replica `candidate`, whose FAILOVER_AUTH_REQUEST arrived on `link`, or log why the vote is denied.
+
+    Only a primary that owns slots votes. A replica just remembers the request, because its own primary may have granted
+    the vote.
+    """
+    core.rival_election_epoch = max(core.rival_election_epoch, header.current_epoch)
+    core.election.is_contested |= header.current_epoch == core.election.epoch
+    candidate.vote_requested_ms = now_ms
+    if not core.myself.is_voter:
+        _record_request_as_replica(core, candidate, header, now_ms)
+        return
+    if _has_voted_for(core, candidate, header):
+        _send_vote(core, candidate, link)
+        return
+    reason = _denial_reason(core, candidate, header, now_ms)
+    if reason:
+        core.outbox.log(Level.WARNING, f"Failover auth denied to {candidate.display_name}: {reason}")
+        return
+    primary = candidate.primary
+    assert primary is not None, "a candidate without a primary was not refused"
+    is_manual = _is_manual_failover(header)
+    core.votes[primary.id] = Vote(candidate.id, now_ms, core.current_epoch, now_ms + vote_validity_ms(core, is_manual))
+    if primary is not core.myself or not is_manual:  # A primary that paused for a manual failover has its own timeout.
+        block_lease(core, primary, now_ms)
+    assert core.last_vote_epoch < core.current_epoch, "a voter votes once per epoch"
+    core.last_vote_epoch = core.current_epoch
+    core.outbox.mark_changed(update_state=False)
+    core.outbox.log(Level.NOTICE, f"Failover auth granted to {candidate.display_name} for epoch {core.current_epoch}")
+    _send_vote(core, candidate, link)
+
+
+def _is_manual_failover(header: BusHeader) -> bool:
+    """Return whether the vote request with this `header` is for a manual failover."""
+    return bool(header.message_flags & MessageFlag.FORCE_VOTE) and not header.message_flags & MessageFlag.RECOVERING
+
+
+def _record_request_as_replica(core: ClusterCore, candidate: Member, header: BusHeader, now_ms: int) -> None:
+    """If this node is a replica, remember that `candidate`, from another shard, has requested failover votes.
+
+    This replica's primary may grant the vote. If this replica is later promoted, it must honour that vote as its own.
+    The request is stored in `core.inherited_votes`.
+    """
+    # Use the primary named in the request. The voter may know of a role change that this node has missed.
+    primary = None if header.primary is None else core.members.get(header.primary)
+    if core.myself.is_replica and primary is not None and primary is not core.myself.primary:
+        expires_ms = now_ms + vote_validity_ms(core, _is_manual_failover(header))
+        core.inherited_votes[primary.id] = Vote(candidate.id, 0, header.current_epoch, expires_ms)
+
+
+def inherit_votes(core: ClusterCore, now_ms: int) -> None:
+    """On a just-promoted replica, take over the failover votes that its former primary may have cast in other shards.
+
+    For each vote whose outcome is still unknown, this node stops answering the pings of the primary being voted out, so
+    that the lease of that primary is not renewed.
+    """
+    longest_ms = restarts.max_wait_ms(core.settings.node_timeout_ms)
+    for node, vote in core.inherited_votes.items():
+        primary, candidate = core.members.get(node), core.members.get(vote.candidate)
+        if primary is None or candidate is None or now_ms > vote.expires_ms + longest_ms:
+            continue
+        if not _is_outcome_known(candidate, vote) and primary.config_epoch <= vote.epoch:
+            core.votes[node] = vote
+            block_lease(core, primary, now_ms)
+    core.inherited_votes.clear()
+
+
+def restore_vote(core: ClusterCore, primary: Member, vote: SavedVote, now_ms: int) -> None:
+    """After a restart, restore this node's saved `vote` for a replica to replace `primary`.
+
+    Until the outcome is known, this node again ignores the pings of `primary`, so that its lease is not renewed.
+    """
+    expires_ms = now_ms + max(vote_validity_ms(core, is_manual) for is_manual in (False, True))
+    core.votes[primary.id] = Vote(vote.candidate, 0, vote.epoch, expires_ms)  # With time 0, it delays no other candidate.
+    block_lease(core, primary, now_ms)
+
+
+def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
+    """Return this node's failover votes with an unknown outcome, for nodes.conf, keyed by the primary to be replaced.
+
+    A primary that has paused for a manual failover is saved as having voted for its replica in epoch 0, since the
+    actual request is still to come.
+    """
+    saved = {
+        node: SavedVote(vote.candidate, vote.epoch)
+        for node, vote in core.votes.items()
+        if core.members[node].lease_blocked_until_ms
+    }
+    if core.manual_failover.paused and core.manual_failover.replica is not None:
+        saved[core.myself.id] = SavedVote(core.manual_failover.replica, 0)
+    return saved
+
+
+def block_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
+    """Stop answering the pings of `primary`, which this node has voted to replace, so that its lease is not renewed.
+
+    This lasts until the election's outcome is known, or at most `restarts.max_wait_ms`.
+    """
+    primary.lease_blocked_until_ms = now_ms + restarts.max_wait_ms(core.settings.node_timeout_ms)
+    core.outbox.needs_state_update = core.outbox.needs_state_update or primary is core.myself
+
+
+def resolve_votes(core: ClusterCore, sender: Member, now_ms: int) -> None:
+    """Resume answering the pings of a primary that this node voted to replace, if the election is now known to be over.
+
+    Called after a trusted ping from `sender`. If `sender` is the candidate and has won or can no longer win, answers
+    resume at once. If `sender` is the old primary and has a config epoch above the vote's, they resume within one node
+    timeout.
+    """
+    timeout_ms = core.settings.node_timeout_ms
+    for node, vote in core.votes.items():
+        primary = core.members[node]
+        if not primary.lease_blocked_until_ms:
+            continue
+        if sender is primary and sender.config_epoch > vote.epoch:
+            # If the candidate has won, its lease may rest on this node's last answer to it.
+            candidate = core.members.get(vote.candidate)
+            answered_ms = vote.granted_ms if candidate is None else max(vote.granted_ms, candidate.last_pong_sent_ms)
+            primary.lease_blocked_until_ms = min(primary.lease_blocked_until_ms, answered_ms + timeout_ms)
+        elif sender.id == vote.candidate and _is_outcome_known(sender, vote):
+            _unblock_lease(core, primary, now_ms)
+
+
+def _is_outcome_known(candidate: Member, vote: Vote) -> bool:
+    """Return whether the election in which `candidate` got `vote` is known to be over.
+
+    It is if the candidate has announced that it won, or has answered a ping sent after the vote expired.
+    """
+    return (candidate.is_primary and candidate.config_epoch >= vote.epoch) or candidate.acked_ping_ms > vote.expires_ms
+
+
+def tick(core: ClusterCore, now_ms: int) -> None:
+    """Resume answering each primary that this node voted to replace, once the wait for the outcome has timed out."""
+    for node in core.votes:
+        primary = core.members[node]
+        if primary.lease_blocked_until_ms and now_ms >= primary.lease_blocked_until_ms:
+            _unblock_lease(core, primary, now_ms)
+
+
+def _unblock_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
+    """Resume answering the pings of `primary`, which this node had voted to replace, and send the withheld PONGs.
+
+    The primary can then renew its lease again.
+    """
+    primary.lease_blocked_until_ms = 0
+    link = primary.inbound_link
+    if link is not None and link.pongs_owed:
+        if primary.verified_header is not None:
+            # As always, UPDATEs must precede the PONGs.
+            claims.correct_unverified_claim(core, primary, primary.verified_header, link)
+        inbound.send_owed_pongs(core.gossip, link, now_ms)
+    core.outbox.mark_changed(durable=False)
+
+
+def _has_voted_for(core: ClusterCore, candidate: Member, header: BusHeader) -> bool:
+    """Return whether this node has already voted for `candidate` in the epoch of its request, and that epoch is still
+    current. An inherited or restored vote does not count: this node's own vote in that epoch may have gone elsewhere.
+    """
+    last = None if candidate.primary is None else core.votes.get(candidate.primary.id)
+    return (
+        last is not None
+        and last.granted_ms > 0
+        and (last.candidate, last.epoch) == (candidate.id, header.current_epoch)
+        and (core.last_vote_epoch == core.current_epoch == header.current_epoch)
+    )
+
+
+def _send_vote(core: ClusterCore, candidate: Member, link: BusLink) -> None:
+    """Send a failover vote (FAILOVER_AUTH_ACK) to `candidate`, whose request arrived on `link`.
+
+    The vote goes on a link already associated with the candidate if one is open, and otherwise on `link`.
+    """
+    vote = candidate.primary and core.votes.get(candidate.primary.id)
+    assert vote and vote.candidate == candidate.id, "a vote is recorded before it is sent"
+    assert vote.epoch == core.last_vote_epoch == core.current_epoch, "a vote is sent only in its own epoch"
+    # If the request certainly came from the candidate, prefer the link that it opened: there it trusts the vote at
+    # once.
+    preferred_link = (
+        candidate.inbound_link
+        if link in (candidate.inbound_link, candidate.link) and candidate.inbound_link
+        else candidate.link
+    )
+    reply_link = preferred_link if preferred_link is not None and preferred_link.opened else link
+    core.outbox.send(reply_link.id, FailoverAuthAck(core.build_header()))
+
+
+def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_ms: int) -> str:
+    """Return the reason for denying `candidate` a vote, or "" if the vote should be granted."""
+    forced = bool(header.message_flags & MessageFlag.FORCE_VOTE)
+    if header.current_epoch < core.current_epoch:
+        return f"reqEpoch ({header.current_epoch}) < curEpoch({core.current_epoch})"
+    if core.last_vote_epoch >= core.current_epoch:
+        return f"already voted for epoch {core.current_epoch}"
+    primary = candidate.primary
+    if candidate.is_primary:
+        return "it is a master node"
+    if primary is None:
+        return "I don't know its master"
+    if header.primary != primary.id:
+        return "its request names a different master than the one it is known to replicate"
+    if primary is not core.myself and lease.may_have_been_replaced(core, now_ms):
+        return "this node may have been replaced by a failover"
+    if (
+        not primary.is_failed
+        and not forced
+        and not (primary is core.myself and core.recovery.stage is RecoveryStage.WAITING)
+    ):
+        return "its master is up"
+    if not sync_queries.is_in_sync(core, candidate):
+        return "it is not in the in-sync set of its shard"
+    since_pong_ms = now_ms - primary.last_pong_sent_ms
+    if not forced and since_pong_ms <= core.settings.node_timeout_ms:
+        return f"its master may hold a lease (this node answered it {since_pong_ms} milliseconds ago)"
+    last = core.votes.get(primary.id)
+    if last is not None and last.candidate != candidate.id:
+        left_ms = last.granted_ms + VOTE_TIMEOUTS * core.settings.node_timeout_ms - now_ms
+        if left_ms > 0:
+            return f"can't vote about this master before {left_ms} milliseconds"
+    outdated = _stale_claim_reason(core, header)
+    if outdated:
+        return outdated
+    return "" if _is_manual_failover(header) else _better_candidate_reason(core, candidate, primary, now_ms)
+
+
+def _stale_claim_reason(core: ClusterCore, header: BusHeader) -> str:
+    """Return why to deny a vote if the request's `header` claims slots that a primary owns in a higher config epoch.
+
+    Returns "" if it does not.
+    """
+    claimed = int.from_bytes(header.slots, "little")
+    for node in core.slotmap.owners():
+        epoch = core.members[node].config_epoch
+        if epoch > header.config_epoch and core.slotmap.claimed_bits(node) & claimed:
+            slot = bits_to_slots(core.slotmap.claimed_bits(node) & claimed)[0]
+            return f"slot {slot} epoch ({epoch}) > reqEpoch ({header.config_epoch})"
+    return ""
+
+
+def _better_candidate_reason(core: ClusterCore, candidate: Member, primary: Member, now_ms: int) -> str:
+    """Return a reason to deny `candidate` a vote if another live replica of `primary` has more data, and otherwise "".
+
+    The better replica may never win, so it counts only for `grace_period_ms` after `primary` has failed. If `primary` has
+    not failed but restarted with less data, it counts for that long after its own last request for votes.
+    """
+    offset = candidate.offset  # From its last header, or 0 if that offset belongs to another shard.
+    timeout_ms = core.settings.node_timeout_ms
+    for sibling in primary.replicas:
+        since_ms = primary.fail_since_ms if primary.is_failed else sibling.vote_requested_ms
+        if not since_ms or now_ms - since_ms >= grace_period_ms(timeout_ms):
+            continue
+        is_live = not sibling.flags & (FAIL | PFAIL | NOFAILOVER) and now_ms - sibling.data_received_ms <= timeout_ms
+        if sibling is not candidate and is_live and sibling.offset > offset and sync_queries.is_in_sync(core, sibling):
+            return f"replica {sibling.display_name} has more data (offset {sibling.offset} > {offset})"
+    return ""

@@ -1,0 +1,1 @@
+"""Move slots between shards: atomic migration, and recovery from an interrupted SETSLOT."""

@@ -1,0 +1,1 @@
+"""Synchronous replication: in-sync sets and sync epochs."""

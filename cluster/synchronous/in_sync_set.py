@@ -1,0 +1,245 @@
+"""The in-sync set: the replicas that a synchronous primary waits for, and that alone can replace it.
+
+The *committed offset* is the lowest offset that all of them have acknowledged. No reply reveals data beyond it. The
+invariant is that **every replica that could be elected is waited for**:
+
+- To add a replica, the primary first waits for it. Once the replica has the committed offset, the primary names it in its
+  status, and the replica then holds the primary's sync epoch.
+- To remove one, the primary first wins a new sync epoch without it (`sync_epochs.py`), and waits for it until a majority
+  has confirmed that epoch. A timeout starts a removal, and never completes one.
+
+A replica gives each replication link a random name, with which it acknowledges. Its membership is bound to that name, so
+neither an acknowledgement nor a membership outlives the data for which it was given.
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Level
+from hashslot.cluster.failover import lease
+from hashslot.cluster.synchronous import sync_queries, sync_state
+from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, CountedReplica, Membership
+from hashslot.gossip.cron import TICK_MS
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, PFAIL, Member
+from hashslot.gossip.sync_status import SyncStage, SyncStatus
+
+STALL_DIVISOR = 2
+"""A replica is removed after it has made no progress for the node timeout divided by this."""
+_LINK_NAMES = 2**52
+
+
+# The primary ----------------------------------------------------------------------------------------------------------
+
+
+def list_members(core: ClusterCore) -> tuple[tuple[str, int], ...]:
+    """Return the node ID and link of each replica that this primary names as a member of its in-sync set."""
+    counted = core.sync.counted
+    return tuple([(node, counted[node].link) for node in counted if counted[node].membership is Membership.IN_SYNC])
+
+
+def list_in_sync_replicas(core: ClusterCore, primary: Member) -> tuple[str, ...] | None:
+    """Return the IDs of the replicas that `primary` last named as its in-sync set, or None if it is not synchronous."""
+    if primary is core.myself:
+        stage, members = core.sync.stage, list_members(core)
+    elif primary.sync is not None:
+        stage, members = primary.sync.stage, primary.sync.members
+    else:
+        return None
+    return None if stage is SyncStage.OFF else tuple([node for node, _ in members])
+
+
+def has_leaving_replica(core: ClusterCore) -> bool:
+    """Return whether this primary waits for a replica that only a new sync epoch can remove."""
+    return any(replica.membership is Membership.LEAVING for replica in core.sync.counted.values())
+
+
+def has_too_few_replicas(core: ClusterCore) -> bool:
+    """Return whether this primary must refuse writes because of `min-sync-replicas`, also while the mode is not on yet."""
+    is_serving = core.sync.stage is SyncStage.ACTIVE or (core.sync.stage is SyncStage.OFF and core.myself.is_voter)
+    return is_serving and len(list_members(core)) < core.settings.min_sync_replicas
+
+
+def get_committed_offset(core: ClusterCore) -> int:
+    """Return the offset up to which this node knows its data to be committed. A primary that is alone commits at once."""
+    sync = core.sync
+    return MAX_OFFSET if sync.stage is SyncStage.ACTIVE and not sync.counted else sync.committed
+
+
+def is_synchronous(core: ClusterCore) -> bool:
+    """Return whether this node's replies must wait for the committed offset.
+
+    A new primary without slots has no voters to confirm it yet, but must accept the cluster's functions before it joins.
+    """
+    if core.myself.is_primary:
+        return core.sync.stage is not SyncStage.OFF and bool(core.sync.won or sync_queries.may_have_keys(core))
+    return bool(sync_queries.get_required_epoch(core, core.myself))
+
+
+def must_hold_reads(core: ClusterCore, slot: int) -> bool:
+    """Return whether reads of `slot` must wait, because the other side of its atomic migration may be accepting writes.
+
+    That is so on both sides, from the grant until they know who owns the slot. Only a synchronous shard promises this.
+    """
+    grants = (*core.slotmap.grants.values(), *core.slotmap.accepted_grants.values())
+    return is_synchronous(core) and any(first <= slot <= last for grant in grants for first, last in grant.ranges)
+
+
+def can_commit(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this node can expect its committed offset to advance. If not, held replies have an unknown outcome."""
+    if core.myself.is_replica:
+        return core.sync.has_stream and core.replication_link.connected
+    return core.sync.stage is SyncStage.ACTIVE and not lease.is_lost(core, now_ms)
+
+
+def on_ack(core: ClusterCore, link: int, offset: int) -> bool:
+    """Record that the replica on `link` has the stream up to `offset`. Return whether `update_members` should follow."""
+    sync = core.sync
+    needs_update = link not in sync.acks
+    sync.acks[link] = offset
+    lowest = MAX_OFFSET
+    for replica in sync.counted.values():
+        if replica.link == link and offset > replica.acked:
+            replica.acked, replica.stalled_ms = offset, 0
+            needs_update = needs_update or replica.membership is Membership.JOINING
+        lowest = min(lowest, replica.acked)
+    if sync.committed < lowest < MAX_OFFSET:
+        sync.committed = lowest
+    return needs_update
+
+
+def tick(core: ClusterCore) -> None:
+    """Measure for how long each replica that is behind has made no progress.
+
+    This counts ticks instead of time, so that a primary that was suspended does not blame its replicas.
+    """
+    for replica in core.sync.counted.values():
+        if replica.acked < core.sync.ticked_offset:
+            replica.stalled_ms += TICK_MS
+    core.sync.ticked_offset = core.stream_end
+
+
+def update_members(core: ClusterCore) -> None:
+    """Start adding or removing replicas of this primary. `core.stream_end` must be up to date.
+
+    The replica of a manual failover needs no free place, because it can be elected only as a member.
+    """
+    sync, successor = core.sync, core.manual_failover.replica
+    if sync.stage is not SyncStage.ACTIVE:
+        return
+    target = core.settings.target_sync_replicas
+    free_places = target if target >= 0 else len(core.members)
+    for node, replica in list(sync.counted.items()):
+        if replica.membership is Membership.LEAVING:
+            continue
+        member = core.members.get(node)
+        is_stalled = replica.stalled_ms * STALL_DIVISOR >= core.settings.node_timeout_ms
+        has_place = free_places > 0 or node == successor
+        if member is None or _get_usable_link(core, member) != replica.link or is_stalled or not has_place:
+            _start_removal(core, node, replica)
+        else:
+            free_places -= 1
+    for member in core.myself.replicas:
+        link = _get_usable_link(core, member)
+        has_place = free_places > 0 or member.id == successor
+        if has_place and link and member.id not in sync.counted and sync.acks[link] >= sync.ticked_offset:
+            free_places -= 1
+            if not sync.counted:
+                sync.committed = core.stream_end  # Includes what this primary inherited, and what it committed alone.
+            sync.counted[member.id] = CountedReplica(link, sync.acks[link])
+    for node, replica in sync.counted.items():
+        if replica.membership is Membership.JOINING and _has_committed_data(core, replica):
+            replica.membership, replica.epoch, sync.must_announce = Membership.IN_SYNC, sync.won, True
+            core.outbox.log(Level.NOTICE, f"Replica {core.members[node].display_name} has joined the in-sync set.")
+        assert replica.membership is Membership.JOINING or replica.acked >= sync.committed, "a member has the committed data"
+
+
+def _get_usable_link(core: ClusterCore, member: Member) -> int:
+    """Return the open link on which the replica `member` acknowledges, or 0 if it has none or may not be in the set."""
+    status = member.sync
+    if status is None or not status.is_eligible or member.primary is not core.myself or member.flags & (PFAIL | FAIL):
+        return 0
+    return status.link if status.link in core.sync.acks else 0
+
+
+def _has_committed_data(core: ClusterCore, replica: CountedReplica) -> bool:
+    """Return whether `replica` has acknowledged everything that clients may have been shown."""
+    return replica.acked >= core.sync.committed
+
+
+def _start_removal(core: ClusterCore, node: NodeId, replica: CountedReplica) -> None:
+    """Stop waiting for the replica `node` if it cannot be elected yet, and otherwise mark it for removal by a new epoch."""
+    if replica.membership is Membership.JOINING:
+        _stop_counting(core, [node])
+        return
+    replica.membership, core.sync.must_announce = Membership.LEAVING, True
+    core.outbox.log(Level.NOTICE, f"Removing replica {node} from the in-sync set; replies wait until a majority agrees.")
+
+
+def _stop_counting(core: ClusterCore, nodes: list[NodeId]) -> None:
+    """Stop waiting for the replicas `nodes`, and commit what the others have acknowledged."""
+    sync = core.sync
+    for node in nodes:
+        replica = sync.counted.pop(node)
+        assert replica.membership is Membership.JOINING or replica.epoch < sync.confirmed, "an electable replica is awaited"
+    if sync.counted:
+        sync.committed = max(sync.committed, min(replica.acked for replica in sync.counted.values()))
+
+
+def on_epoch_won(core: ClusterCore) -> None:
+    """Carry the members that are not leaving over into the sync epoch that this primary has just won."""
+    for replica in core.sync.counted.values():
+        if replica.membership is Membership.IN_SYNC:
+            replica.epoch = core.sync.won
+
+
+def on_epoch_confirmed(core: ClusterCore) -> None:
+    """Stop waiting for the replicas that cannot be elected in the sync epoch that a majority has just confirmed."""
+    sync = core.sync
+    if sync.stage is SyncStage.OFF:
+        sync.counted.clear()
+    removed = [
+        node
+        for node, replica in sync.counted.items()
+        if replica.membership is Membership.LEAVING and replica.epoch < sync.confirmed
+    ]
+    _stop_counting(core, removed)
+    if removed and not list_members(core):
+        core.outbox.log(Level.WARNING, "No replica is in sync: this shard has one copy of its latest writes.")
+
+
+# The replica ----------------------------------------------------------------------------------------------------------
+
+
+def may_sync_from_primary(core: ClusterCore) -> bool:
+    """Return whether this replica may take its primary's data. It may not if that primary is known to be deposed."""
+    primary = core.myself.primary
+    if primary is None or not sync_queries.get_required_epoch(core, core.myself):
+        return True
+    lowest = max(core.sync.held, core.sync.get_record(core.shard_name).accepted)
+    return primary.sync is not None and primary.sync.won >= lowest
+
+
+def on_sync_accepted(core: ClusterCore, *, is_full: bool) -> None:
+    """Forget the previous link, and the sync epoch if this sync replaces the data (`is_full`) or is from a new primary."""
+    sync, primary = core.sync, core.myself.primary
+    sync.has_stream, sync.link, sync.committed = False, 0, 0
+    if sync.held and (is_full or primary is None or not sync_state.was_taken_by(sync.held, primary.id)):
+        sync.held, sync.must_announce = 0, True
+        core.outbox.mark_changed(update_state=False)
+
+
+def name_link(core: ClusterCore) -> None:
+    """Give this replica's new link a random name, and have that announced."""
+    core.sync.link = 1 + int(core.random.random() * _LINK_NAMES)
+    core.sync.must_announce = True
+
+
+def on_primary_status(core: ClusterCore, status: SyncStatus) -> None:
+    """Take the committed offset from the `status` of this replica's primary, and its sync epoch if it names this link."""
+    sync = core.sync
+    if sync.link in status.links:
+        sync.committed = max(sync.committed, status.committed)
+    if (core.myself.id, sync.link) in status.members and status.won > sync.held:
+        sync.held, sync.must_announce = status.won, True
+        core.outbox.mark_changed(update_state=False)

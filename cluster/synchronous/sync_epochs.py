@@ -1,0 +1,499 @@
+"""Decide which primary of a synchronous shard may acknowledge writes, and with which in-sync set.
+
+Each shard has a sequence of *sync epochs*, which its primaries win as in Paxos. A primary takes a new one when it starts,
+when it is promoted, and to remove a replica from its set:
+
+1. **Election.** A majority of the shards promises to confirm no lower epoch. A node refuses a primary that does not hold
+   the last epoch that the node accepted (the *fence*), so the winner has every acknowledged write.
+2. **Confirmation.** A majority saves the epoch. From then on, only the winner and the replicas that it names in this epoch
+   (`in_sync_set.py`) pass the fence. Until then, a new primary serves nobody, and an old one waits for its old set.
+
+Sync epochs are separate from config epochs, which decide who owns slots and which nodes take without an election. A node
+that owns slots but fails the fence only waits to be replaced.
+
+Voters are replaced too, and a successor does not know what its predecessor promised. So every node keeps records, and a
+shard's answer counts in two cases:
+
+- It comes from the shard's *established* primary: one that has been confirmed itself, and took over the records of those
+  who confirmed it. The answer is void if another one shows that the shard has a later primary.
+- It comes from all nodes of the shard, and its last primary. This starts a new cluster, and resolves simultaneous failovers.
+
+An established primary that steps down passes its *standing* to its successor, together with its records. The two then act
+as one voter that has moved, so a planned failover needs no answer from the shard's other nodes.
+
+Requests and answers are not messages but parts of each node's `SyncStatus`, which every ping carries. No timeout ever
+completes a round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Level
+from hashslot.cluster.failover.failover_state import RecoveryStage
+from hashslot.cluster.synchronous import in_sync_set, sync_queries, sync_state
+from hashslot.cluster.synchronous.sync_queries import is_foreign
+from hashslot.cluster.synchronous.sync_state import RoundPhase, get_epoch_number, is_synchronous_epoch
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import FAIL, PFAIL, Member
+from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
+
+RETRY_MS = 200
+"""After losing a round, a primary waits for a random time up to this before the next."""
+
+
+def build_status(core: ClusterCore, *, with_records: bool) -> SyncStatus:
+    """Return this node's sync status, including its records of all shards if `with_records`."""
+    sync, is_primary = core.sync, core.myself.is_primary
+    return SyncStatus(
+        shard=core.shard_name,
+        stage=sync.stage,
+        is_eligible=core.settings.sync_eligible and sync.storage != sync_state.INCOMPLETE_STORAGE,
+        is_established=sync.is_established,
+        is_forced=is_primary and _may_ignore_fence(core),
+        held=sync.held,
+        won=sync.won,
+        asked=sync.asked if sync.phase is RoundPhase.ELECTION else 0,
+        wants_records=sync.phase is not RoundPhase.IDLE or _has_lost_primary(core),
+        link=sync.link,
+        members=in_sync_set.list_members(core),
+        links=tuple(sync.acks),
+        committed=min(in_sync_set.get_committed_offset(core), core.stream_end),
+        records=tuple(sync.records.values()) if with_records else (),
+        heir=sync.heir,
+    )
+
+
+def _has_lost_primary(core: ClusterCore) -> bool:
+    """Return whether this replica cannot reach its primary. Only other nodes' records can then show that it was removed."""
+    return core.myself.primary is not None and _is_down(core.myself.primary)
+
+
+def _is_down(member: Member) -> bool:
+    """Return whether `member` is suspected or known to have failed."""
+    return bool(member.flags & (PFAIL | FAIL))
+
+
+def needs_records(core: ClusterCore, receiver: Member) -> bool:
+    """Return whether a status for `receiver` must have this node's records: it asks for them, or has yet to inherit them."""
+    status = receiver.sync
+    return status is not None and (status.wants_records or (receiver.id == core.sync.heir and not status.is_established))
+
+
+def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_primary: bool, now_ms: int) -> None:
+    """Store the verified `status` of `sender`, answer the request in it, and count its answer to this node's request."""
+    sync, is_news = core.sync, status.differs_from(sender.sync)
+    sender.sync = status
+    if not sync.is_in_use and (status.is_eligible or is_synchronous_epoch(status.won)):
+        sync.is_in_use = sync.must_announce = True
+    if not sync.is_in_use:
+        return
+    if is_from_primary:
+        record = sync.get_record(status.shard)
+        _answer_request(core, sender, status)
+        if status.wants_records and (is_news or sync.get_record(status.shard) != record):
+            core.gossip.push_state(sender, now_ms)
+    if _may_inherit(core, status):
+        _inherit_standing(core, status)
+    if sync.phase is not RoundPhase.IDLE and status.records:
+        _count_answer(core, sender, status)
+    elif status.records and _has_lost_primary(core):
+        _raise_record(core, _find_record(status, core.shard_name))
+    if sender is core.myself.primary:
+        in_sync_set.on_primary_status(core, status)
+
+
+# The voter's side -----------------------------------------------------------------------------------------------------
+
+
+def _answer_request(core: ClusterCore, sender: Member, status: SyncStatus) -> None:
+    """Accept the sync epoch that the primary `sender` has won, and promise the one that it asks for, if the rules allow."""
+    record = core.sync.get_record(status.shard)
+    if _may_confirm(record, status.won):
+        record = _raise_record(core, ShardRecord(status.shard, status.won, status.won))
+    may_lead = status.is_forced or _passes_fence(record, status.held)
+    if status.asked > record.promised and may_lead and not _is_being_replaced(core, sender, status):
+        _raise_record(core, ShardRecord(status.shard, 0, status.asked))
+
+
+def _may_confirm(record: ShardRecord, epoch: int) -> bool:
+    """Return whether a node with `record` may confirm the sync `epoch`: it has promised no higher one."""
+    return epoch >= record.promised
+
+
+def _passes_fence(record: ShardRecord, held: int) -> bool:
+    """Return whether a node that holds the sync epoch `held` has all acknowledged writes, as far as `record` shows."""
+    return not is_synchronous_epoch(record.accepted) or held >= record.accepted
+
+
+def _is_being_replaced(core: ClusterCore, sender: Member, status: SyncStatus) -> bool:
+    """Return whether the primary `sender` has a successor, or this node has voted for one. It must not fence that out."""
+    owners = [core.members[node] for node in core.slotmap.owners()]
+    has_successor = not sender.slot_count and any(owner.shard_id == status.shard for owner in owners)
+    return has_successor or bool(sender.lease_blocked_until_ms)
+
+
+def _raise_record(core: ClusterCore, other: ShardRecord) -> ShardRecord:
+    """Raise this node's record of a shard to the epochs in `other`, have it saved if it changed, and return it."""
+    record = core.sync.get_record(other.shard)
+    accepted = max(record.accepted, other.accepted)
+    raised = ShardRecord(other.shard, accepted, max(record.promised, other.promised, accepted))
+    if raised != record:
+        core.sync.records[other.shard] = raised
+        core.outbox.mark_changed(update_state=False)
+    return raised
+
+
+# The primary's side ---------------------------------------------------------------------------------------------------
+
+
+def after_event(core: ClusterCore, now_ms: int) -> None:
+    """Update this primary's stage, advance its round, and announce what has changed. Called after every event."""
+    sync = core.sync
+    if core.myself.is_primary:
+        _update_stage(core)
+        if sync.phase is RoundPhase.IDLE and _needs_round(core) and _may_open_round(core, now_ms):
+            _open_round(core)
+        while sync.phase is not RoundPhase.IDLE and _advance_round(core, now_ms):
+            continue
+    elif sync.has_stream and not sync.link:
+        in_sync_set.name_link(core)
+    if sync.must_announce:
+        sync.must_announce = False
+        for member in core.gossip.members.others():
+            core.gossip.push_state(member, now_ms)
+
+
+def tick(core: ClusterCore, now_ms: int) -> None:
+    """Ping the nodes whose answers this primary's round is waiting for, and warn of voters that void the promise."""
+    sync = core.sync
+    if sync.phase is not RoundPhase.IDLE:
+        for member in core.gossip.members.others():
+            link = member.link
+            if link is not None and link.opened and not link.pending_pings and not is_foreign(member):
+                core.gossip.ping_now(member, link, now_ms, with_gossip=False)
+    foreign = sync_queries.list_foreign_voters(core) if sync_queries.is_wanted(core) else []
+    if foreign and not sync.warned_of_foreign_voters:
+        core.outbox.log(
+            Level.WARNING,
+            f"Synchronous replication cannot guarantee acknowledged writes: the primary {foreign[0].display_name} is a "
+            "Redis, Valkey or older hashslot node, which may elect a replica that lacks them. Replace such nodes.",
+        )
+    sync.warned_of_foreign_voters = bool(foreign)
+
+
+def _may_ignore_fence(core: ClusterCore) -> bool:
+    """Return whether this primary may take a sync epoch without holding the last: it is forced, or has no keys."""
+    return core.sync.is_forced or not sync_queries.may_have_keys(core)
+
+
+def _update_stage(core: ClusterCore) -> None:
+    """Move this primary to the stage that its settings, its data and its own shard's record imply."""
+    sync, stage = core.sync, core.sync.stage
+    record = sync.get_record(core.shard_name)
+    is_overtaken = record.accepted > sync.won
+    if sync.is_established and (is_overtaken or not core.myself.is_voter):
+        sync.is_established = False
+        core.outbox.mark_changed(update_state=False)
+    if is_overtaken:
+        sync.confirmed = 0
+    if sync.is_loaded and not _passes_fence(record, sync.held) and not _may_ignore_fence(core):
+        stage = SyncStage.FENCED
+    elif not sync.confirmed and (stage is not SyncStage.OFF or not core.ok):
+        must_wait = sync_queries.needs_confirmation(core) and not _is_first_round_blocked(core)
+        stage = SyncStage.PENDING if must_wait else SyncStage.OFF
+    if stage is sync.stage:
+        return
+    sync.enter_stage(stage)
+    sync.counted.clear()
+    core.outbox.needs_state_update = True
+    if stage is SyncStage.FENCED:
+        sync.close_round()
+        core.outbox.log(
+            Level.WARNING,
+            f"This primary may lack writes that were acknowledged in sync epoch {get_epoch_number(record.accepted)}. It "
+            "serves no client until a member of that in-sync set takes over. If none has its data any more, run CLUSTER "
+            "FAILOVER TAKEOVER on the node with the best data.",
+        )
+
+
+def _is_first_round_blocked(core: ClusterCore) -> bool:
+    """Return whether only failed nodes keep the mode from being turned on, in a cluster where it has never been on.
+
+    The first round that a cluster completes needs all nodes of a majority of the shards. If a node from each shard of
+    another majority knows of no sync epoch, there has been no such round, and no promise that waiting would keep.
+    """
+    sync = core.sync
+    if sync.phase is not RoundPhase.ELECTION or _knows_of_epoch(core):
+        return False
+    silent = [member for member in core.gossip.members.others() if member.id not in sync.answers and _can_answer(member)]
+    answered = {core.shard_name, *(answer.shard for answer in sync.answers.values())}
+    return bool(silent) and all(map(_is_down, silent)) and _is_majority(core, answered)
+
+
+def _knows_of_epoch(core: ClusterCore) -> bool:
+    """Return whether this node knows that any shard has won a sync epoch."""
+    return any(record.accepted for record in core.sync.records.values())
+
+
+def _needs_round(core: ClusterCore) -> bool:
+    """Return whether this primary needs a new sync epoch: to serve, to vote, to change its mode or to remove a replica."""
+    sync = core.sync
+    return (
+        not sync.confirmed
+        or sync.confirmed != sync.won
+        or is_synchronous_epoch(sync.confirmed) != sync_queries.is_wanted(core)
+        or (core.myself.is_voter and not sync.is_established)
+        or in_sync_set.has_leaving_replica(core)
+    )
+
+
+def _may_open_round(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this primary may start a round. It may not while a replica may be about to take over."""
+    sync = core.sync
+    is_undecided = core.rejoining or core.loading or not sync.is_loaded or core.recovery.stage is RecoveryStage.WAITING
+    is_yielding = core.manual_failover.paused or core.myself.lease_blocked_until_ms
+    has_voters = core.slotmap.owner_count > 0
+    return has_voters and now_ms >= sync.retry_ms and not (is_undecided or is_yielding or sync.stage is SyncStage.FENCED)
+
+
+def _open_round(core: ClusterCore) -> None:
+    """Start the election for a sync epoch above all that this node knows of, and promise it to itself."""
+    sync, shard = core.sync, core.shard_name
+    assert sync.is_loaded and not sync.asked and not sync.answers, "a round starts with the data loaded, and no answers"
+    above = max(sync.get_record(shard).promised, sync.won, sync.held)
+    sync.phase, sync.must_announce = RoundPhase.ELECTION, True
+    sync.asked = sync_state.next_sync_epoch(above, core.myself.id, is_synchronous=sync_queries.is_wanted(core))
+    _raise_record(core, ShardRecord(shard, 0, sync.asked))
+
+
+def _count_answer(core: ClusterCore, sender: Member, status: SyncStatus) -> None:
+    """Learn from the records in `status`, and keep it as the answer of `sender` if it agrees with the open round."""
+    sync, shard = core.sync, core.shard_name
+    for record in status.records:
+        if record.shard == shard or not sync.is_established:
+            _learn_record(core, record)
+    record = _find_record(status, shard)
+    if sync.phase is RoundPhase.ELECTION:
+        agrees = record.promised == sync.asked and (_may_ignore_fence(core) or _passes_fence(record, sync.held))
+    else:
+        agrees = record.accepted == sync.asked and _may_confirm(record, sync.asked)
+    if agrees:
+        sync.answers[sender.id] = status
+
+
+def _learn_record(core: ClusterCore, record: ShardRecord) -> None:
+    """Take over another node's `record`, so that this node keeps the promises that its predecessor may have made."""
+    _raise_record(core, record)
+
+
+def _find_record(status: SyncStatus, shard: str) -> ShardRecord:
+    """Return the record of `shard` in `status`, which is empty if it has none."""
+    return next((record for record in status.records if record.shard == shard), ShardRecord(shard))
+
+
+def _advance_round(core: ClusterCore, now_ms: int) -> bool:
+    """Give up the open round if it has been outbid, or end its phase if a majority agrees. Return whether it ended."""
+    sync = core.sync
+    if sync.won > sync.asked or not _may_confirm(sync.get_record(core.shard_name), sync.asked):
+        sync.close_round()
+        sync.retry_ms = now_ms + int(core.random.random() * RETRY_MS)
+        return False
+    if not _has_majority(core):
+        return False
+    if sync.phase is RoundPhase.ELECTION:
+        _win_election(core)
+    else:
+        _complete_round(core, now_ms)
+    return True
+
+
+def _has_majority(core: ClusterCore) -> bool:
+    """Return whether a majority of the shards that own slots has agreed with the current phase of the open round."""
+    return _is_majority(core, _list_agreeing_shards(core))
+
+
+def _group_by_shard(core: ClusterCore) -> dict[str, list[Member]]:
+    """Return the nodes that can answer a round, for each shard that owns slots and follows these rules."""
+    owners = [core.members[node] for node in core.slotmap.owners()]
+    shards: dict[str, list[Member]] = {core.get_shard_name(owner): [] for owner in owners if not is_foreign(owner)}
+    for member in core.gossip.members:
+        if _can_answer(member) and core.get_shard_name(member) in shards:
+            shards[core.get_shard_name(member)].append(member)
+    return shards
+
+
+def _can_answer(member: Member) -> bool:
+    """Return whether `member` takes part in rounds."""
+    return not member.in_handshake and not is_foreign(member)
+
+
+def _is_majority(core: ClusterCore, agreeing: Collection[str]) -> bool:
+    """Return whether the shards named in `agreeing` are a majority of those that own slots."""
+    shards = _group_by_shard(core)
+    # Foreign voters void the promise, and count as agreeing so that they do not also prevent a failover.
+    foreign_count = len(sync_queries.list_foreign_voters(core))
+    return not shards or sum(shard in agreeing for shard in shards) + foreign_count >= quorum(len(shards) + foreign_count)
+
+
+def _list_agreeing_shards(core: ClusterCore) -> list[str]:
+    """Return the shards that have agreed with the current phase of the open round."""
+    answers = {**core.sync.answers, core.myself.id: build_status(core, with_records=True)}
+    return [shard for shard, nodes in _group_by_shard(core).items() if _has_shard_agreed(shard, nodes, answers)]
+
+
+def _has_shard_agreed(shard: str, nodes: list[Member], answers: Mapping[NodeId, SyncStatus]) -> bool:
+    """Return whether `answers` count as the answer of `shard`, which consists of `nodes`."""
+    own_answers = [answers[node.id] for node in nodes if node.id in answers and answers[node.id].shard == shard]
+    latest = _find_latest_epoch(shard, answers.values())
+    if len(own_answers) < len(nodes):
+        return any(_speaks_for_shard(answer) and answer.won >= latest for answer in own_answers)
+    # The shard's last primary may have moved to another shard, and its records with it.
+    has_last_primary = any(sync_state.was_taken_by(latest, node) for node in answers)
+    return has_last_primary or any(answer.won >= latest for answer in own_answers)
+
+
+def list_missing_answers(core: ClusterCore) -> list[Member]:
+    """Return the nodes whose answers this primary's open round lacks, in the shards that have not agreed."""
+    agreeing = _list_agreeing_shards(core)
+    nodes = [node for shard, nodes in _group_by_shard(core).items() if shard not in agreeing for node in nodes]
+    return [node for node in nodes if node is not core.myself and node.id not in core.sync.answers]
+
+
+def list_nodes_blocking_promotion(core: ClusterCore) -> list[Member]:
+    """Return the failed nodes that this replica would wait for if its running primary stepped down for it."""
+    if not _knows_of_epoch(core) or not sync_queries.needs_confirmation(core):
+        return []
+    available: list[str] = []
+    failed: list[Member] = []
+    for shard, nodes in _group_by_shard(core).items():
+        statuses = [node.sync for node in nodes if node.sync is not None and not _is_down(node)]
+        # An older version does not pass its standing on.
+        statuses = [status for status in statuses if shard != core.shard_name or status.heir is not None]
+        if any(map(_speaks_for_shard, statuses)) or not any(map(_is_down, nodes)):
+            available.append(shard)
+        else:
+            failed += filter(_is_down, nodes)
+    return [] if _is_majority(core, available) else failed
+
+
+def _speaks_for_shard(answer: SyncStatus) -> bool:
+    """Return whether `answer` counts for its sender's shard without the answers of the shard's other nodes."""
+    return answer.is_established
+
+
+def _find_latest_epoch(shard: str, answers: Collection[SyncStatus]) -> int:
+    """Return the highest sync epoch of `shard` that any of `answers` has accepted. Answers from before it are void."""
+    return max(_find_record(answer, shard).accepted for answer in answers)
+
+
+def _win_election(core: ClusterCore) -> None:
+    """Take the sync epoch that a majority has promised, name the replicas that stay in the set, and seek confirmation."""
+    sync = core.sync
+    assert core.myself.is_primary and sync.stage is not SyncStage.FENCED, "only a primary that passes the fence wins"
+    assert sync.confirmed <= sync.won <= sync.asked, "a primary's sync epochs never decrease"
+    sync.preceding = sync.get_record(core.shard_name).accepted
+    sync.held = sync.won = sync.asked
+    sync.phase, sync.must_announce = RoundPhase.CONFIRMATION, True
+    sync.answers.clear()
+    _raise_record(core, ShardRecord(core.shard_name, sync.won, sync.won))
+    in_sync_set.on_epoch_won(core)
+
+
+def _complete_round(core: ClusterCore, now_ms: int) -> None:
+    """Start serving in the sync epoch that a majority has saved, and stop waiting for the replicas that it leaves out."""
+    sync = core.sync
+    assert sync.held == sync.won == sync.asked, "a round ends in the epoch that it won"
+    is_first = not sync.confirmed
+    sync.confirmed, sync.is_established, sync.is_forced = sync.won, core.myself.is_voter, False
+    sync.close_round()
+    stage = SyncStage.ACTIVE if is_synchronous_epoch(sync.won) else SyncStage.OFF
+    since = f"from sync epoch {get_epoch_number(sync.won)}"
+    if stage is SyncStage.ACTIVE and sync.stage is not stage:
+        core.outbox.log(Level.NOTICE, f"Synchronous replication is on {since}.")
+    elif stage is SyncStage.OFF and is_synchronous_epoch(sync.preceding):
+        core.outbox.log(
+            Level.WARNING,
+            f"Synchronous replication is off {since}, because this primary has sync-eligible no or target-sync-replicas 0. "
+            "A failover can now lose acknowledged writes.",
+        )
+    sync.enter_stage(stage)
+    in_sync_set.on_epoch_confirmed(core)
+    if is_first and stage is SyncStage.ACTIVE and core.succession.former_primary is not None:
+        # Only now does every majority that could renew the former primary's lease include a node that knows of this one.
+        core.succession.lease_end_ms = now_ms + core.settings.node_timeout_ms
+    core.outbox.mark_changed()
+
+
+# Roles and restarts ---------------------------------------------------------------------------------------------------
+
+
+def on_role_changed(core: ClusterCore, *, changes_shard: bool) -> None:
+    """Forget what this node did in its previous role. If it `changes_shard`, its data is no longer its shard's."""
+    sync = core.sync
+    sync.close_round()
+    sync.enter_stage(SyncStage.OFF)
+    sync.counted.clear()
+    sync.acks.clear()
+    sync.confirmed = sync.preceding = sync.committed = sync.link = 0
+    successor = core.myself.primary
+    sync.heir = successor.id if sync.is_established and successor is not None and not changes_shard else ""
+    sync.is_established = sync.is_forced = sync.has_stream = False
+    if changes_shard:
+        sync.held = sync.won = 0
+    if core.myself.is_primary and sync_queries.needs_confirmation(core):
+        sync.enter_stage(SyncStage.PENDING)
+    sync.must_announce = sync.is_in_use
+
+
+def _may_inherit(core: ClusterCore, status: SyncStatus) -> bool:
+    """Return whether `status` passes its sender's standing to this primary, and no other primary came between the two."""
+    sync = core.sync
+    is_offered = status.heir == core.myself.id and status.shard == core.shard_name and bool(status.records)
+    return is_offered and core.myself.is_voter and not sync.is_established and _is_direct_successor(core, status.won)
+
+
+def _is_direct_successor(core: ClusterCore, epoch: int) -> bool:
+    """Return whether this primary knows of no sync epoch of its shard after `epoch`, apart from one that it has just won.
+
+    A node that has inherited in `epoch` before, and may have passed that standing on, is not a successor again.
+    """
+    sync, accepted = core.sync, core.sync.get_record(core.shard_name).accepted
+    if sync.preceding and accepted == sync.won:
+        return epoch == sync.preceding
+    return epoch > sync.won and epoch >= accepted
+
+
+def _inherit_standing(core: ClusterCore, status: SyncStatus) -> None:
+    """Take over the records in `status`, which is from this primary's predecessor, and answer for the shard in its place."""
+    for record in status.records:
+        _learn_record(core, record)
+    establish(core, status.won)
+
+
+def establish(core: ClusterCore, epoch: int) -> None:
+    """Let this primary answer for its shard alone, until a sync epoch after `epoch` and after its own last one is won."""
+    sync = core.sync
+    assert core.myself.is_primary, "only a primary answers for its shard"
+    sync.is_established = sync.must_announce = True
+    sync.won = max(sync.won, epoch)
+    core.outbox.mark_changed()
+
+
+def force(core: ClusterCore) -> None:
+    """Let this primary lead its shard and vote for it whatever it lacks, as an operator has ordered."""
+    if core.sync.is_in_use:
+        core.sync.is_forced = True
+        establish(core, core.sync.get_record(core.shard_name).accepted)
+
+
+def on_loading_done(core: ClusterCore, sources: Collection[str]) -> None:
+    """Give up the sync epoch that this node held before it restarted, unless its storage is among the data's `sources`."""
+    sync = core.sync
+    if sync.held and set(sync.storage.split()).isdisjoint(sources):
+        sync.held = 0
+        sync.must_announce = True
+        core.outbox.mark_changed()
+    sync.is_loaded = True

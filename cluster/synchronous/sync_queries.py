@@ -1,0 +1,62 @@
+"""The questions that other rules ask about synchronous replication: is it wanted, and which nodes have all writes?"""
+
+from __future__ import annotations
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.synchronous.sync_state import Membership, is_synchronous_epoch, was_taken_by
+from hashslot.gossip.members import Member
+
+
+def is_wanted(core: ClusterCore) -> bool:
+    """Return whether this node's settings make it replicate synchronously when it is a primary."""
+    return core.settings.sync_eligible and core.settings.target_sync_replicas != 0
+
+
+def may_have_keys(core: ClusterCore) -> bool:
+    """Return whether this primary owns slots or is receiving some."""
+    return bool(core.myself.slot_count or core.slotmap.importing or core.slotmap.accepted_grants)
+
+
+def needs_confirmation(core: ClusterCore) -> bool:
+    """Return whether this node, as a primary, must pass the fence before it serves: it or its shard is synchronous."""
+    return is_wanted(core) or is_synchronous_epoch(core.sync.get_record(core.shard_name).accepted)
+
+
+def is_foreign(member: Member) -> bool:
+    """Return whether `member` is known to be a Redis or Valkey node, or a hashslot node without these rules."""
+    return member.verified_header is not None and not member.is_hashslot
+
+
+def get_required_epoch(core: ClusterCore, member: Member) -> int:
+    """Return the sync epoch that `member` must hold to lead its shard, or 0 if the shard is not known to be synchronous."""
+    if not core.sync.records or is_foreign(core.shard_primary(member)):
+        return 0
+    accepted = core.sync.get_record(core.get_shard_name(member)).accepted
+    return accepted if is_synchronous_epoch(accepted) else 0
+
+
+def is_in_sync(core: ClusterCore, member: Member) -> bool:
+    """Return whether `member` is known to have all acknowledged writes of its shard. Always true in the default mode."""
+    required = get_required_epoch(core, member)
+    if member is core.myself:
+        return not required or (core.sync.is_loaded and core.sync.held >= required)
+    return not required or (member.sync is not None and member.sync.held >= required)
+
+
+def is_deposed(core: ClusterCore, member: Member) -> bool:
+    """Return whether the primary `member` is outside its shard's in-sync set, so that its claims to slots do not count."""
+    required, status = get_required_epoch(core, member), member.sync
+    if status is None or status.is_forced or _was_named_in(core, member, required):
+        return False
+    return status.held < required and not was_taken_by(required, member.id)
+
+
+def _was_named_in(core: ClusterCore, member: Member, epoch: int) -> bool:
+    """Return whether this primary has `member` in its set of the sync `epoch`. The member's last status may be older."""
+    replica = core.sync.counted.get(member.id)
+    return replica is not None and replica.membership is not Membership.JOINING and core.sync.confirmed == epoch
+
+
+def list_foreign_voters(core: ClusterCore) -> list[Member]:
+    """Return the voters that do not follow the rules of synchronous replication, and so void its promise."""
+    return [core.members[node] for node in core.slotmap.owners() if is_foreign(core.members[node])]

@@ -1,0 +1,57 @@
+"""Find the nodes that a synchronous shard waits for, and log them. Nothing here ends a wait."""
+
+from __future__ import annotations
+
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Level
+from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
+from hashslot.cluster.synchronous.sync_state import RoundPhase
+from hashslot.cluster.synchronous.wait_advice import explain_wait
+from hashslot.gossip.cron import TICK_MS
+from hashslot.gossip.members import Member
+from hashslot.gossip.sync_status import SyncStage
+
+
+def get_state_name(core: ClusterCore) -> str:
+    """Return this node's `sync_state` for INFO replication."""
+    if core.myself.is_primary:
+        return core.sync.stage.name.lower()
+    members = in_sync_set.list_in_sync_replicas(core, core.shard_primary(core.myself))
+    if members is None and not in_sync_set.is_synchronous(core):
+        return "off"
+    is_named = members is None or core.myself.id in members
+    return "in-sync" if is_named and sync_queries.is_in_sync(core, core.myself) else "catching-up"
+
+
+def list_awaited_nodes(core: ClusterCore) -> list[Member]:
+    """Return the nodes that this node waits for, because they may have data that it lacks or have yet to confirm it."""
+    sync, primary = core.sync, core.myself.primary
+    others = [member for member in core.gossip.members.others() if core.get_shard_name(member) == core.shard_name]
+    with_data = [
+        member for member in others if member.sync is None or member.is_failed or sync_queries.is_in_sync(core, member)
+    ]
+    if primary is not None:
+        return with_data if primary.is_failed and not sync_queries.is_in_sync(core, core.myself) else []
+    if sync.stage is SyncStage.FENCED:
+        return with_data
+    return sync_epochs.list_missing_answers(core) if is_round_overdue(core) else []
+
+
+def is_round_overdue(core: ClusterCore) -> bool:
+    """Return whether this primary has been waiting for a majority of the shards for a node timeout."""
+    return core.sync.phase is not RoundPhase.IDLE and core.sync.waited_ms >= core.settings.node_timeout_ms
+
+
+def tick(core: ClusterCore) -> None:
+    """Time this primary's wait. From a node timeout on, log for which nodes it waits whenever they change."""
+    sync = core.sync
+    is_waiting = sync.phase is not RoundPhase.IDLE or sync.stage is SyncStage.FENCED
+    sync.waited_ms = sync.waited_ms + TICK_MS if is_waiting else 0
+    line = ""
+    if sync.waited_ms >= core.settings.node_timeout_ms:
+        names = [f"{node.id} at {node.address.ip}:{node.address.port}" for node in list_awaited_nodes(core)]
+        if explanation := explain_wait(get_state_name(core), names):
+            line = f"This primary {explanation[0]}. Remedy: {explanation[1]}."
+    if line and line != sync.logged_wait:
+        core.outbox.log(Level.WARNING, line)
+    sync.logged_wait = line

@@ -1,0 +1,1 @@
+"""Filters, sketches and HyperLogLog."""

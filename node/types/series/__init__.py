@@ -1,0 +1,1 @@
+"""Time series: their samples, buckets and labels."""

@@ -1,0 +1,1 @@
+"""Streams, with their consumer groups and idempotent producers."""

@@ -1,0 +1,178 @@
+"""Consumer groups of a stream: their consumers and pending entries lists."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from heapq import heapify, heappop, heappush
+
+from hashslot.node.native.boundary import shared_constant, shared_slots
+from hashslot.node.types.streams.pending_entries import Delivery, create_pending_entries
+
+NEVER = shared_constant("NEVER_ACTIVE", -1)
+"""The `active_ms` of a consumer that has never received an entry."""
+UNKNOWN = -1
+"""The `entries_read` of a group when it cannot be determined."""
+
+DELIVERIES_MAX = (1 << 63) - 1
+"""The maximum delivery count. An entry that a consumer rejects as fatal is given this count at once."""
+
+_STALE_HEAP_ITEMS = 128
+_NACKED_BASE_MS = shared_constant("NACKED_BASE_MS", -(1 << 62))
+
+
+@shared_slots("CONSUMER", "name pending seen_ms active_ms", is_created_in_c=True)
+class Consumer:
+    """A consumer in a group. `seen_ms` is the time of its last request, and `active_ms` of its last delivery, or `NEVER`."""
+
+    __slots__ = ("active_ms", "name", "pending", "seen_ms")
+
+    def __init__(self, name: bytes, seen_ms: int, active_ms: int = NEVER) -> None:
+        """Create a consumer of a stream group, with no pending entries.
+
+        `seen_ms` is the Unix time of its last request, and `active_ms` that of the last delivery to it, or `NEVER`.
+        """
+        self.name = name
+        self.seen_ms = seen_ms
+        self.active_ms = active_ms
+        self.pending = create_pending_entries()
+
+
+@shared_slots("GROUP", "last_id entries_read pending consumers nack_consumer _nack_count _idle_heap", is_created_in_c=True)
+class ConsumerGroup:
+    """A consumer group.
+
+    Attributes:
+        last_id: the ID of the last entry delivered to the group.
+        entries_read: the number of entries up to `last_id`, or `UNKNOWN`.
+        nack_consumer: a placeholder that owns the entries released with XNACK.
+    """
+
+    __slots__ = ("_idle_heap", "_nack_count", "consumers", "entries_read", "last_id", "nack_consumer", "pending")
+
+    def __init__(self, last_id: int, entries_read: int = UNKNOWN) -> None:
+        """Create a consumer group without consumers, which will deliver the entries after `last_id`.
+
+        `entries_read` is the number of entries ever added up to `last_id`, or `UNKNOWN`. The group's lag is computed
+        from it.
+        """
+        self.last_id = last_id
+        self.entries_read = entries_read
+        self.pending = create_pending_entries()
+        self.consumers: dict[bytes, Consumer] = {}
+        self.nack_consumer = Consumer(b"", 0)
+        self._nack_count = 0
+        self._idle_heap: list[tuple[int, int]] | None = None
+        """A heap of (delivery time, ID) that may hold stale items. None until entries are first claimed by idle time."""
+
+    def copy(self) -> ConsumerGroup:
+        """Return an independent copy."""
+        clone = ConsumerGroup(self.last_id, self.entries_read)
+        for name, consumer in self.consumers.items():
+            clone.consumers[name] = Consumer(name, consumer.seen_ms, consumer.active_ms)
+        for entry_id in self.pending.iter_ids_from(0):
+            delivery = self.get_delivery(entry_id)
+            clone.assign(entry_id, clone._get_owner(delivery), delivery.time_ms, delivery.deliveries)
+        clone._nack_count = self._nack_count
+        return clone
+
+    def get_delivery(self, entry_id: int) -> Delivery:
+        """Return the delivery of `entry_id`, which must be pending."""
+        delivery = self.pending.find(entry_id)
+        assert delivery is not None
+        return delivery
+
+    def _get_owner(self, delivery: Delivery) -> Consumer:
+        """Return the consumer whose pending entries include the one with this `delivery`."""
+        return self.nack_consumer if delivery.is_nacked else self.consumers[delivery.consumer_name]
+
+    def nack(self, entry_id: int, count: int) -> Delivery:
+        """Release the pending entry `entry_id` from its consumer (XNACK), and return the entry's updated `Delivery` record.
+
+        The entry stays pending without an owner, and is claimed before entries that have one. Its delivery count is set
+        to `count`.
+        """
+        self._nack_count += 1
+        return self.assign(entry_id, self.nack_consumer, _NACKED_BASE_MS + self._nack_count, count)
+
+    def list_nacked_ids(self) -> list[int]:
+        """Return the IDs of the entries released with XNACK, in the order of release."""
+        return sorted(self.nack_consumer.pending.iter_ids_from(0), key=lambda entry_id: self.get_delivery(entry_id).time_ms)
+
+    def assign(self, entry_id: int, consumer: Consumer, time_ms: int, count: int) -> Delivery:
+        """Make the entry pending for `consumer`, taking it from any previous owner, and return its `Delivery` record.
+
+        `time_ms` and `count` become its last delivery time and its delivery count. The time is negative only for
+        `nack_consumer`.
+        """
+        previous = self.pending.find(entry_id)
+        owner = None if previous is None else self._get_owner(previous)
+        delivery = Delivery(consumer.name, time_ms, min(count, DELIVERIES_MAX))
+        self.pending.add(entry_id, delivery)
+        if owner is not consumer:
+            consumer.pending.add(entry_id)
+            if owner is not None:
+                owner.pending.discard(entry_id)
+        if self._idle_heap is not None:
+            heappush(self._idle_heap, (time_ms, entry_id))
+        return delivery
+
+    def pop_longest_idle(self, latest_ms: int, count: int, exists: Callable[[int], bool]) -> list[int]:
+        """Return the IDs of up to `count` (0 for all) pending entries delivered at or before `latest_ms`, longest idle
+        first.
+
+        An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream. The returned entries stay
+        pending, but are popped off the group's heap of idle times, so the caller must `assign` each to a consumer
+        again. Takes O(log N) each once the heap is built.
+        """
+        ids: list[int] = []
+        while (
+            (oldest := self.peek_longest_idle(exists)) is not None
+            and oldest[0] <= latest_ms
+            and (not count or len(ids) < count)
+        ):
+            assert self._idle_heap is not None
+            _, entry_id = heappop(self._idle_heap)
+            if not ids or ids[-1] != entry_id:  # An entry assigned twice in one millisecond appears twice.
+                ids.append(entry_id)
+        return ids
+
+    def peek_longest_idle(self, exists: Callable[[int], bool]) -> tuple[int, int] | None:
+        """Return (delivery time, ID) of the pending entry that has been idle the longest, or None if there is none.
+
+        An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream.
+        """
+        heap = self._idle_heap
+        if heap is None or len(heap) > 2 * len(self.pending) + _STALE_HEAP_ITEMS:
+            heap = self._idle_heap = [
+                (self.get_delivery(entry_id).time_ms, entry_id) for entry_id in self.pending.iter_ids_from(0)
+            ]
+            heapify(heap)
+        while heap:
+            time_ms, entry_id = heap[0]
+            delivery = self.pending.find(entry_id)
+            if delivery is not None and delivery.time_ms == time_ms and exists(entry_id):
+                return heap[0]
+            heappop(heap)
+        return None
+
+    def remove_pending(self, entry_id: int) -> bool:
+        """Remove the entry from the pending lists of the group and its consumer. Return False if it was not pending."""
+        delivery = self.pending.find(entry_id)
+        if delivery is None:
+            return False
+        self.pending.discard(entry_id)
+        self._get_owner(delivery).pending.discard(entry_id)
+        return True
+
+    def drop_consumer(self, name: bytes) -> int:
+        """Remove the consumer `name` and its pending entries, and return how many it had."""
+        consumer = self.consumers.pop(name, None)
+        if consumer is None:
+            return 0
+        for entry_id in consumer.pending.iter_ids_from(0):
+            self.pending.discard(entry_id)
+        return len(consumer.pending)
+
+    def __len__(self) -> int:
+        """Return the number of the group's pending entries (not of its consumers)."""
+        return len(self.pending)

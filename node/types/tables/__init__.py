@@ -1,0 +1,1 @@
+"""The tables inside large hashes, sets and sorted sets."""

@@ -1,0 +1,155 @@
+"""O(1) random sampling from large collections, for SPOP, SRANDMEMBER and HRANDFIELD.
+
+A dict cannot be indexed by position. So the first sample from a large dict copies its keys to a list, which is then
+kept up to date: new keys are appended, removed keys are marked, and the list is dropped once half of it is marked. A
+collection that is never sampled pays only one check per change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from hashslot.gossip.ids import RandomSource
+from hashslot.node.types.tables.field_tables import AnyFieldTable
+
+_SAMPLING_INDEX_ABOVE = 128
+
+
+class _SamplingIndex:
+    """The keys of a large collection as a list, plus the set of those that have since been removed.
+
+    A position is drawn by scaling a random fraction. That takes half the time of `randrange` and is just as uniform for
+    any list that fits in memory.
+    """
+
+    __slots__ = ("names", "removed")
+
+    def __init__(self, names: Iterable[bytes]) -> None:
+        """Copy a collection's keys (`names`) to a list, so that a random one can be picked in O(1)."""
+        self.names = list(names)
+        self.removed: set[bytes] = set()
+
+    def add(self, name: bytes) -> None:
+        """Add the key `name` to those that can be picked at random.
+
+        A removed key stays in the index's list and is only marked, so adding it again just clears the mark.
+        """
+        if name in self.removed:
+            self.removed.discard(name)
+        else:
+            self.names.append(name)
+
+    def sample(self, random: RandomSource) -> bytes:
+        """Return a uniformly random key, leaving it in the index.
+
+        Keys that are marked as removed are skipped. They are at most half of the list, so this takes at most two tries
+        on average.
+        """
+        names, removed = self.names, self.removed
+        while True:
+            name = names[int(random.random() * len(names))]
+            if name not in removed:
+                return name
+
+    def pop_random(self, random: RandomSource) -> bytes:
+        """Remove a uniformly random key from the index and return it."""
+        names, removed = self.names, self.removed
+        while True:
+            position = int(random.random() * len(names))
+            name = names[position]
+            names[position] = names[-1]
+            del names[-1]
+            if not removed or name not in removed:
+                return name
+            removed.discard(name)
+
+
+class RandomSampling:
+    """A base class that adds random sampling to a collection of keys.
+
+    While `_sampling_index` is not None, the subclass must call `on_added` and `on_removed`. The table of keys is passed
+    to each call, because collections change their representation. A native table can be indexed by position and needs
+    no sampling index.
+    """
+
+    __slots__ = ("_sampling_index",)
+
+    def __init__(self) -> None:
+        """Initialize the mixin that picks a collection's random members. Its list of candidates is built on first use."""
+        self._sampling_index: _SamplingIndex | None = None
+
+    def on_added(self, name: bytes) -> None:
+        """Add the collection's new key `name` to the list that random keys are picked from, if that list has been built."""
+        if self._sampling_index is not None:
+            self._sampling_index.add(name)
+
+    def on_removed(self, name: bytes) -> None:
+        """Exclude `name`, a key that was removed from the collection, from future random picks.
+
+        The key is only marked in the list of candidates, if there is one. That list is discarded once more than half of
+        it is marked.
+        """
+        index = self._sampling_index
+        if index is not None:
+            index.removed.add(name)
+            if len(index.removed) * 2 > len(index.names):
+                self._sampling_index = None
+
+    def _ensure_sampling_index(self, entries: dict[bytes, Any]) -> _SamplingIndex:
+        """Return the list of keys that random picks use (`_SamplingIndex`), building it from `entries` if there is none."""
+        index = self._sampling_index
+        if index is None:
+            index = self._sampling_index = _SamplingIndex(entries)
+        return index
+
+    def _sample(self, entries: AnyFieldTable, count: int, random: RandomSource) -> list[bytes]:
+        """Return `count` random keys of `entries`, possibly with repeats.
+
+        On a large table, each takes O(1) after the first call.
+        """
+        if not isinstance(entries, dict):
+            size = len(entries)
+            return [entries.get_key_at(int(random.random() * size)) for _ in range(count)]
+        if len(entries) <= _SAMPLING_INDEX_ABOVE:
+            names = list(entries)
+            size = len(names)
+            randrange = random.randrange
+            return [names[randrange(size)] for _ in range(count)]
+        index = self._ensure_sampling_index(entries)
+        return [index.sample(random) for _ in range(count)]
+
+    def _sample_distinct(self, entries: AnyFieldTable, count: int, random: RandomSource) -> list[bytes]:
+        """Return `count` distinct random keys of `entries`, or all keys in order if there are no more than `count`."""
+        size = len(entries)
+        if count >= size:
+            return list(entries)
+        if count * 3 < size and size > _SAMPLING_INDEX_ABOVE:
+            sampled: dict[bytes, None] = {}
+            while len(sampled) < count:
+                sampled.update(dict.fromkeys(self._sample(entries, count - len(sampled), random)))
+            return list(sampled)
+        names = list(entries)
+        shuffle_front(names, count, random)
+        return names[:count]
+
+    def _pop_random(self, entries: AnyFieldTable, random: RandomSource) -> bytes:
+        """Remove a uniformly random key from `entries` and return it."""
+        if not isinstance(entries, dict):
+            name = entries.get_key_at(int(random.random() * len(entries)))
+        elif len(entries) <= _SAMPLING_INDEX_ABOVE and self._sampling_index is None:
+            names = list(entries)
+            name = names[random.randrange(len(names))]
+        else:
+            name = (self._sampling_index or self._ensure_sampling_index(entries)).pop_random(random)
+        del entries[name]
+        return name
+
+
+def shuffle_front(items: list[Any], count: int, random: RandomSource) -> None:
+    """Move a random selection of `count` items, in random order, to the front of `items`. Requires count <= len(items)."""
+    size = len(items)
+    fraction = random.random
+    for position in range(count):
+        other = position + int(fraction() * (size - position))
+        items[position], items[other] = items[other], items[position]
