@@ -20,9 +20,9 @@ from docker.errors import APIError, ImageNotFound
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 
-from hashslot.cli.node_options import SYNC_SETTINGS, format_arguments, resolve_replica_count
 from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.local.messages import NotStarted
+from hashslot.local.node_options import SYNC_SETTINGS, format_arguments, resolve_replica_count
 from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.options import format_settings
 

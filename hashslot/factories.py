@@ -144,7 +144,7 @@ def _parse_settings(lines: list[str]) -> dict[str, str]:
     """
     if not lines:
         return {}
-    from hashslot.cli.node_options import REPEATABLE_DIRECTIVES  # Imported late, because it delays pytest's start.
+    from hashslot.local.node_options import REPEATABLE_DIRECTIVES  # Imported late, because it delays pytest's start.
 
     settings: dict[str, str] = {}
     for name, value in map(_parse_setting, lines):

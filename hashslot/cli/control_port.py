@@ -16,11 +16,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from hashslot.cli import control
-from hashslot.cli.launcher import Launcher, LaunchError
-from hashslot.cli.readiness import format_address
 from hashslot.gossip.ids import Address
+from hashslot.local import control
+from hashslot.local.launcher import Launcher, LaunchError
 from hashslot.local.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
+from hashslot.local.readiness import format_address
 from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server.rehearse import ANSWER_SUMMARY, ANSWER_SYNTAX, UNKNOWN_FAULT, parse_fault

@@ -16,8 +16,8 @@ import click
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
 
 if TYPE_CHECKING:
-    from hashslot.cli.launcher import Launcher
     from hashslot.gossip.ids import Address
+    from hashslot.local.launcher import Launcher
 
 _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": True}
 _LAZY_COMMANDS = {
@@ -148,8 +148,8 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
 
         hashslot up --cluster-node-timeout 2000 --requirepass secret
     """
-    from hashslot.cli.suggestions import find_invalid_argument
-    from hashslot.cli.supervisor import CAN_WATCH_PARENT
+    from hashslot.local.suggestions import find_invalid_argument
+    from hashslot.local.supervisor import CAN_WATCH_PARENT
 
     flags = {parameter.name: parameter for parameter in ctx.command.params if isinstance(parameter, click.Option)}
     if problem := find_invalid_argument(options, [name.lstrip("-") for flag in flags.values() for name in flag.opts]):
@@ -193,9 +193,9 @@ def _run_cluster(
     **given: Any,
 ) -> None:
     """Start the cluster of `hashslot up` with the node `options`, print how to reach it, and supervise it."""
-    from hashslot.cli.launcher import Launcher, LaunchError, StartInterrupted
-    from hashslot.cli.node_options import REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
+    from hashslot.local.launcher import Launcher, LaunchError, StartInterrupted
     from hashslot.local.messages import LaunchOptions
+    from hashslot.local.node_options import REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
 
     defaults = {**(SYNC_SETTINGS if sync else {}), **(REHEARSE_SETTINGS if rehearse or control_port is not None else {})}
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}
@@ -253,7 +253,7 @@ def _run_detached(arguments: list[str], as_json: bool) -> None:
     """Start `hashslot up` with `arguments` in the background, and print its output once the cluster is ready."""
     import json
 
-    from hashslot.cli.detached import DetachError, start_detached
+    from hashslot.local.detached import DetachError, start_detached
 
     try:
         cluster = start_detached(arguments)
@@ -276,7 +276,7 @@ def down(port: int | None, directory: Path | None, stop_all: bool) -> None:
 
     Returns when all its nodes have exited. If only one is running, no option is needed.
     """
-    from hashslot.cli.detached import DetachError, find_detached
+    from hashslot.local.detached import DetachError, find_detached
 
     try:
         clusters = {cluster: cluster.read_description() for cluster in find_detached(port, directory)}

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hashslot.cli.tls_setup import REDIS_PY_ARGUMENTS, get_client_files
 from hashslot.gossip.ids import Address
+from hashslot.local.tls_setup import REDIS_PY_ARGUMENTS, get_client_files
 from hashslot.node.native.choice import FALLBACK_REASON
 
 if TYPE_CHECKING:
-    from hashslot.cli.children import ChildNode
-    from hashslot.cli.launcher import Launcher
+    from hashslot.local.children import ChildNode
+    from hashslot.local.launcher import Launcher
 
 _COLUMNS = ("node", "role", "slots", "follows", "pid", "id")
 

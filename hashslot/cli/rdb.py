@@ -11,10 +11,10 @@ from typing import IO
 
 import click
 
-from hashslot.cli.input_file import STANDARD_INPUT, InputFile, UnreadableFileError
 from hashslot.cli.output import format_table
 from hashslot.cli.rdb_json import key_to_json
 from hashslot.cli.rdb_summary import RdbSummary
+from hashslot.formats.input_file import STANDARD_INPUT, InputFile, UnreadableFileError
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord, RdbRecord

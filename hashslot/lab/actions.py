@@ -21,12 +21,12 @@ from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.admin.zones import choose_zones_for_shard
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.lab.auto_balance import BalancerSwitch
-from hashslot.lab.faults import InjectedFaults
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import InvalidLoadError, parse_load
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.lab.own_nodes import ActionError, OwnNodes
+from hashslot.local.faults import InjectedFaults
 from hashslot.local.messages import NotStarted
 from hashslot.node.base.subprocesses import build_hashslot_command
 

@@ -10,14 +10,14 @@ import asyncio
 import time
 from collections.abc import Mapping, Sequence
 
-from hashslot.cli.local_cluster import LocalCluster
-from hashslot.cli.node_options import SYNC_SETTINGS, format_arguments
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError
-from hashslot.lab.faults import InjectedFaults, Slowness
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
+from hashslot.local.faults import InjectedFaults, Slowness
+from hashslot.local.local_cluster import LocalCluster
+from hashslot.local.node_options import SYNC_SETTINGS, format_arguments
 
 FULL_COVERAGE = "cluster-require-full-coverage"
 _REQUEST_TIMEOUT_S = 5.0

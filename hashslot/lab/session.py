@@ -17,7 +17,6 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from hashslot.cli.local_cluster import LocalCluster
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
@@ -33,6 +32,7 @@ from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.lab.recording import write_frame
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
+from hashslot.local.local_cluster import LocalCluster
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _ACTION_TIMEOUT_S = 600.0

@@ -6,7 +6,7 @@ from hashslot.node.base.subprocesses import raise_gc_thresholds
 def main() -> None:
     """Run a cluster's nodes, taking JSON commands on stdin and replying on stdout until stdin is closed."""
     raise_gc_thresholds()
-    from hashslot.cli.control import main as run
+    from hashslot.local.control import main as run
 
     run()
 

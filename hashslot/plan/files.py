@@ -6,7 +6,7 @@ import codecs
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 
-from hashslot.cli.input_file import InputFile, UnreadableFileError
+from hashslot.formats.input_file import InputFile, UnreadableFileError
 from hashslot.node.text.encodings import detect_encoding
 from hashslot.plan.records import PlanError
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from html import escape
 
+from hashslot.formats.charts import draw_bar_chart
 from hashslot.plan import wording
 from hashslot.plan.problems import KINDS
 from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, ShardLayout, ShardLoad
-from hashslot.simulation.charts import draw_bar_chart
 
 _MAX_PROBLEMS = 100
 _OPEN_PROBLEMS = 8

@@ -22,12 +22,12 @@ from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, p
 from hashslot.admin.load_sampler import KEY_COUNT, MEMORY_BYTES
 from hashslot.admin.memory_usage import count_slot_keys, measure_keys
 from hashslot.admin.remote_cluster import RemoteCluster
-from hashslot.cli.input_file import BLOCK_BYTES
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.client.replies import NodeReplyError, parse_info_fields
 from hashslot.cluster.admin.observed import HostPort
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.input_file import BLOCK_BYTES
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.plan.files import split_lines
 from hashslot.plan.monitor_log import parse_monitor_log

@@ -21,12 +21,12 @@ from itertools import accumulate, islice
 from random import Random
 from typing import Any
 
-from hashslot.cli.input_file import STANDARD_INPUT
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, parse_redirection
 from hashslot.client.retrying import RetryingClient
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.input_file import STANDARD_INPUT
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
 from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.records import FunctionRecord

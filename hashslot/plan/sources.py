@@ -18,9 +18,9 @@ from itertools import chain
 from pathlib import Path
 
 from hashslot.admin.options import AUTH_VARIABLES
-from hashslot.cli.input_file import STANDARD_INPUT
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.aof_files import list_aof_files
+from hashslot.formats.input_file import STANDARD_INPUT
 from hashslot.node.aof.file_format import CorruptAofError
 from hashslot.plan.data_files import convert_to_stored_keys, parse_aof, parse_rdb_and_aof
 from hashslot.plan.files import convert_to_utf8, read_blocks, split_lines

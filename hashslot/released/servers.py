@@ -1,7 +1,7 @@
 """Compatibility aliases for the names that moved to `hashslot.testing`."""
 
-from hashslot.cli.node_options import resolve_replica_count
 from hashslot.local.messages import NodeHandle, NotStarted
+from hashslot.local.node_options import resolve_replica_count
 from hashslot.testing.options import format_settings
 from hashslot.testing.processes import Key
 from hashslot.testing.servers import ManagedServers, Server

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any
 
+from hashslot.formats.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.released.scenario_files import with_old_names
-from hashslot.simulation.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.simulation.scenario import Scenario, ScenarioRun
 from hashslot.simulation.timeline_chart import draw_timeline_chart
 from hashslot.simulation.values import ScenarioError, format_heading, format_label, format_name, format_value, resolve_name

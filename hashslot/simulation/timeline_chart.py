@@ -5,8 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from itertools import pairwise
 
-from hashslot.simulation import timeline as states
-from hashslot.simulation.charts import (
+from hashslot.formats.charts import (
     CHARACTER_WIDTH,
     LEFT,
     RIGHT,
@@ -17,6 +16,7 @@ from hashslot.simulation.charts import (
     format_tick,
     svg_text,
 )
+from hashslot.simulation import timeline as states
 from hashslot.simulation.timeline import ACKNOWLEDGES, ELECTION_WON, Timeline
 
 SILENT, PARTITIONED, LOST = "acknowledges no writes", "partitioned", "lost writes"

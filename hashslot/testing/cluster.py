@@ -8,7 +8,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from hashslot.cli.node_options import SYNC_SETTINGS, resolve_replica_count
 from hashslot.client.replies import NodeReplyError, parse_info_fields
 from hashslot.cluster.admin.observed import NodeEntry
 from hashslot.local.health import (
@@ -21,6 +20,7 @@ from hashslot.local.health import (
     parse_status,
 )
 from hashslot.local.messages import LauncherCommand, NodeHandle
+from hashslot.local.node_options import SYNC_SETTINGS, resolve_replica_count
 from hashslot.testing.cluster_clients import ClusterClientFactory, SlotRanges
 from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.options import Version

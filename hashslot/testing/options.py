@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 
-from hashslot.cli.node_options import REPEATABLE_DIRECTIVES
+from hashslot.local.node_options import REPEATABLE_DIRECTIVES
 
 Version = str | float | tuple[int, ...]
 """A Redis version, such as "7.2", 7 or, as fakeredis takes it, (7, 2)."""
@@ -48,7 +48,7 @@ def check_setting_names(names: Iterable[str], function: Callable[..., object]) -
     """
     for name in names:
         # Imported only if there are settings, because it delays the start.
-        from hashslot.cli.suggestions import find_nearest_option, is_node_option
+        from hashslot.local.suggestions import find_nearest_option, is_node_option
 
         dashed = name.replace("_", "-").lower()
         if is_node_option(dashed):

@@ -11,16 +11,16 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from hashslot.cli.node_options import REHEARSE_SETTINGS, format_arguments
 from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.client.replies import Address, Request, parse_info_fields
-from hashslot.lab.faults import InjectedFaults
+from hashslot.local.faults import InjectedFaults
+from hashslot.local.launcher_process import LauncherChannel, LauncherProcess
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, NotStarted
+from hashslot.local.node_options import REHEARSE_SETTINGS, format_arguments
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.testing.endpoints import ClientEndpoint
-from hashslot.testing.launcher_process import LauncherChannel, LauncherProcess
 
 if TYPE_CHECKING:
     from typing import Self
@@ -95,7 +95,7 @@ class NodeProcesses(ClientEndpoint):
     def _use_tls(self, files: Mapping[str, str], key_password: str) -> None:
         """Configure all clients for the TLS `files`, which are keyed by redis-cli's option names and empty without TLS."""
         if files:
-            from hashslot.cli.tls_setup import REDIS_PY_ARGUMENTS, build_client_context
+            from hashslot.local.tls_setup import REDIS_PY_ARGUMENTS, build_client_context
 
             self.tls_options = {"ssl": True} | {REDIS_PY_ARGUMENTS[name]: path for name, path in files.items()}
             self._connections.tls = build_client_context(files, key_password)

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from hashslot.client.replies import NodeReplyError, Request
-from hashslot.lab.faults import InjectedFaults, Slowness
+from hashslot.local.faults import InjectedFaults, Slowness
 from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.testing.options import Version, check_setting_names, format_settings, format_version
 from hashslot.testing.processes import NodeName

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any, Literal, get_args
 
 from hashslot.client.replies import NodeReplyError, Request
-from hashslot.lab.faults import InjectedFaults
+from hashslot.local.faults import InjectedFaults
 from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.rehearse.rehearse_dir import CATALOG_RESTORED, RehearseDirectory

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.options import INTERRUPTED_STATUS, parse_host_argument, parse_setting_options, with_connection_options
-from hashslot.cli.node_options import SYNC_SETTINGS
+from hashslot.local.node_options import SYNC_SETTINGS
 from hashslot.verify.fault_names import FAULTS, RELEASED_NAMES
 
 if TYPE_CHECKING:

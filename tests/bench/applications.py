@@ -6,7 +6,7 @@ import json
 import re
 from dataclasses import asdict
 
-from hashslot.simulation.charts import draw_bar_chart
+from hashslot.formats.charts import draw_bar_chart
 from tests.bench import (
     command_rows,
     command_table,

@@ -13,7 +13,7 @@ import sys
 import time
 from pathlib import Path
 
-from hashslot.cli.probe import StatusProbe
+from hashslot.local.probe import StatusProbe
 from tests.support.ports import find_free_port_range
 from tests.support.up import UpProcess
 

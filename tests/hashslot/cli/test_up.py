@@ -197,7 +197,7 @@ def test_ctrl_c_during_startup_leaves_nothing_running() -> None:
 
 def test_supervisor_imports_no_heavy_modules() -> None:
     """The supervisor runs as long as the cluster does, so its imports would stay in memory."""
-    program = "import sys; import hashslot.cli.supervisor; print(*sys.modules)"
+    program = "import sys; import hashslot.local.supervisor; print(*sys.modules)"
     command = [sys.executable, "-SPc", program]
     result = subprocess.run(command, env={**os.environ, "PYTHONPATH": str(ROOT)}, capture_output=True, text=True, check=True)
     assert not {"typing", "re", "pathlib", "subprocess", "msgspec", "click"} & set(result.stdout.split())

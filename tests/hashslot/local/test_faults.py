@@ -1,6 +1,6 @@
 """The requests that apply partitions."""
 
-from hashslot.lab.faults import InjectedFaults
+from hashslot.local.faults import InjectedFaults
 
 
 def list_cuts(faults):

@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from hashslot.cli.local_cluster import LocalCluster
 from hashslot.directed import NotStarted, Process
+from hashslot.local.local_cluster import LocalCluster
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGSTOP")

@@ -13,8 +13,8 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner, Result
 
+from hashslot.formats.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.formats.units import parse_value
-from hashslot.simulation.charts import ChartLine, draw_bar_chart, draw_line_chart
 from hashslot.simulation.cli import simulate
 from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.report import Report

@@ -335,7 +335,7 @@ def test_nodes_and_files_are_removed_when_the_program_is_killed(tmp_path: Path, 
     program = f"""
         import sys, time
         from hashslot import Cluster
-        from hashslot.testing import launcher_process
+        from hashslot.local import launcher_process
 
         if not {forks}:
             launcher_process.PYTHON_ARGS = ("-c", {WITHOUT_FORK!r})

@@ -16,8 +16,8 @@ import sys
 import pytest
 from click.testing import CliRunner
 
-from hashslot.cli import certificates, supervisor
 from hashslot.cli.main import main
+from hashslot.local import certificates, supervisor
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit
 from hashslot.node.runtime.process import read_config

@@ -14,7 +14,7 @@ import pytest
 import redis
 
 from hashslot import Cluster
-from hashslot.cli.certificates import ensure_certificates
+from hashslot.local.certificates import ensure_certificates
 from tests.support.polling import until
 from tests.support.ports import free_port
 from tests.support.server_run import ServerRun, client_of

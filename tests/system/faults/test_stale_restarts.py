@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from hashslot.local.launcher_process import LauncherProcess
 from hashslot.local.messages import LauncherCommand, LaunchOptions
-from hashslot.testing.launcher_process import LauncherProcess
 from tests.support.polling import until
 
 pytestmark = pytest.mark.real

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.cli import cluster_dir
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.local import cluster_dir
 from hashslot.node.protocol.errors import CommandError
 from tests.support.harness import Harness
 from tests.support.simulated.world import WorldNode, load

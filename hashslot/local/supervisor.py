@@ -17,7 +17,7 @@ from contextlib import suppress
 STOP_TIMEOUT_S = 60.0
 CAN_WATCH_PARENT = sys.platform != "win32"
 """On Windows, a process keeps its parent's ID after the parent has exited."""
-MINIMAL_PYTHON_ARGS = ("-S", "-c", "from hashslot.cli.supervisor import main; main()")
+MINIMAL_PYTHON_ARGS = ("-S", "-c", "from hashslot.local.supervisor import main; main()")
 _POLL_INTERVAL_S = 0.05
 _STATE_VARIABLE = "HASHSLOT_WATCHES"
 """The environment variable that passes the supervisor's state across the exec."""

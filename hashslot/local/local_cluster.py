@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from hashslot.cli.node_options import format_arguments
+from hashslot.local.launcher_process import LauncherProcess
 from hashslot.local.messages import LauncherAction, LauncherCommand, LaunchOptions, NodeHandle
-from hashslot.testing.launcher_process import LauncherProcess
+from hashslot.local.node_options import format_arguments
 
 _DEFAULT_SETTINGS = {"enable-rehearse-command": "yes", "cluster-node-timeout": "2000"}
 """Partitions can be injected, and failovers finish within seconds."""

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 import redis
 
-from hashslot.cli import ports
 from hashslot.gossip.ids import Address
+from hashslot.local import ports
 from tests.support.up import UpProcess
 
 

@@ -6,10 +6,10 @@ import socket
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from hashslot.cli.cluster_dir import StoredMember
-from hashslot.cli.probe import StatusProbe
 from hashslot.gossip.ids import Address
+from hashslot.local.cluster_dir import StoredMember
 from hashslot.local.health import StatusFields, explain_not_ready, parse_members
+from hashslot.local.probe import StatusProbe
 
 if TYPE_CHECKING:
     import ssl

@@ -8,9 +8,9 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from hashslot.cli.readiness import format_address
-from hashslot.cli.supervisor import SupervisedProcess
 from hashslot.gossip.ids import Address
+from hashslot.local.readiness import format_address
+from hashslot.local.supervisor import SupervisedProcess
 from hashslot.node.base.hidden_passwords import mask_passwords
 
 LOG_FILE = "node.log"

@@ -24,11 +24,16 @@ from typing import IO, TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from hashslot.cli import cluster_dir, ports, tls_setup
-from hashslot.cli.certificates import CertificateError
-from hashslot.cli.children import LOG_FILE, ChildNode, format_node_command
-from hashslot.cli.cluster_dir import ClusterManifest, StoredMember
-from hashslot.cli.node_options import (
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
+from hashslot.local import cluster_dir, ports, tls_setup
+from hashslot.local.certificates import CertificateError
+from hashslot.local.children import LOG_FILE, ChildNode, format_node_command
+from hashslot.local.cluster_dir import ClusterManifest, StoredMember
+from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
+from hashslot.local.messages import LaunchOptions
+from hashslot.local.node_options import (
     choose_replication_login,
     format_arguments,
     list_option_names,
@@ -37,13 +42,8 @@ from hashslot.cli.node_options import (
     resolve_replica_count,
     share_includes,
 )
-from hashslot.cli.readiness import ReadinessCheck
-from hashslot.cli.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
-from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
-from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
-from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
-from hashslot.local.messages import LaunchOptions
+from hashslot.local.readiness import ReadinessCheck
+from hashslot.local.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.assembly.node import warm_command_reply
 from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically

@@ -23,7 +23,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from hashslot.cli.supervisor import STOP_TIMEOUT_S
+from hashslot.local.supervisor import STOP_TIMEOUT_S
 from hashslot.node.base.files import LockHeldError, acquire_lock
 from hashslot.node.base.subprocesses import build_hashslot_command
 

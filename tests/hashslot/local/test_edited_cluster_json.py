@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hashslot.cli.cluster_dir import CorruptManifestError, read_manifest
+from hashslot.local.cluster_dir import CorruptManifestError, read_manifest
 from tests.support.tools import ROOT
 
 RELEASED = ROOT / "tests/system/released/of_988fe00/cluster"

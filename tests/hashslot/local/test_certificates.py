@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hashslot.cli.certificates import CA_FILE, CERT_FILE, ensure_certificates
+from hashslot.local.certificates import CA_FILE, CERT_FILE, ensure_certificates
 
 
 def test_certificates_are_reused_until_the_hosts_change(tmp_path: Path) -> None:

@@ -16,11 +16,11 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from hashslot.cli.children import LOG_FILE, format_node_command
-from hashslot.cli.launcher import Launcher, LaunchError, StartInterrupted
-from hashslot.cli.node_options import may_restrict_default_user
-from hashslot.cli.tls_setup import get_client_files
+from hashslot.local.children import LOG_FILE, format_node_command
+from hashslot.local.launcher import Launcher, LaunchError, StartInterrupted
 from hashslot.local.messages import LauncherCommand, LauncherReply, LaunchOptions, NodeHandle, encode_message
+from hashslot.local.node_options import may_restrict_default_user
+from hashslot.local.tls_setup import get_client_files
 
 _START_ATTEMPTS = 3
 """Another process may take a free port before the node binds it."""

@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hashslot.cli.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
 from hashslot.client.options import TlsOptions
+from hashslot.local.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
 
 if TYPE_CHECKING:
     import ssl
