@@ -11,10 +11,10 @@ from deploy.build_native import is_outdated
 from hashslot.node.native.choice import ENGINE, NATIVE
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 from tests.support.certificates import good
+from tests.support.processes.six_nodes import six_nodes
 from tests.support.scheduling import UnitScheduling, get_start_rank
 from tests.support.seeds import FUZZ_SEED, ORACLE_SEED
 from tests.support.simulated.world import INSTALLATION
-from tests.support.six_nodes import six_nodes
 
 __all__ = ["good", "six_nodes"]
 

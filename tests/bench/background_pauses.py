@@ -22,9 +22,9 @@ from redis import ResponseError
 from redis.crc import key_slot
 
 from tests.bench.migration_pauses import measure_longest_ping_ms
-from tests.support.cluster import ProcessCluster
-from tests.support.large_values import read_newest_job, send_lines
-from tests.support.servers import ServerProcess
+from tests.support.generators.large_values import read_newest_job, send_lines
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.servers import ServerProcess
 
 LIMIT_MS, OVERLAP_MIN_S = 15, 0.5
 DOCUMENTS, EXPIRING_KEYS, EXPORTED_KEYS = 50_000, 1_000_000, 500_000

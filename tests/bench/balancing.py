@@ -24,10 +24,10 @@ from itertools import pairwise
 from random import Random
 from statistics import fmean, median
 
-from tests.support.servers import start
-from tests.support.skewed_loads import LOADS, PRIMARIES, compute_excess
+from tests.support.generators.skewed_loads import LOADS, PRIMARIES, compute_excess
+from tests.support.processes.servers import start
+from tests.support.processes.traffic import Traffic, query_owners
 from tests.support.tools import ROOT
-from tests.support.traffic import Traffic, query_owners
 
 TARGET_PERCENT = 10
 PHASE_S = 60

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import psutil  # type: ignore[import-untyped]
 
 from tests.bench.servers import read_memory_bytes
-from tests.support.up import UpProcess
+from tests.support.processes.up import UpProcess
 
 _SETTLE_S = 1.0
 

@@ -22,7 +22,7 @@ from pathlib import Path
 from tests.bench.tables import ResultTable, write_page
 from tests.support.faults.scenarios import SCENARIOS
 from tests.support.faults.trial import MODES, TrialOutcome, run_trial
-from tests.support.namespaces import missing_requirement
+from tests.support.processes.namespaces import missing_requirement
 from tests.support.tools import ROOT
 
 _PAGE_COMMAND = "python -m tests.bench.durability --page"

@@ -12,7 +12,7 @@ from tests.bench.load import run
 from tests.bench.requests import REQUESTS, generate_setup_requests
 from tests.bench.servers import ServerProgram, start_servers
 from tests.bench.tables import ResultTable, format_number
-from tests.support.ports import free_port
+from tests.support.processes.ports import free_port
 
 MEASURED_REQUESTS = ("GET", "SET")
 PIPELINES = (1, 16)

@@ -26,8 +26,8 @@ from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.lab.load import CONNECTIONS_PER_NODE, LoadGenerator
 from hashslot.lab.load_spec import parse_load
+from tests.support.processes.up import UpProcess
 from tests.support.tools import ROOT
-from tests.support.up import UpProcess
 
 LAB = [sys.executable, "-m", "hashslot", "lab", "--no-open"]
 SETTLES_S = 3.0

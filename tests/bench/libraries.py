@@ -19,7 +19,7 @@ from tests.bench.client import BenchError
 from tests.bench.comparison import MODES, BenchPlan, Comparison, require
 from tests.bench.servers import OURS, BenchServer, start_servers
 from tests.bench.tables import ResultTable
-from tests.support.environments import ensure_node_modules, ensure_python_environment
+from tests.support.processes.environments import ensure_node_modules, ensure_python_environment
 
 PROGRAMS = Path(__file__).parent / "apps"
 PYTHON_PACKAGES = ("celery==5.7.0", "kombu==5.7.0", "dramatiq==2.2.1", "limits==5.8.0", "rq==3.1.0", "redis==7.4.1")

@@ -19,9 +19,9 @@ import click
 import hiredis
 
 from hashslot.cluster.slots import key_slot
-from tests.support.eviction_run import Connection, read_private_bytes
-from tests.support.servers import ServerProcess, start
-from tests.support.value_shapes import SHAPES, Request
+from tests.support.generators.value_shapes import SHAPES, Request
+from tests.support.processes.eviction_run import Connection, read_private_bytes
+from tests.support.processes.servers import ServerProcess, start
 
 MIB = 1 << 20
 _RANGES = 16

@@ -10,8 +10,8 @@ import click
 from tests.bench import memory_pauses as pauses
 from tests.bench.client import encode
 from tests.bench.servers import BenchServer, ServerProgram, find_real_server, prepare_hashslot, start_empty_server
-from tests.support.eviction_run import read_private_bytes, run_eviction
-from tests.support.value_shapes import SHAPES
+from tests.support.generators.value_shapes import SHAPES
+from tests.support.processes.eviction_run import read_private_bytes, run_eviction
 
 MIB = 1 << 20
 _COST_REQUESTS = 300_000

@@ -27,8 +27,8 @@ import redis
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from tests.support.cluster import ProcessCluster
-from tests.support.migrating_keys import (
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.migrating_keys import (
     SLOTS,
     count_wrong_keys,
     fill,
@@ -36,8 +36,8 @@ from tests.support.migrating_keys import (
     get_expected_value,
     group_by_slot,
 )
-from tests.support.polling import until
-from tests.support.servers import ServerProcess
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess
 
 RANGES = ((0, 5460), (5461, 10922), (10923, 16383))
 COUNTERS = 200

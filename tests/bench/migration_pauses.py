@@ -21,9 +21,9 @@ from pathlib import Path
 
 from redis.crc import key_slot
 
-from tests.support.cluster import ProcessCluster
-from tests.support.large_values import LARGE_VALUES, migrate_slot, send_lines
-from tests.support.servers import ServerProcess
+from tests.support.generators.large_values import LARGE_VALUES, migrate_slot, send_lines
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.servers import ServerProcess
 
 LIMIT_MS = 25
 SIZES = {

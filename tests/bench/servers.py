@@ -22,8 +22,8 @@ import psutil  # type: ignore[import-untyped]
 
 from tests.bench.client import BenchClient, BenchError
 from tests.support import tools
-from tests.support.polling import GiveUp, until
-from tests.support.ports import free_port
+from tests.support.processes.polling import GiveUp, until
+from tests.support.processes.ports import free_port
 from tests.support.tools import ROOT
 
 START_TIMEOUT_S = 60

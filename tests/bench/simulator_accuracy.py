@@ -32,7 +32,7 @@ from hashslot.formats.units import parse_value
 from hashslot.node.base.files import write_atomically
 from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.sweep import run_sweep
-from tests.support.up import UpProcess
+from tests.support.processes.up import UpProcess
 
 NAMESPACE = "HASHSLOT_MEASURED_APART"
 POLL_S = 0.002

@@ -25,8 +25,8 @@ from tests.bench.client import BenchError, encode
 from tests.bench.load import CLIENTS
 from tests.bench.requests import KEYS
 from tests.bench.tables import REPORT, ResultTable, format_number, write_page
-from tests.support.cluster import NODES, ProcessCluster, tag_of
 from tests.support.faults.trial import MODES
+from tests.support.processes.cluster import NODES, ProcessCluster, tag_of
 
 DEPTHS = (1, 16)
 SHARE_OF_DEFAULT_MIN = 0.5

@@ -22,8 +22,8 @@ from pathlib import Path
 
 import redis
 
-from tests.support.cluster import ProcessCluster, key_in_shard
-from tests.support.polling import until
+from tests.support.processes.cluster import ProcessCluster, key_in_shard
+from tests.support.processes.polling import until
 
 
 def write_continuously(cluster: ProcessCluster, over: threading.Event, shard: int) -> None:

@@ -14,8 +14,8 @@ import time
 from pathlib import Path
 
 from hashslot.local.probe import StatusProbe
-from tests.support.ports import find_free_port_range
-from tests.support.up import UpProcess
+from tests.support.processes.ports import find_free_port_range
+from tests.support.processes.up import UpProcess
 
 _BAR_S = 1.0
 

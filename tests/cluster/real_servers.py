@@ -11,7 +11,7 @@ from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 
 ME, PRIMARY, REPLICA = NodeId("a" * 40), NodeId("b" * 40), NodeId("c" * 40)
 SHARD, OTHER_SHARD = ShardId("5" * 40), ShardId("6" * 40)

@@ -41,7 +41,7 @@ from hashslot.gossip.messages import (
     NodeFlag,
     Ping,
 )
-from tests.support.machines import (
+from tests.support.fakes.machines import (
     ME,
     NO_SLOTS,
     NOW,

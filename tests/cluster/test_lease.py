@@ -12,7 +12,7 @@ from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL
 from hashslot.gossip.messages import MessageType, NodeFlag, Ping, Update
 from tests.cluster.three_shards import HEADERS, T, ThreeShards
-from tests.support.machines import (
+from tests.support.fakes.machines import (
     ME,
     NOW,
     SLOTS,

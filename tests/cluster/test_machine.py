@@ -28,7 +28,7 @@ from hashslot.gossip.messages import (
     NodeFlag,
     Ping,
 )
-from tests.support.machines import (
+from tests.support.fakes.machines import (
     ME,
     NOW,
     SETTINGS,
@@ -44,7 +44,7 @@ from tests.support.machines import (
     slots_to_bitmap,
     three_shard_machine,
 )
-from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node, set_slot_stable
+from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating, set_slot_node, set_slot_stable
 
 # Startup --------------------------------------------------------------------------------------------------------------
 

@@ -48,8 +48,8 @@ from hashslot.gossip.messages import (
     Update,
 )
 from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
-from tests.support.machines import ME, NOW, B, C, D, OutboundPeer, header, ping, slots_to_bitmap, three_shard_machine
-from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node
+from tests.support.fakes.machines import ME, NOW, B, C, D, OutboundPeer, header, ping, slots_to_bitmap, three_shard_machine
+from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating, set_slot_node
 
 POOL = [ME, B, C, D, *(NodeId(digit * 40) for digit in "16789af")]
 IPS = ["10.0.0.11", "10.0.0.12", "10.0.0.13", "10.0.0.99", "", "::1"]

@@ -39,7 +39,7 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
-from tests.support.machines import (
+from tests.support.fakes.machines import (
     ME,
     NOW,
     SETTINGS,

@@ -11,7 +11,7 @@ from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.slots import bitmap_to_ranges
 from hashslot.gossip.messages import NodeFlag
 from tests.cluster.real_servers import ME, PRIMARY, REPLICA, start_on_nodes_conf, state_with_silent_peers
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 pytestmark = pytest.mark.real
 

@@ -16,8 +16,20 @@ from hashslot.cluster.views import ClientProfile, EndpointType
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.members import PRIMARY, Member
 from hashslot.gossip.messages import NodeFlag
-from tests.support.machines import ME, NOW, SETTINGS, THIRD, B, C, D, make_saved_state, primary, replica, three_shard_machine
-from tests.support.setslot import set_slot_importing, set_slot_migrating
+from tests.support.fakes.machines import (
+    ME,
+    NOW,
+    SETTINGS,
+    THIRD,
+    B,
+    C,
+    D,
+    make_saved_state,
+    primary,
+    replica,
+    three_shard_machine,
+)
+from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating
 
 IP = ClientProfile()
 ALL, NONE, HALF, ONE_GONE = (

@@ -18,7 +18,7 @@ from hashslot.cluster.slots import bitmap_to_slots
 from hashslot.gossip.events import Tick
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.messages import MessageType, NodeFlag, Update
-from tests.support.machines import (
+from tests.support.fakes.machines import (
     ME,
     NOW,
     SETTINGS,
@@ -34,7 +34,7 @@ from tests.support.machines import (
     replica,
     slots_to_bitmap,
 )
-from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node
+from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating, set_slot_node
 
 MINE, THEIRS = SLOTS[ME][0], SLOTS[B][0]
 T = SETTINGS.node_timeout_ms

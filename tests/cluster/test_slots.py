@@ -23,7 +23,7 @@ from hashslot.cluster.slots import (
     ranges_to_bitmap,
     slots_to_ranges,
 )
-from tests.support.machines import slots_to_bitmap
+from tests.support.fakes.machines import slots_to_bitmap
 
 slot_sets = st.sets(st.integers(0, 16383), max_size=200)
 

@@ -30,7 +30,7 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
-from tests.support.machines import (
+from tests.support.fakes.machines import (
     ME,
     NOW,
     SETTINGS,
@@ -51,7 +51,7 @@ from tests.support.machines import (
     slots_to_bitmap,
     three_shard_machine,
 )
-from tests.support.setslot import set_slot_migrating
+from tests.support.fakes.setslot import set_slot_migrating
 
 ALL = slots_to_bitmap(range(SLOT_COUNT))
 PONG = MessageType.PONG

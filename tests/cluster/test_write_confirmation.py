@@ -11,7 +11,7 @@ from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import NOFAILOVER
 from hashslot.gossip.messages import MessageType, Ping
 from tests.cluster.three_shards import ThreeShards
-from tests.support.machines import SETTINGS, B, C, D, address, effects_of_type
+from tests.support.fakes.machines import SETTINGS, B, C, D, address, effects_of_type
 
 WINDOW_MS = write_confirmation.MIN_WINDOW_MS
 GETACK_BYTES = 37

@@ -6,7 +6,7 @@ from hashslot.cluster.events import Effect, Log, Tick
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import MessageType, NodeFlag, Ping, Update
-from tests.support.machines import (
+from tests.support.fakes.machines import (
     ME,
     NOW,
     SETTINGS,

@@ -22,7 +22,7 @@ import pytest
 from deploy import build_native
 from hashslot.node.base.version import HASHSLOT_VERSION
 from hashslot.node.native import choice
-from tests.support.builds import hatchling
+from tests.support.processes.builds import hatchling
 from tests.support.tools import ROOT
 
 pytest.importorskip("hatchling", reason="pip install hatchling")

@@ -15,8 +15,8 @@ from urllib.request import urlopen
 import pytest
 
 from hashslot import Cluster
-from tests.support.polling import until
-from tests.support.ports import free_port
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
 from tests.support.tools import ROOT, skip_or_fail
 
 pytestmark = pytest.mark.real

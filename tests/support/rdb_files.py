@@ -10,9 +10,9 @@ import pytest
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
+from tests.support.generators.rdb_samples import EDGE_INTS, NEARLY_INTS, noise
 from tests.support.harness import Harness
-from tests.support.rdb_samples import EDGE_INTS, NEARLY_INTS, noise
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 
 
 def start_real(kind: str, directory: Path, *options: str) -> ServerProcess:

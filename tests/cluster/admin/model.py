@@ -8,7 +8,7 @@ from hashslot.cluster.admin import moves
 from hashslot.cluster.admin.watch_policy import WatchPolicy, WatchSettings, WatchState
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
-from tests.support.skewed_loads import PRIMARIES
+from tests.support.generators.skewed_loads import PRIMARIES
 
 MOVE_S = 2.0
 

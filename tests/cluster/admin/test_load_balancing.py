@@ -14,7 +14,7 @@ from hashslot.cluster.admin.moves import Move, MoveError
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode, parse_nodes_reply
 from hashslot.cluster.admin.watch_policy import WatchPolicy, WatchSettings, WatchState
 from tests.cluster.admin.model import ModelCluster, apply_moves
-from tests.support.skewed_loads import LOADS, compute_excess, hot_spot
+from tests.support.generators.skewed_loads import LOADS, compute_excess, hot_spot
 
 
 def lay_out(*nodes):

@@ -36,7 +36,7 @@ from hashslot.cluster.resharding.migration import (
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import MessageType, NodeFlag
-from tests.support.machines import (
+from tests.support.fakes.machines import (
     ME,
     NOW,
     SETTINGS,

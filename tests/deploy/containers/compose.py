@@ -18,7 +18,7 @@ from testcontainers.compose import DockerCompose
 
 from tests.deploy.containers.documented_commands import page_commands
 from tests.deploy.containers.engine import Engine
-from tests.support.polling import until
+from tests.support.processes.polling import until
 from tests.support.tools import ROOT
 
 PORTS = range(7000, 7006)

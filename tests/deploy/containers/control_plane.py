@@ -19,7 +19,7 @@ from typing import Any
 import requests
 
 from tests.deploy.containers.engine import MissingTool
-from tests.support.polling import until
+from tests.support.processes.polling import until
 from tests.support.tools import SERVERS_DIR
 
 INSTALL = "micromamba create -p .servers/kubernetes -c conda-forge kubernetes-server kubernetes-client etcd"

@@ -24,7 +24,7 @@ from pathlib import Path
 import docker
 from docker.errors import DockerException, ImageNotFound
 
-from tests.support.polling import GiveUp, until
+from tests.support.processes.polling import GiveUp, until
 from tests.support.tools import ROOT
 
 DOCKERFILE = ROOT / "deploy" / "Dockerfile"

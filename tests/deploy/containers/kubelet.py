@@ -26,7 +26,7 @@ from docker.types import IPAMConfig, IPAMPool
 
 from tests.deploy.containers.control_plane import CORE, NAMESPACE, ControlPlane
 from tests.deploy.containers.engine import Engine
-from tests.support.polling import until
+from tests.support.processes.polling import until
 
 _POLL_S = 0.25
 _HOSTS_BYTES = 4096

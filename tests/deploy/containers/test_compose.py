@@ -24,7 +24,7 @@ if not IN_CI:
 
 from tests.deploy.containers.compose import HOST, PORTS, ComposeCluster, six_nodes
 from tests.deploy.containers.engine import Engine, compose_commands
-from tests.support.polling import until
+from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.timeout(600)
 """The first test waits for the base image and for ours, which compiles the native engine."""

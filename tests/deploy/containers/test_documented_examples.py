@@ -11,8 +11,8 @@ import pytest
 import redis
 
 from tests.deploy.containers.documented_commands import PAGE, page_commands
-from tests.support.nodejs import SCRIPTS_DIR, run_script
-from tests.support.polling import until
+from tests.support.processes.nodejs import SCRIPTS_DIR, run_script
+from tests.support.processes.polling import until
 from tests.support.tools import IN_CI
 
 if not IN_CI:

@@ -28,10 +28,10 @@ from hashslot.cluster.admin.moves import MoveError
 from hashslot.cluster.admin.observed import HostPort
 from hashslot.cluster.slots import key_slot
 from tests.support.admin_tool import run
-from tests.support.cluster import ProcessCluster
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, start
 from tests.support.tools import ROOT
 
 pytestmark = pytest.mark.real

@@ -19,10 +19,10 @@ from hashslot.admin.load_sampler import choose_statistics_setting
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.watch_policy import WatchSettings
 from tests.support.admin_tool import run
-from tests.support.cluster import ProcessCluster
-from tests.support.polling import until
-from tests.support.skewed_loads import find_key_for_each_slot
-from tests.support.traffic import Traffic, query_owners
+from tests.support.generators.skewed_loads import find_key_for_each_slot
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
+from tests.support.processes.traffic import Traffic, query_owners
 
 pytestmark = pytest.mark.real
 

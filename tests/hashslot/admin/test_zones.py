@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.admin_tool import run
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 pytestmark = pytest.mark.real
 

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hashslot.cli.aof import aof
-from tests.support.aof_nodes import dataset, rewrite, start
+from tests.support.fakes.aof_nodes import dataset, rewrite, start
 
 
 def run_check(*args: str) -> Result:

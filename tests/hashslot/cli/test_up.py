@@ -21,12 +21,12 @@ from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
 from hashslot.cli.main import main
-from tests.support.forked import fork
-from tests.support.polling import until
-from tests.support.ports import find_free_port_range, is_listening
-from tests.support.server_run import ServerRun, client_of
+from tests.support.processes.forked import fork
+from tests.support.processes.polling import until
+from tests.support.processes.ports import find_free_port_range, is_listening
+from tests.support.processes.server_run import ServerRun, client_of
+from tests.support.processes.up import COMMAND, READY, UpProcess, is_alive
 from tests.support.tools import ROOT
-from tests.support.up import COMMAND, READY, UpProcess, is_alive
 
 pytestmark = pytest.mark.real
 

@@ -12,7 +12,7 @@ from typing import Any
 import redis
 from redis.cluster import RedisCluster
 
-from tests.support.up import UpProcess
+from tests.support.processes.up import UpProcess
 
 
 def create_printed_client(cluster: UpProcess, **more: str) -> Any:

@@ -13,8 +13,8 @@ import pytest
 import redis
 
 from tests.hashslot.lab.pages import LAB, LabClient, open_page, start_lab
-from tests.support.forked import fork
-from tests.support.servers import start
+from tests.support.processes.forked import fork
+from tests.support.processes.servers import start
 from tests.support.tools import ROOT
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]

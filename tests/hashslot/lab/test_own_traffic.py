@@ -11,7 +11,7 @@ import redis
 
 from hashslot.lab.experiments import is_healthy
 from tests.hashslot.lab.pages import LabClient, start_lab
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(180)]
 

@@ -12,7 +12,7 @@ import redis
 
 from hashslot.gossip.ids import Address
 from hashslot.local import ports
-from tests.support.up import UpProcess
+from tests.support.processes.up import UpProcess
 
 
 @pytest.fixture

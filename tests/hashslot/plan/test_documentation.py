@@ -18,8 +18,8 @@ from click.testing import CliRunner
 from hashslot.cli.main import main
 from hashslot.client.blocking import BlockingConnection
 from tests.support.manual import blocks, read_page
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 from tests.support.tools import ROOT
 
 pytestmark = pytest.mark.real

@@ -23,10 +23,10 @@ from hashslot.plan import live
 from hashslot.plan.records import LoggedRequest, StoredKey
 from hashslot.plan.sources import WorkloadSource
 from tests.support.certificates import CertificateSet
-from tests.support.cluster import ProcessCluster, key_in_shard
-from tests.support.monitor_logs import record_monitor_log
-from tests.support.ports import free_port
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.cluster import ProcessCluster, key_in_shard
+from tests.support.processes.monitor_logs import record_monitor_log
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
 REAL_KINDS = ["redis", "redis8", "valkey"]

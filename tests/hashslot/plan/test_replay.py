@@ -16,8 +16,8 @@ from hashslot.cluster.slots import key_slot
 from hashslot.plan.records import PlanError
 from hashslot.plan.replay import LogReplay, ReplayStats
 from tests.hashslot.plan.logs import write_log
-from tests.support.cluster import ProcessCluster, key_in_shard
-from tests.support.servers import start
+from tests.support.processes.cluster import ProcessCluster, key_in_shard
+from tests.support.processes.servers import start
 
 pytestmark = pytest.mark.real
 NEAR, OTHER_NEAR, FAR = "k2", "k3", "a"  # The first two are in different slots of the first shard.

@@ -23,8 +23,8 @@ from hashslot.simulation.ready import gossip, hot_key, placement, what_if
 from hashslot.simulation.scripted_cluster import ScriptedCluster
 from hashslot.simulation.slot_loads import fetch_slot_loads, read_slot_loads
 from hashslot.simulation.values import ScenarioError
+from tests.support.processes.up import UpProcess
 from tests.support.tools import ROOT
-from tests.support.up import UpProcess
 
 WORDS = ["user:1", "cafe\u0301", "{a}b", "two words"]
 ZIPF_KEYS = [f"user:{rank}" for rank in Random(1).choices(range(300), [(n + 1) ** -1.1 for n in range(300)], k=2000)]

@@ -7,7 +7,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.support.polling import until
+from tests.support.processes.polling import until
 
 ONCE = {"retry": Retry(NoBackoff(), 0)}
 """Client options that turn redis-py's retries off."""

@@ -8,7 +8,7 @@ import pytest
 import redis
 
 from hashslot import Cluster
-from tests.support.polling import until
+from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
 

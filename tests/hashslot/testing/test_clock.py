@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from hashslot import Cluster, Server
-from tests.support.polling import until
+from tests.support.processes.polling import until
 from tests.support.tools import require_library
 
 pytestmark = pytest.mark.real

@@ -20,8 +20,8 @@ from redis.exceptions import MovedError
 
 from hashslot import Cluster, NotStarted, Server
 from hashslot.local.messages import LauncherCommand
-from tests.support.polling import until
-from tests.support.up import is_alive
+from tests.support.processes.polling import until
+from tests.support.processes.up import is_alive
 
 pytestmark = pytest.mark.real
 

@@ -8,8 +8,8 @@ import pytest
 import redis
 
 from tests.hashslot.testing.checks import ONCE
-from tests.support.ports import is_listening
-from tests.support.up import COMMAND, is_alive
+from tests.support.processes.ports import is_listening
+from tests.support.processes.up import COMMAND, is_alive
 
 pytestmark = pytest.mark.real
 

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.manual import blocks
-from tests.support.nodejs import SCRIPTS_DIR
-from tests.support.ports import is_listening
+from tests.support.processes.nodejs import SCRIPTS_DIR
+from tests.support.processes.ports import is_listening
+from tests.support.processes.up import COMMAND
 from tests.support.tools import ROOT, require_library, require_tool
-from tests.support.up import COMMAND
 
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]

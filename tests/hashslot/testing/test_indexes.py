@@ -4,7 +4,7 @@ import pytest
 import redis
 
 from hashslot import Cluster, Server
-from tests.support.polling import until
+from tests.support.processes.polling import until
 
 
 def call(servers, *request, node=0):

@@ -5,7 +5,7 @@ import socket
 import hiredis
 import pytest
 
-from tests.support.polling import until
+from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]

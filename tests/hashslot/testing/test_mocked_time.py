@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from hashslot import Cluster, Server
-from tests.support.polling import until
+from tests.support.processes.polling import until
 from tests.support.seeds import FUZZ_SEED
 from tests.support.tools import require_library
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from hashslot import Cluster, factories
-from tests.support.polling import until
-from tests.support.up import is_alive
+from tests.support.processes.polling import until
+from tests.support.processes.up import is_alive
 
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]

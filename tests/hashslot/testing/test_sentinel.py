@@ -12,9 +12,9 @@ from hashslot import SentinelGroup, Server
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.replies import NodeReplyError, parse_info_fields
 from tests.hashslot.testing.checks import check_no_write_is_lost
-from tests.support.nodejs import SCRIPTS_DIR
-from tests.support.polling import until
-from tests.support.ports import find_free_port_range
+from tests.support.processes.nodejs import SCRIPTS_DIR
+from tests.support.processes.polling import until
+from tests.support.processes.ports import find_free_port_range
 from tests.support.tools import require_tool
 
 pytestmark = pytest.mark.real

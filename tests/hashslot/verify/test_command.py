@@ -10,8 +10,8 @@ from click.testing import CliRunner
 
 from hashslot import Cluster
 from hashslot.cli.main import main
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 from tests.support.tools import ROOT
 
 pytestmark = pytest.mark.real

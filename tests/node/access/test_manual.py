@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.servers import start
+from tests.support.processes.servers import start
 from tests.support.tools import ROOT
 
 

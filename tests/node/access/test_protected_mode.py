@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.support.namespaces import NamespaceHosts, missing_requirement
-from tests.support.polling import until
-from tests.support.servers import program
+from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
+from tests.support.processes.polling import until
+from tests.support.processes.servers import program
 from tests.support.tools import ROOT
 
 PORT = 7000

@@ -10,7 +10,7 @@ from hashslot.node.protocol.registry import Flag
 from tests.support.oracle.oracle import SEED
 from tests.support.oracle.random_acl import generate_request, generate_user_rules
 from tests.support.oracle.replies import RawConnection
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 USERS = 40
 REQUESTS = 100

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
+from tests.support.processes.up import UpProcess
 from tests.support.tools import ROOT
-from tests.support.up import UpProcess
 
 USERS = ["--user", "default off", "--user", "admin on >adm1n ~* &* +@all"]
 USERS += ["--user", "node on >n0de +psync +replconf +ping +cluster +info"]

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.oracle.oracle import split_arguments
 from tests.support.oracle.replies import RawConnection, ReplyTree
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 
 TRANSCRIPT = r"""
 root  ACL WHOAMI

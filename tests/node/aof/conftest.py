@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.aof_nodes import close_all_nodes
+from tests.support.fakes.aof_nodes import close_all_nodes
 
 
 @pytest.fixture(autouse=True)

@@ -9,7 +9,7 @@ import pytest
 
 from hashslot.node.runtime.process import read_config
 from hashslot.node.settings.config import SETTINGS
-from tests.support.aof_nodes import dataset, rewrite, start
+from tests.support.fakes.aof_nodes import dataset, rewrite, start
 from tests.support.harness import Harness
 from tests.support.simulated.world import follow
 

@@ -11,8 +11,8 @@ import pytest
 
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
-from tests.support.aof_nodes import call_when_safe, close_all_nodes, dataset, start, tick
-from tests.support.disk_faults import FaultCase, FaultyDisk, every_fault
+from tests.support.fakes.aof_nodes import call_when_safe, close_all_nodes, dataset, start, tick
+from tests.support.fakes.disk_faults import FaultCase, FaultyDisk, every_fault
 from tests.support.simulated.world import StartupFailed, WorldNode
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")

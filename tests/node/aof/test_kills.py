@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.protocol import resp
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 
 ROUNDS = int(os.environ.get("HASHSLOT_KILLS", "4"))
 WRITERS = 6

@@ -13,11 +13,11 @@ from click.testing import CliRunner
 
 from hashslot.cli.aof import aof
 from hashslot.node.base.files import LockHeldError, acquire_lock
-from tests.support.aof_nodes import start as start_member
-from tests.support.aof_nodes import tick
-from tests.support.forked import fork
-from tests.support.ports import free_port
-from tests.support.servers import start
+from tests.support.fakes.aof_nodes import start as start_member
+from tests.support.fakes.aof_nodes import tick
+from tests.support.processes.forked import fork
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import start
 
 
 def read_aof_files(directory: Path) -> dict[str, bytes]:

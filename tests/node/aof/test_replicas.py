@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.aof_nodes import dataset, start, tick
+from tests.support.fakes.aof_nodes import dataset, start, tick
 from tests.support.simulated.world import World, WorldNode, follow
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 pytestmark = pytest.mark.real
 

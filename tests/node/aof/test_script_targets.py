@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.state.client import SlowPathFlags
-from tests.support.aof_nodes import close_all_nodes, dataset, start, write
+from tests.support.fakes.aof_nodes import close_all_nodes, dataset, start, write
 from tests.support.simulated.world import World, WorldNode, follow
 
 MIXED = """

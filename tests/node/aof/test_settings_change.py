@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.aof_nodes import call_when_safe, dataset, list_aof_directory, rewrite, start, tick, write
-from tests.support.disk_faults import FaultyDisk
+from tests.support.fakes.aof_nodes import call_when_safe, dataset, list_aof_directory, rewrite, start, tick, write
+from tests.support.fakes.disk_faults import FaultyDisk
 from tests.support.simulated.world import WorldNode
 
 

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.support.aof_nodes import call_when_safe, start, tick, write
-from tests.support.disk_faults import FaultyDisk
-from tests.support.forked import fork
-from tests.support.ports import free_port
-from tests.support.servers import start as start_server
+from tests.support.fakes.aof_nodes import call_when_safe, start, tick, write
+from tests.support.fakes.disk_faults import FaultyDisk
+from tests.support.processes.forked import fork
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import start as start_server
 from tests.support.simulated.world import World
 
 

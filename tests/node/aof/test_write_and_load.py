@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from hashslot.node.protocol.resp import OK
-from tests.support.aof_nodes import (
+from tests.support.fakes.aof_nodes import (
     Content,
     call_when_safe,
     close_all_nodes,
@@ -21,7 +21,7 @@ from tests.support.aof_nodes import (
     tick,
     write,
 )
-from tests.support.disk_faults import FaultyDisk
+from tests.support.fakes.disk_faults import FaultyDisk
 from tests.support.simulated.world import StartupFailed, World, WorldNode
 
 HISTORY = [

@@ -10,8 +10,8 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.protocol.errors import CommandError
+from tests.support.fakes.machines import ME, NOW, SETTINGS, D, make_saved_state, primary, replica
 from tests.support.harness import Harness
-from tests.support.machines import ME, NOW, SETTINGS, D, make_saved_state, primary, replica
 
 REPLICA = 7
 

@@ -9,7 +9,7 @@ import pytest
 
 from hashslot.node.base.hidden_passwords import mask_passwords, restore_hidden_arguments
 from hashslot.node.base.subprocesses import build_node_command
-from tests.support.up import UpProcess
+from tests.support.processes.up import UpProcess
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 from hashslot.cluster.events import Tick
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import NULL_ARRAY
-from tests.support.fake_clients import BlockingClient
+from tests.support.fakes.fake_clients import BlockingClient
 from tests.support.harness import Harness
 
 

@@ -14,7 +14,7 @@ from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import PRIMARY, Member
 from hashslot.node.clients.moving_slots import BATCH_INTERVAL_MS, SETTLE_MS, SlotMoveTracker, SlotsMigrated, SlotsMigrating
 from hashslot.node.replication.link_state import ReplicaLinkState
-from tests.support.fake_clients import PushClient
+from tests.support.fakes.fake_clients import PushClient
 from tests.support.harness import Harness, make_single_node_cluster
 from tests.support.oracle.replies import ReplyTree
 

@@ -16,8 +16,8 @@ from hashslot.node.clients.notifications import EVENT_CLASSES
 from hashslot.node.protocol.resp import Push
 from hashslot.node.settings.compound_types import KEYSPACE_CLASSES
 from hashslot.node.state.client import Client, SlowPathFlags, SubscriptionKind
-from tests.support.cluster_members import make_replica
-from tests.support.fake_clients import PushClient
+from tests.support.fakes.cluster_members import make_replica
+from tests.support.fakes.fake_clients import PushClient
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import PropagationRecorder
 from tests.support.tools import ROOT

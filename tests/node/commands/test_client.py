@@ -10,7 +10,7 @@ from hashslot.node.engine.executor import Postponed
 from hashslot.node.protocol.resp import NO_REPLY, Verbatim
 from hashslot.node.state.client import Client
 from tests.support.harness import Harness
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 
 @pytest.fixture

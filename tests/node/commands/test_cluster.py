@@ -11,7 +11,7 @@ from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.protocol.errors import NOT_CLUSTERED, CommandError
 from hashslot.node.protocol.resp import OK
 from hashslot.node.state.client import Client, SlowPathFlags
-from tests.support.cluster_members import (
+from tests.support.fakes.cluster_members import (
     FAR,
     HALF,
     HERE,

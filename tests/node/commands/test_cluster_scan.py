@@ -11,8 +11,8 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.cluster.scan import find_tag_for_slot
 from tests.support.harness import Harness
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 
 
 def scan_all(redis: Harness, *options: object) -> list[bytes]:

@@ -13,8 +13,8 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.persistence.rdb import KeyChunks, encode_key
 from hashslot.node.protocol.errors import WRONG_TYPE, CommandError
+from tests.support.generators.legacy_probabilistic import LEGACY_PAYLOADS
 from tests.support.harness import START_MS, Harness, encode_argument, record_events
-from tests.support.legacy_probabilistic import LEGACY_PAYLOADS
 
 Request = tuple[object, ...]
 

@@ -16,7 +16,7 @@ from hashslot.node.persistence.encodings import LOADERS, zsets
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.types.zset import ZSet
-from tests.support import rdb_samples as samples
+from tests.support.generators import rdb_samples as samples
 from tests.support.harness import START_MS, Harness, record_events
 
 

@@ -9,7 +9,7 @@ import pytest
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import NULL_ARRAY, encode2
 from hashslot.node.types.streams.stream import Stream
-from tests.support.fake_clients import BlockingClient
+from tests.support.fakes.fake_clients import BlockingClient
 from tests.support.harness import START_MS, Harness, encode_argument, record_events
 from tests.support.oracle.oracle import PropagationRecorder
 from tests.support.oracle.streams import stream_to_python

@@ -17,8 +17,8 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.tasks import ALL_KEYS, KeyScope
 from hashslot.node.types.series.labels import LABEL_INDEX
 from hashslot.node.types.series.sample_buckets import Aggregator
+from tests.support.fakes.machines import ME, B
 from tests.support.harness import START_MS, Harness, RecordingObserver
-from tests.support.machines import ME, B
 from tests.support.simulated.shards import ShardsWithoutBus
 
 _PAYLOADS = {

@@ -12,7 +12,7 @@ from hashslot.gossip.ids import Address, ClientAddress, ShardId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.protocol import resp
 from hashslot.node.state import redirection
-from tests.support.cluster_members import make_half_owner
+from tests.support.fakes.cluster_members import make_half_owner
 
 
 def change_something(rng: random.Random, cluster: ClusterMachine) -> None:

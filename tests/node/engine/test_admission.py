@@ -9,7 +9,7 @@ from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.state.client import SlowPathFlags
-from tests.support.cluster_members import HERE, OTHER, THERE, make_half_owner, make_replica
+from tests.support.fakes.cluster_members import HERE, OTHER, THERE, make_half_owner, make_replica
 from tests.support.harness import Harness
 
 DELETE = "return redis.call('del', KEYS[1])"

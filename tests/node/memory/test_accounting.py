@@ -16,8 +16,8 @@ from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.types import VALUE_TYPES
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS, PACKED_BYTES_MAX
+from tests.support.generators.value_shapes import SHAPES
 from tests.support.harness import Harness
-from tests.support.value_shapes import SHAPES
 
 KEYS = 100
 

@@ -15,8 +15,8 @@ from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.engine.executor import Postponed
+from tests.support.fakes.machines import ME, NOW, SETTINGS, B, D, make_saved_state, primary, replica
 from tests.support.harness import Harness, make_single_node_cluster
-from tests.support.machines import ME, NOW, SETTINGS, B, D, make_saved_state, primary, replica
 
 NAME, GONE = "f" * 40, NodeId("b" * 40)
 SLOT = key_slot(b"k")

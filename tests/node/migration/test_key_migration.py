@@ -17,8 +17,8 @@ from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.parser import RequestParser
 from hashslot.node.state.client import Client, SlowPathFlags
+from tests.support.fakes.machines import ME, NOW, SLOTS, THIRD, B, C, three_shard_machine
 from tests.support.harness import Harness, RecordingObserver, encode_argument
-from tests.support.machines import ME, NOW, SLOTS, THIRD, B, C, three_shard_machine
 
 TARGET = ("127.0.0.1", 7001)
 

@@ -9,7 +9,7 @@ from hashslot.cluster.resharding.migration import Stage
 from hashslot.cluster.slots import key_slot
 from hashslot.node.net import server
 from hashslot.node.replies.held_replies import UNSENT_STREAM_WAIT_MAX_NS
-from tests.support.machines import ME, B
+from tests.support.fakes.machines import ME, B
 from tests.support.simulated.shards import Shards
 
 SLOT = key_slot(b"c")

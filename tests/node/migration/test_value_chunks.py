@@ -18,8 +18,8 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.replication.compatibility import required_level, supported_level
 from hashslot.node.replication.connected_replica import ReplicaCapabilities
 from hashslot.node.types import VALUE_TYPES
+from tests.support.generators.large_values import LARGE_VALUES, list_reads, split_request
 from tests.support.harness import Harness
-from tests.support.large_values import LARGE_VALUES, list_reads, split_request
 from tests.support.seeds import FUZZ_SEED
 
 WRITES = {

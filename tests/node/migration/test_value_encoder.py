@@ -17,8 +17,8 @@ from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from hashslot.node.types import sizes
 from hashslot.node.types.documents.json import PACKED_BYTES_MAX
 from hashslot.node.types.rebuild import json as json_commands
+from tests.support.generators.large_values import FUTURE_MS, LARGE_VALUES, split_request
 from tests.support.harness import Harness
-from tests.support.large_values import FUTURE_MS, LARGE_VALUES, split_request
 
 COUNT = 3000
 CHUNK_BYTES = 40_000

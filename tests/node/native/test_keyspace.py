@@ -23,8 +23,8 @@ from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
 from tests.node.native.handler_comparison import seeded_random
+from tests.support.generators.keyspace_mutator import KeyspaceMutator
 from tests.support.harness import Harness
-from tests.support.keyspace_mutator import KeyspaceMutator
 from tests.support.seeds import FUZZ_SEED
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine is not in use")

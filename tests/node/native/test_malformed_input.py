@@ -13,12 +13,12 @@ import pytest
 
 from hashslot.node.protocol import resp
 from tests.node.native.engine_pair import REQUESTS, engine_pair
-from tests.support.dump_payloads import payloads
 from tests.support.engines.random_scripts import Script, Step, generate_script
+from tests.support.generators.dump_payloads import payloads
+from tests.support.generators.raw_requests import BAD, ERRORS, FINE, TYPE_BYTE_WITHOUT_CRLF, WHOLE
+from tests.support.generators.restore_requests import USES, make_restore_request, requests_for_type
 from tests.support.harness import encode_argument
 from tests.support.oracle.random_requests import RANDOM_REPLY_COMMANDS
-from tests.support.raw_requests import BAD, ERRORS, FINE, TYPE_BYTE_WITHOUT_CRLF, WHOLE
-from tests.support.restore_requests import USES, make_restore_request, requests_for_type
 from tests.support.seeds import FUZZ_SEED
 
 _CASES = 50

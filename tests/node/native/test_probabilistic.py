@@ -8,7 +8,7 @@ import pytest
 
 from tests.node.native.handler_comparison import core, one_of, random_request, seeded_random
 from tests.node.native.value_comparison import ValueComparison
-from tests.support.legacy_probabilistic import LEGACY_PAYLOADS
+from tests.support.generators.legacy_probabilistic import LEGACY_PAYLOADS
 
 _REQUESTS = {
     "bf.": """

@@ -18,8 +18,8 @@ from hashslot.node.replication.connected_replica import ConnectedReplica, Replic
 from hashslot.node.replies.gate import FOREVER_NS
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.state.client import SlowPathFlags
-from tests.support.connection_fakes import FakeLeaseCluster
 from tests.support.engines.connections import ClientConnection, ServedNode, SocketClient, TransportClient, core
+from tests.support.fakes.connection_fakes import FakeLeaseCluster
 
 
 @pytest.fixture(params=["native", "front", "plain"])

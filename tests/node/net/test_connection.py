@@ -10,7 +10,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replies import held_replies
 from hashslot.node.state.client import SlowPathFlags
-from tests.support.connection_fakes import ClientHarness, FakeLeaseCluster, FakeServer, encode_bulks
+from tests.support.fakes.connection_fakes import ClientHarness, FakeLeaseCluster, FakeServer, encode_bulks
 
 
 @pytest.fixture

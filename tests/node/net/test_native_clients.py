@@ -17,8 +17,8 @@ import pytest
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.sockets import bind_socket, format_address, set_client_options
 from tests.support.engines.connections import ServedNode, core
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the engine owns sockets only on Linux")
 

@@ -6,7 +6,7 @@ from hashslot.cluster.resharding.migration import Stage
 from hashslot.cluster.slots import key_slot
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.state.node_io import PeerFailure
-from tests.support.machines import ME, B, D
+from tests.support.fakes.machines import ME, B, D
 from tests.support.simulated.shards import PORTS, Shards
 
 SLOT = key_slot(b"b")

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from hashslot.node.net.peer_pool import PeerPool
 from hashslot.node.net.transports import TransportFactory
 from hashslot.node.state.node_io import PeerFailure
+from tests.support.fakes.machines import B, three_shard_machine
 from tests.support.harness import Harness
-from tests.support.machines import B, three_shard_machine
 
 _REPLIES = {b"AUTH": b"+OK\r\n", b"GET": b"$2\r\nok\r\n", b"FAIL": b"-ERR no\r\n", b"COUNT": b":1\r\n", b"HANG": b""}
 

@@ -10,7 +10,7 @@ import pytest
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from tests.support.harness import Harness
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 MINUTE_MS = 60_000
 

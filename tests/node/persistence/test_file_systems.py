@@ -14,7 +14,7 @@ import pytest
 
 from hashslot.node.base.files import sync_file, write_atomically
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
-from tests.support.aof_nodes import close_all_nodes, rewrite, start
+from tests.support.fakes.aof_nodes import close_all_nodes, rewrite, start
 from tests.support.sources import sources_in
 
 F_FULLFSYNC = 51

@@ -15,7 +15,7 @@ from hashslot.node.binary.crc64 import crc64
 from hashslot.node.binary.errors import NeedMoreData, RdbError
 from hashslot.node.binary.primitives import RdbCursor, encode_int, encode_length, encode_string, parse_canonical_int
 from hashslot.node.persistence.options import rdb_version_for_replica
-from tests.support import rdb_samples as samples
+from tests.support.generators import rdb_samples as samples
 
 
 def test_crc64_matches_the_reference_value() -> None:

@@ -12,8 +12,8 @@ from hashslot.node.persistence.options import SaveOptions, rdb_version_for_repli
 from hashslot.node.persistence.rdb import RdbReader, RdbWriter, build_aux_fields
 from hashslot.node.persistence.records import KeyRecord, RdbHeader, RdbRecord
 from hashslot.node.types.hash import Hash
+from tests.support.processes.servers import ServerProcess
 from tests.support.rdb_files import start_real
-from tests.support.servers import ServerProcess
 
 REPLID = "0123456789abcdef0123456789abcdef01234567"
 

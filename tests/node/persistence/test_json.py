@@ -19,9 +19,9 @@ from hashslot.node.persistence.encodings.json import TYPE_NAME
 from hashslot.node.persistence.encodings.modules import decode_type_id, encode_type_id
 from hashslot.node.persistence.payload import dump, restore
 from hashslot.node.types.documents.json import DOCUMENT_DEPTH_MAX, Json, is_equal
-from tests.support.json_values import VALUES
-from tests.support.rdb_samples import seal
-from tests.support.servers import start
+from tests.support.generators.json_values import VALUES
+from tests.support.generators.rdb_samples import seal
+from tests.support.processes.servers import start
 
 
 def module_payload(name: str, version: int, *items: bytes) -> bytes:

@@ -19,9 +19,9 @@ from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import PLAIN, ListBlock
 from hashslot.node.types.set import Set
-from tests.support import rdb_samples as samples
+from tests.support.generators import rdb_samples as samples
 from tests.support.harness import Harness
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 LIMITS = Harness().node.config
 

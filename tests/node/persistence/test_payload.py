@@ -13,7 +13,7 @@ from hashslot.node.binary.primitives import encode_string
 from hashslot.node.persistence.options import EncodingLimits, SaveOptions
 from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump, restore
 from hashslot.node.types.hash import Hash
-from tests.support import rdb_samples as samples
+from tests.support.generators import rdb_samples as samples
 
 
 @pytest.mark.parametrize("compress", [True, False])

@@ -26,7 +26,7 @@ from hashslot.node.persistence.records import (
     SlotInfo,
 )
 from hashslot.node.types.hash import Hash
-from tests.support import rdb_samples as samples
+from tests.support.generators import rdb_samples as samples
 from tests.support.seeds import FUZZ_SEED
 
 

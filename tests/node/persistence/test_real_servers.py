@@ -17,9 +17,9 @@ from hashslot.node.persistence.payload import dump, dump_chunks, restore
 from hashslot.node.persistence.rdb import RdbReader, RdbWriter, build_aux_fields
 from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, RdbRecord, ResizeDb
 from hashslot.node.types.hash import Hash
-from tests.support import rdb_samples as samples
+from tests.support.generators import rdb_samples as samples
+from tests.support.processes.servers import ServerProcess
 from tests.support.rdb_files import start_real
-from tests.support.servers import ServerProcess
 
 VALUES: list[object] = [*samples.texts(), *samples.EDGE_INTS, *samples.hashes()]
 PLAIN_VERSION = {"redis": b"\x0a\x00", "valkey": b"\x50\x00"}

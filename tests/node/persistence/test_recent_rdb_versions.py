@@ -19,7 +19,7 @@ from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types.documents.json import Json
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.streams.stream import Stream
-from tests.support import rdb_samples as samples
+from tests.support.generators import rdb_samples as samples
 from tests.support.harness import Harness
 
 MS = 1_900_000_000_000

@@ -21,15 +21,15 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.protocol import resp
-from tests.support.dump_payloads import payloads
-from tests.support.harness import Harness
-from tests.support.oracle.replies import RawConnection
-from tests.support.restore_requests import (
+from tests.support.generators.dump_payloads import payloads
+from tests.support.generators.restore_requests import (
     USES,
     make_restore_request,
     requests_for_type,
 )
-from tests.support.servers import start
+from tests.support.harness import Harness
+from tests.support.oracle.replies import RawConnection
+from tests.support.processes.servers import start
 
 SECONDS = float(os.environ.get("HASHSLOT_FUZZ_SECONDS", "40"))
 SEED = int(os.environ.get("HASHSLOT_FUZZ_SEED") or random.SystemRandom().randrange(1 << 32))

@@ -23,7 +23,7 @@ from hashslot.node.types.hash import FieldExpiries, Hash
 from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
-from tests.support.keyspace_mutator import CONFIG, KeyspaceMutator
+from tests.support.generators.keyspace_mutator import CONFIG, KeyspaceMutator
 
 Content = dict[tuple[int, bytes], tuple[Any, int | None]]
 

@@ -19,7 +19,7 @@ from hashslot.node.protocol.parser import (
 )
 from hashslot.node.protocol.resp import encode_request
 from hashslot.node.text.quoting import split_arguments
-from tests.support.raw_requests import BAD, TYPE_BYTE_WITHOUT_CRLF, WHOLE
+from tests.support.generators.raw_requests import BAD, TYPE_BYTE_WITHOUT_CRLF, WHOLE
 
 Outcome = tuple[list[list[bytes]], str]
 """The parsed requests, and the error that followed them ("" for none)."""

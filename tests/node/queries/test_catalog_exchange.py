@@ -14,8 +14,8 @@ from hashslot.node.commands.query_runner import CANNOT_WAIT
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.definitions import decode_definitions
 from hashslot.node.state.client import SlowPathFlags
+from tests.support.fakes.machines import ME, B, C, D
 from tests.support.harness import Harness
-from tests.support.machines import ME, B, C, D
 from tests.support.simulated.shards import E, ShardsWithoutBus
 
 VOTERS = (ME, B, C)

@@ -15,8 +15,8 @@ from hashslot.node.commands.query_runner import CANNOT_WAIT, TIMED_OUT, run_quer
 from hashslot.node.commands.search.internal import TASK_MODULES
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.gathering import gather
+from tests.support.fakes.machines import ME, B, C, D, header
 from tests.support.harness import Harness
-from tests.support.machines import ME, B, C, D, header
 from tests.support.simulated.shards import E, ShardsWithoutBus
 
 KEYS = sorted(b"{%d}%d" % (tag, number) for tag in range(5) for number in range(3))

@@ -14,7 +14,7 @@ from hashslot.node.protocol.parser import RequestParser
 from hashslot.node.replication import compatibility, full_sync
 from hashslot.node.replication.compatibility import FeatureLevel
 from hashslot.node.replication.connected_replica import ReplicaCapabilities
-from tests.support.legacy_probabilistic import LEGACY_PAYLOADS
+from tests.support.generators.legacy_probabilistic import LEGACY_PAYLOADS
 from tests.support.simulated.world import World, WorldNode, follow, pair
 
 VALKEY, REDIS_7_0 = "9.1.0", ""

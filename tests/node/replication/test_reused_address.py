@@ -10,7 +10,7 @@ import pytest
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 pytestmark = pytest.mark.real
 

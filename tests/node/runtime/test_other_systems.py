@@ -22,10 +22,10 @@ from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit
 from hashslot.node.runtime.process import read_config
 from hashslot.node.settings.config_file import ConfigFileError
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.server_run import client_of
-from tests.support.up import COMMAND, READY, is_alive
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.server_run import client_of
+from tests.support.processes.up import COMMAND, READY, is_alive
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="is about other systems than this one")
 

@@ -22,12 +22,12 @@ import psutil
 import pytest
 import redis
 
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.server_run import READY, ServerRun, client_of
-from tests.support.servers import program, start
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.server_run import READY, ServerRun, client_of
+from tests.support.processes.servers import program, start
+from tests.support.processes.up import is_alive
 from tests.support.tools import ROOT
-from tests.support.up import is_alive
 
 pytestmark = pytest.mark.real
 

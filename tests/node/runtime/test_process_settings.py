@@ -12,10 +12,10 @@ import pytest
 import redis
 
 from hashslot.node.base.cpu_affinity import parse_cpu_list
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.server_run import ServerRun, client_of
-from tests.support.servers import program, start
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.server_run import ServerRun, client_of
+from tests.support.processes.servers import program, start
 
 pytestmark = pytest.mark.real
 

@@ -15,11 +15,11 @@ import redis
 
 from hashslot import Cluster
 from hashslot.local.certificates import ensure_certificates
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.server_run import ServerRun, client_of
-from tests.support.servers import start
-from tests.support.up import COMMAND, READY, is_alive
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.server_run import ServerRun, client_of
+from tests.support.processes.servers import start
+from tests.support.processes.up import COMMAND, READY, is_alive
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.name != "posix", reason="is about Unix")]
 

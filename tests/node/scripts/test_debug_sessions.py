@@ -18,8 +18,8 @@ import pytest
 
 from tests.support.certificates import create_certificates
 from tests.support.oracle.replies import RawConnection, ReplyTree
-from tests.support.ports import free_port
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, start
 
 pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="scripts are debugged in a fork")
 

@@ -9,7 +9,7 @@ import pytest
 
 from hashslot.node.scripts.debugger import HELP, INPUT_BUFFER_MAX
 from hashslot.node.state.client import SlowPathFlags
-from tests.support.debug_client import DebugClient
+from tests.support.fakes.debug_client import DebugClient
 from tests.support.harness import Harness
 
 SCRIPT = "redis.call('set', 'k', 1)\nreturn redis.breakpoint()"

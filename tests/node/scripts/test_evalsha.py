@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import redis
 
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
 

@@ -16,7 +16,7 @@ from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
 from hashslot.node.search.definitions import Definitions, IndexDefinition, decode_definitions, encode_definitions
 from hashslot.node.search.loading import read_catalog
-from tests.support import aof_nodes
+from tests.support.fakes import aof_nodes
 from tests.support.harness import Harness
 from tests.support.simulated.world import World, follow
 

@@ -10,8 +10,8 @@ from hashslot.cluster.slots import key_slot
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.search import late_loading
 from hashslot.node.queries.search.selection import Selection
+from tests.support.fakes.machines import ME, B, C
 from tests.support.harness import Harness
-from tests.support.machines import ME, B, C
 from tests.support.simulated.shards import E, ShardsWithoutBus
 
 SCHEMA = ("SCHEMA", "n", "NUMERIC", "t", "TEXT", "g", "TAG")

@@ -1,5 +1,5 @@
 """Real servers for comparison."""
 
-from tests.support.reference_clients import redis70, valkey91
+from tests.support.processes.reference_clients import redis70, valkey91
 
 __all__ = ["redis70", "valkey91"]

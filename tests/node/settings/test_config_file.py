@@ -20,7 +20,7 @@ from hashslot.node.settings.config_file import (
     split_config_line,
 )
 from hashslot.node.settings.setting_types import quote, to_bytes, to_text
-from tests.support.servers import program
+from tests.support.processes.servers import program
 
 COMMANDS = frozenset(("get", "set", "flushall", "config"))
 

@@ -8,7 +8,7 @@ import redis
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
 from hashslot.node.settings.setting_types import Choice, Int, MemorySize, MultiChoice, Text
 from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, UINT_MAX
-from tests.support.reference_clients import Client
+from tests.support.processes.reference_clients import Client
 
 # Settings that would affect the real server's process or our connection to it.
 TOUCHES_PROCESS = {"port", "bind", "tls-port", "oom-score-adj", "requirepass", "watchdog-period", "appendonly", "dir"}

@@ -11,7 +11,7 @@ import pytest
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config
 from hashslot.node.settings.config_file import ConfigLoader, load_command_line
 from hashslot.node.settings.config_rewrite import SIGNATURE, rewrite_config_file, rewrite_config_text
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 OLD_FILE = """# top comment
 port 24555

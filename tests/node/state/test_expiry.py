@@ -4,7 +4,7 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.node.state.expiry import MAX_FIELD_EXPIRIES_PER_ITERATION
-from tests.support.aof_nodes import close_all_nodes, dataset, start
+from tests.support.fakes.aof_nodes import close_all_nodes, dataset, start
 from tests.support.harness import Harness
 
 DUMPED = object()

@@ -12,7 +12,7 @@ import pytest
 from hashslot.node.net.server import NodeServer
 from hashslot.node.settings.config import Config
 from hashslot.node.state.scheduler import BUDGET_NS, MAX_SHARE_NS, MAX_URGENT_SHARE_NS, REST_AFTER_NS, Job, Scheduler
-from tests.support import aof_nodes
+from tests.support.fakes import aof_nodes
 from tests.support.simulated.world import World
 
 MS = 1_000_000

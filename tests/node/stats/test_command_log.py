@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.engines.connections import ServedNode
 from tests.support.harness import START_MS, Harness
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 EVERYTHING = {"slowlog-log-slower-than": "0"}
 

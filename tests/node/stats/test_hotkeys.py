@@ -12,8 +12,8 @@ from hashslot.node.protocol.resp import encode_request
 from hashslot.node.stats.hotkeys import _KEYS_MAX, _KeyTotals
 from tests.support.engines.connections import ServedNode
 from tests.support.harness import Harness
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 
 
 def get_report(redis: Harness) -> dict[bytes, Any]:

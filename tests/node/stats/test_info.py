@@ -15,7 +15,7 @@ from hashslot.node.protocol.registry import Args
 from hashslot.node.state.client import Client
 from tests.support.engines.connections import ServedNode
 from tests.support.harness import START_MS, Harness
-from tests.support.servers import start
+from tests.support.processes.servers import start
 from tests.support.tools import ROOT
 
 READ_REQUESTS = "STRLEN s | LLEN l | SCARD m | HLEN h | ZCARD z | XLEN x | HEXISTS h f | HSTRLEN h f | SISMEMBER m a"

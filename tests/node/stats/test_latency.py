@@ -10,7 +10,7 @@ import pytest
 
 from hashslot.node.protocol.histogram import LatencyHistogram
 from tests.support.harness import START_MS, Harness
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 MONITORED = {"latency-monitor-threshold": "10"}
 NOW_S = START_MS // 1000

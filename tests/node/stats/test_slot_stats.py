@@ -13,8 +13,8 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import encode_request
 from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 
 ENABLED = {"cluster-slot-stats-enabled": "yes"}
 

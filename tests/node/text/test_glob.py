@@ -10,7 +10,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from hashslot.node.text.glob import _LongPattern, compile_glob, match
-from tests.support.reference_clients import Client
+from tests.support.processes.reference_clients import Client
 
 ALPHABET = b"ab-]^[\\*?Z"
 PATTERNS = st.lists(st.sampled_from([bytes((byte,)) for byte in b"ab-]^[\\*?Zz\x00\xff"]), max_size=9).map(b"".join)

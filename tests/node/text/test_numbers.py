@@ -24,7 +24,7 @@ from hashslot.node.text.numbers import (
     parse_memory,
     strtoll,
 )
-from tests.support.reference_clients import Client
+from tests.support.processes.reference_clients import Client
 from tests.support.seeds import FUZZ_SEED
 
 ODD_TEXTS = [

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from hashslot.node.binary import listpack
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import LISTPACK_OVERHEAD, PLAIN, ListBlock, compute_entry_size, exceeds_node_limit
+from tests.support.generators.rdb_samples import EDGE_INTS, texts
 from tests.support.list_invariants import check
-from tests.support.rdb_samples import EDGE_INTS, texts
 
 
 @dataclass(frozen=True)

@@ -26,7 +26,7 @@ from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.state.client import Client
-from tests.support.connection_fakes import FakeTransport
+from tests.support.fakes.connection_fakes import FakeTransport
 from tests.support.harness import START_MS, Harness
 
 core = pytest.importorskip("hashslot.node.native.core", reason="the native engine is not compiled here")

@@ -16,8 +16,8 @@ from hashslot.node.net.replication_link import ReplicaLink, _PrimaryConnection
 from hashslot.node.net.server import NodeServer
 from hashslot.node.replication.state import _GETACK
 from hashslot.node.settings.config import Config
-from tests.support.cluster_members import make_saved_node, restore_machine
 from tests.support.engines.fake_time import CLOCK, FakeClockLoop
+from tests.support.fakes.cluster_members import make_saved_node, restore_machine
 
 ME, OTHER = NodeId("a" * 40), NodeId("b" * 40)
 _MIRRORED_SETTINGS = ("zset-max-listpack-entries", "zset-max-listpack-value")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from tests.support.cluster import ProcessCluster
+from tests.support.processes.cluster import ProcessCluster
 
 _ORDER = (
     "connecting",

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from typing import Any
 
 from hashslot.cluster.slots import key_slot
-from tests.support.cluster import NODES, PRIMARIES, WAIT_S, tag_of
 from tests.support.faults.migrations import start_migration, wait_for_phase
 from tests.support.faults.trial import FaultScenario, Trial
-from tests.support.polling import until
+from tests.support.processes.cluster import NODES, PRIMARIES, WAIT_S, tag_of
+from tests.support.processes.polling import until
 
 SCENARIOS: dict[str, FaultScenario] = {}
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.support.cluster import CLIENT, NODES, PRIMARIES, NamespaceCluster, ProcessCluster, tag_of
 from tests.support.faults.disks import SmallDisk
 from tests.support.faults.workload import Workload
-from tests.support.namespaces import NamespaceHosts
+from tests.support.processes.cluster import CLIENT, NODES, PRIMARIES, NamespaceCluster, ProcessCluster, tag_of
+from tests.support.processes.namespaces import NamespaceHosts
 
 _WAITING_LOG_TEXT = "so it may lack acknowledged writes"
 """What a hashslot replica logs when it will not take over."""

@@ -14,8 +14,8 @@ import redis
 
 from hashslot.node.protocol import resp
 from tests.support.closing import ClosedOnExit
-from tests.support.cluster import WAIT_S, ProcessCluster
-from tests.support.polling import until
+from tests.support.processes.cluster import WAIT_S, ProcessCluster
+from tests.support.processes.polling import until
 
 BATCH_SIZE = 15
 BATCH_INTERVAL_S = 0.01

@@ -12,7 +12,7 @@ from itertools import pairwise
 import redis
 
 from hashslot.node.protocol import resp
-from tests.support.cluster import PORT, NamespaceCluster
+from tests.support.processes.cluster import PORT, NamespaceCluster
 
 _CHECK_BATCH = 5000
 PIPELINE_DEPTH = 500

@@ -33,8 +33,8 @@ from hashslot.node.types.zset import ZSet
 from tests.support.harness import Harness, encode_argument
 from tests.support.oracle.replies import RawConnection, ReplyTree, parse_single_reply, sort_reply, sort_reply_pairs
 from tests.support.oracle.streams import drop_redis_8_changes, has_same_payload, stream_to_python
+from tests.support.processes.servers import ServerProcess, start
 from tests.support.seeds import ORACLE_SEED
-from tests.support.servers import ServerProcess, start
 
 EXAMPLES = int(os.environ.get("HASHSLOT_ORACLE_EXAMPLES", "40"))
 """The number of generated sequences per test and server. Set the environment variable for longer runs."""

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from tests.system.generated.simulated_loop import Scheduler
-from tests.system.generated.simulated_network import Address, Network, NetworkLoop, Socket
+from tests.support.simulated.loop import Scheduler
+from tests.support.simulated.network import Address, Network, NetworkLoop, Socket
 
 
 class PacedNetwork(Network):

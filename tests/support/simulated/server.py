@@ -13,8 +13,8 @@ from hashslot.node.net import server, sockets
 from hashslot.node.runtime import process
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import ProcessIdentity
-from tests.system.generated.simulated_loop import Scheduler
-from tests.system.generated.simulated_network import BoundPort, NetworkLoop
+from tests.support.simulated.loop import Scheduler
+from tests.support.simulated.network import BoundPort, NetworkLoop
 
 
 def install_simulation(scheduler: Scheduler, replace: Callable[[object, str, object], None] = setattr) -> None:

@@ -13,7 +13,7 @@ from hashslot.gossip.messages import NodeFlag
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.state.client import SlowPathFlags
-from tests.support.machines import ME, B, C, D, make_saved_state, primary, replica
+from tests.support.fakes.machines import ME, B, C, D, make_saved_state, primary, replica
 from tests.support.simulated.world import IP, World, WorldNode
 
 E = NodeId("e" * 40)

@@ -35,9 +35,9 @@ from hashslot.node.types.hash import Hash
 from hashslot.node.types.set import Set
 from tests.support.harness import Harness, encode_argument
 from tests.support.simulated.links import PacedNetwork, SimulatedLink
+from tests.support.simulated.loop import SteppedScheduler
+from tests.support.simulated.network import NetworkLoop
 from tests.support.simulated.server import SimulatedServer, install_simulation, share_heap
-from tests.system.generated.simulated_loop import SteppedScheduler
-from tests.system.generated.simulated_network import NetworkLoop
 
 IP = "127.0.0.1"
 

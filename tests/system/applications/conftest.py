@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from redis.cluster import RedisCluster
 
-from tests.support.six_nodes import RUN, SixNodes
+from tests.support.processes.six_nodes import RUN, SixNodes
 
 _numbers = itertools.count()
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.environments import is_installed
+from tests.support.processes.environments import is_installed
 
 VERSION = "redis==8.2.1"
 PACKAGES = (VERSION, "hatchling", "packaging", "PyJWT", "pytest", "pytest-asyncio", "pytest-timeout", "cryptography")

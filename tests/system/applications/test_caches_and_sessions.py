@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from redis.exceptions import DataError, ResponseError
 
-from tests.support.polling import until
-from tests.support.six_nodes import supports_command
+from tests.support.processes.polling import until
+from tests.support.processes.six_nodes import supports_command
 
 pytestmark = pytest.mark.real
 Name = Callable[[str], str]

@@ -28,11 +28,11 @@ from hashslot.plan.problems import find_problems
 from hashslot.plan.replay import LogReplay
 from hashslot.plan.sources import WorkloadSource
 from hashslot.plan.tags import TagRules
-from tests.support.cluster import ProcessCluster
-from tests.support.environments import ensure_node_modules, ensure_python_environment, is_installed
-from tests.support.monitor_logs import record_monitor_log
-from tests.support.servers import start
-from tests.support.six_nodes import SixNodes
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.environments import ensure_node_modules, ensure_python_environment, is_installed
+from tests.support.processes.monitor_logs import record_monitor_log
+from tests.support.processes.servers import start
+from tests.support.processes.six_nodes import SixNodes
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]
 

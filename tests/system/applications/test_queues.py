@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from redis.exceptions import ResponseError
 
-from tests.support.polling import until
+from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
 Name = Callable[[str], str]

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.environments import ensure_sources
-from tests.support.servers import start
+from tests.support.processes.environments import ensure_sources
+from tests.support.processes.servers import start
 from tests.system.applications.redis_py_suite import PACKAGES, VERSION, require_redis_py_tests, run_suite
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.certificates import create_certificates
-from tests.support.environments import ensure_sources
-from tests.support.ports import free_port
-from tests.support.servers import start
+from tests.support.processes.environments import ensure_sources
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import start
 from tests.system.applications.redis_py_suite import PACKAGES, VERSION, require_redis_py_tests, run_suite
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900)]

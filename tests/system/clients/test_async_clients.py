@@ -11,8 +11,8 @@ import pytest
 import redis
 from redis.asyncio.cluster import RedisCluster
 
-from tests.support.polling import until
-from tests.support.six_nodes import BIG, RUN, SixNodes
+from tests.support.processes.polling import until
+from tests.support.processes.six_nodes import BIG, RUN, SixNodes
 from tests.support.tools import require_library
 
 pytestmark = pytest.mark.real

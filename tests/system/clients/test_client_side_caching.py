@@ -10,9 +10,9 @@ import redis
 from redis.cache import CacheConfig
 from redis.cluster import RedisCluster
 
-from tests.support.nodejs import run_script
-from tests.support.servers import ServerProcess, start
-from tests.support.six_nodes import RUN, SixNodes
+from tests.support.processes.nodejs import run_script
+from tests.support.processes.servers import ServerProcess, start
+from tests.support.processes.six_nodes import RUN, SixNodes
 
 pytestmark = pytest.mark.real
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.manual import shell_blocks, shell_lines
-from tests.support.servers import start
+from tests.support.processes.servers import start
+from tests.support.processes.up import UpProcess
 from tests.support.tools import ROOT, require_tool
-from tests.support.up import UpProcess
 
 pytestmark = pytest.mark.real
 

@@ -12,8 +12,8 @@ import redis
 from redis.cluster import RedisCluster
 from redis.commands.json.path import Path
 
-from tests.support.servers import ServerProcess, start
-from tests.support.six_nodes import RUN, SixNodes
+from tests.support.processes.servers import ServerProcess, start
+from tests.support.processes.six_nodes import RUN, SixNodes
 
 pytestmark = pytest.mark.real
 

@@ -18,13 +18,13 @@ from redis.cluster import RedisCluster
 from redis.retry import Retry
 
 from tests.support.admin_tool import run
-from tests.support.nodejs import SCRIPTS_DIR
 from tests.support.oracle.replies import RawConnection, ReplyTree
-from tests.support.polling import until
-from tests.support.servers import start
-from tests.support.six_nodes import RUN
+from tests.support.processes.nodejs import SCRIPTS_DIR
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
+from tests.support.processes.six_nodes import RUN
+from tests.support.processes.up import UpProcess, is_alive
 from tests.support.tools import require_tool
-from tests.support.up import UpProcess, is_alive
 
 pytestmark = pytest.mark.real
 

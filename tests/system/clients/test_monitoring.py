@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 from hashslot.node.base import logs
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.nodejs import run_script
-from tests.support.six_nodes import RUN, SixNodes
+from tests.support.processes.nodejs import run_script
+from tests.support.processes.six_nodes import RUN, SixNodes
 
 pytestmark = pytest.mark.real
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
 

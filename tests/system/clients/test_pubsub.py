@@ -15,9 +15,9 @@ import pytest
 from redis.cluster import ClusterNode, RedisCluster
 
 from hashslot.node.protocol import resp
-from tests.support.polling import until
-from tests.support.servers import ServerProcess, start
-from tests.support.six_nodes import RUN, SixNodes
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess, start
+from tests.support.processes.six_nodes import RUN, SixNodes
 
 pytestmark = pytest.mark.real
 

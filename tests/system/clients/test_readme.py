@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.support.six_nodes import SixNodes
+from tests.support.processes.six_nodes import SixNodes
 from tests.support.tools import ROOT
 
 

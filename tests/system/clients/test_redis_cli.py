@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from redis.cluster import RedisCluster
 
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.servers import start
-from tests.support.six_nodes import BIG, RUN, SixNodes
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import start
+from tests.support.processes.six_nodes import BIG, RUN, SixNodes
 from tests.support.tools import require_tool
 
 pytestmark = pytest.mark.real

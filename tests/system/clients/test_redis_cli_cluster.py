@@ -17,9 +17,9 @@ import pytest
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from tests.support.cluster import ProcessCluster
-from tests.support.polling import until
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess, start
 from tests.support.tools import require_tool
 
 pytestmark = pytest.mark.real

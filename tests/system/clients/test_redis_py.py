@@ -13,8 +13,8 @@ from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode, LoadBalancingStrategy, RedisCluster
 from redis.retry import Retry
 
-from tests.support.polling import until
-from tests.support.six_nodes import BIG, RUN, SixNodes
+from tests.support.processes.polling import until
+from tests.support.processes.six_nodes import BIG, RUN, SixNodes
 from tests.support.tools import require_library
 
 pytestmark = pytest.mark.real

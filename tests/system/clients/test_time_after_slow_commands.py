@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 
 pytestmark = pytest.mark.real
 

@@ -10,9 +10,9 @@ import redis
 from hashslot.cluster.slots import key_slot
 from hashslot.node.native.choice import NATIVE
 from tests.support import admin_tool
-from tests.support.polling import until
-from tests.support.servers import start
-from tests.support.up import UpProcess
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
+from tests.support.processes.up import UpProcess
 
 LIBRARY = "#!lua name=library\nredis.register_function('one', function() return 1 end)"
 

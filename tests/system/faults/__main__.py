@@ -18,8 +18,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.support.cluster import CLIENT, NODES, NamespaceCluster
-from tests.support.namespaces import NamespaceHosts, missing_requirement
+from tests.support.processes.cluster import CLIENT, NODES, NamespaceCluster
+from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
 from tests.system.faults.moves import kill_side
 from tests.system.faults.rounds import FAULTS, RoundOutcome
 

@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from hashslot.cluster.slots import key_slot
-from tests.support.cluster import CLIENT, PRIMARIES, NamespaceCluster, tag_of
 from tests.support.faults.migrations import list_job_states, start_migration, wait_for_phase
 from tests.support.faults.writer import CheckedWriter
-from tests.support.polling import until
+from tests.support.processes.cluster import CLIENT, PRIMARIES, NamespaceCluster, tag_of
+from tests.support.processes.polling import until
 from tests.system.faults.rounds import WARM_S, RoundOutcome
 
 PHASES = ("snapshotting", "replicating", "failover-paused", "failover-granted", "success")

@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from hashslot.node.protocol import resp
-from tests.support.cluster import CLIENT, NODES, PORT, PRIMARIES, NamespaceCluster, tag_of
 from tests.support.faults.writer import CheckedWriter, PipelinedWriter
-from tests.support.polling import until
+from tests.support.processes.cluster import CLIENT, NODES, PORT, PRIMARIES, NamespaceCluster, tag_of
+from tests.support.processes.polling import until
 
 WARM_S = 0.7
 QUEUED = 5000

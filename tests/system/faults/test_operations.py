@@ -14,10 +14,10 @@ from click.testing import CliRunner
 from hashslot.cli.main import main
 from hashslot.cluster.slots import key_slot
 from hashslot.node.persistence.storage import get_written_aof_storage
-from tests.support.cluster import ProcessCluster, tag_of
-from tests.support.polling import until
-from tests.support.servers import start
-from tests.support.up import UpProcess
+from tests.support.processes.cluster import ProcessCluster, tag_of
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
+from tests.support.processes.up import UpProcess
 
 pytestmark = pytest.mark.real
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.faults.scenarios import SCENARIOS
 from tests.support.faults.trial import MODES, run_trial
-from tests.support.namespaces import missing_requirement
+from tests.support.processes.namespaces import missing_requirement
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(400)]
 

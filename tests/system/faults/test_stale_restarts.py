@@ -8,7 +8,7 @@ import redis
 
 from hashslot.local.launcher_process import LauncherProcess
 from hashslot.local.messages import LauncherCommand, LaunchOptions
-from tests.support.polling import until
+from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
 

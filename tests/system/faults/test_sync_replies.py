@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 
-from tests.support.cluster import ProcessCluster
-from tests.support.polling import until
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
 

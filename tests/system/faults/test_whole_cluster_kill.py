@@ -12,8 +12,8 @@ import redis
 from redis.cluster import RedisCluster
 from redis.exceptions import RedisClusterException
 
-from tests.support.polling import until
-from tests.support.up import UpProcess
+from tests.support.processes.polling import until
+from tests.support.processes.up import UpProcess
 
 WRITERS = 4
 

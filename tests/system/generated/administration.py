@@ -21,9 +21,9 @@ from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.failover import replica_migration
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply
-from tests.system.generated.hosts import Host
 from tests.system.generated.world import PASSWORD, World
 
 _RECOVERY_S = 45.0

@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from hashslot.cluster.slots import key_slot
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply
 from tests.system.generated.requests import Unit, build_single, generate_unit, list_keys
 from tests.system.generated.router import UNKNOWN, ComparingClient, Router, check_lost_connection

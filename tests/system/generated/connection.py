@@ -11,7 +11,7 @@ from typing import Any
 import hiredis
 
 from hashslot.node.net.encryption import TlsSession
-from tests.system.generated.actors import Actors, Finding
+from tests.support.simulated.actors import Actors, Finding
 
 Request = Sequence[bytes | str | int]
 PATIENCE_S = 90.0

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import Connection, ConnectionLost
-from tests.system.generated.hosts import Host
 from tests.system.generated.requests import build_single, generate_unit
 from tests.system.generated.router import check_lost_connection
 from tests.system.generated.world import World

@@ -7,9 +7,9 @@ from itertools import count
 from random import Random
 
 from hashslot.cluster.slots import key_slot
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import ErrorReply
-from tests.system.generated.hosts import Host
 from tests.system.generated.world import World
 
 _HEADROOM_BYTES = 3 << 20

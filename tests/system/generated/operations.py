@@ -10,10 +10,10 @@ from contextlib import closing
 from random import Random
 
 from hashslot.cluster.slots import key_slot
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
 from tests.system.generated.administration import Operator
 from tests.system.generated.connection import ErrorReply
-from tests.system.generated.hosts import Host
 from tests.system.generated.memory_pressure import MemoryPressure
 from tests.system.generated.requests import build_library, build_single
 from tests.system.generated.router import ComparingClient

@@ -12,12 +12,12 @@ from random import Random
 from typing import Any
 
 from hashslot.cluster.slots import key_slot
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
+from tests.support.simulated.platform import SimulatedPlatform
 from tests.system.generated.connection import ConnectionLost, ErrorReply
-from tests.system.generated.hosts import Host
 from tests.system.generated.promises import FaultRecord, KeyMigration
 from tests.system.generated.recorded_clients import KEYS, REPLY_TIMEOUT_S
-from tests.system.generated.simulated_platform import SimulatedPlatform
 from tests.system.generated.world import PASSWORD, World
 
 _KEYS_MOVED_ONE_BY_ONE, _KEYS_MOVED_ATOMICALLY = KEYS[:3], KEYS[3:]

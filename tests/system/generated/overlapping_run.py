@@ -7,7 +7,7 @@ from random import Random
 
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.history import Action, Operation
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
 from tests.system.generated.connection import PATIENCE_S
 from tests.system.generated.operations import Operations
 from tests.system.generated.overlapping_faults import OverlappingFaults

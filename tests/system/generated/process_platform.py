@@ -14,11 +14,11 @@ from pathlib import Path
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.state.adjustable_clock import ClockState
 from tests.support.engines.fake_time import START_MS
-from tests.support.forked import ForkedProcess, fork
-from tests.support.ports import free_port, is_listening
-from tests.system.generated.actors import Actors, Finding
+from tests.support.processes.forked import ForkedProcess, fork
+from tests.support.processes.ports import free_port, is_listening
+from tests.support.simulated.actors import Actors, Finding
+from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import PATIENCE_S
-from tests.system.generated.hosts import Host
 
 _INTERNAL_ERROR = re.compile(r"Internal error|Traceback|Fatal")
 

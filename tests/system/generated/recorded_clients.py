@@ -7,8 +7,8 @@ from typing import Any
 
 from hashslot.verify.history import NIL, Action, Operation, Outcome
 from hashslot.verify.workload import _NOT_EXECUTED
+from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import Connection, ConnectionLost, ErrorReply, Request
-from tests.system.generated.hosts import Host
 from tests.system.generated.promises import History
 from tests.system.generated.world import World
 

@@ -10,9 +10,9 @@ from random import Random
 from typing import Any
 
 from hashslot.cluster.slots import key_slot
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import PATIENCE_S, Connection, ConnectionLost, ErrorReply
-from tests.system.generated.hosts import Host
 from tests.system.generated.requests import Unit, build_inspection
 from tests.system.generated.world import World
 

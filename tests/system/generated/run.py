@@ -7,12 +7,12 @@ from pathlib import Path
 from random import Random
 
 from tests.support.certificates import CertificateSet
+from tests.support.simulated.platform import SimulatedPlatform
 from tests.system.generated.overlapping_run import OverlappingRun
 from tests.system.generated.plan import Plan, Result
 from tests.system.generated.process_platform import ProcessPlatform
 from tests.system.generated.safeguards import REMOVALS
 from tests.system.generated.sequential_run import SequentialRun
-from tests.system.generated.simulated_platform import SimulatedPlatform
 from tests.system.generated.thresholds import shrink_thresholds
 from tests.system.generated.world import World
 

@@ -12,7 +12,7 @@ from hashslot.node.net import bus
 from hashslot.node.persistence import storage
 from hashslot.node.queries import catalog_exchange
 from hashslot.node.queries.catalog_keeper import CatalogKeeper
-from tests.system.generated.patching import replace_everywhere
+from tests.support.simulated.patching import replace_everywhere
 from tests.system.generated.thresholds import migrate_as_commands
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply, Request
 from tests.system.generated.requests import build_single

@@ -5,11 +5,11 @@ from __future__ import annotations
 from random import Random
 
 from hashslot.cluster.slots import key_slot
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
 from tests.system.generated import clients, keyspace_events, searches, subscribers
-from tests.system.generated.actors import Finding
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import PATIENCE_S
-from tests.system.generated.hosts import Host
 from tests.system.generated.operations import Operations
 from tests.system.generated.plan import Plan
 from tests.system.generated.world import World

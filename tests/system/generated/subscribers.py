@@ -11,10 +11,10 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import ConnectionLost, ErrorReply
-from tests.system.generated.hosts import Host
 from tests.system.generated.requests import Unit, build_single, build_transaction
 from tests.system.generated.router import UNKNOWN, Router, check_lost_connection
 

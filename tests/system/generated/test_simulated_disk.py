@@ -9,8 +9,8 @@ from random import Random
 
 import pytest
 
-from tests.support.disk_model import write_files
-from tests.system.generated.simulated_disk import SimulatedDisk
+from tests.support.fakes.disk_model import write_files
+from tests.support.simulated.disk import SimulatedDisk
 
 
 @pytest.mark.parametrize(

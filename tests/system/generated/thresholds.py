@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from hashslot.node.migration.jobs import SlotMigrations
-from tests.system.generated.patching import replace_everywhere
+from tests.support.simulated.patching import replace_everywhere
 from tests.system.generated.requests import LOCAL_STREAM_FIELDS
 
 _COUNTS, _BYTES = (1, 2, 5), (512, 4096)

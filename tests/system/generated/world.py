@@ -16,9 +16,9 @@ from pathlib import Path
 
 from tests.support.certificates import CertificateSet
 from tests.support.engines.fake_time import START_MS
-from tests.system.generated.actors import Finding
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host, Platform
 from tests.system.generated.connection import PATIENCE_S, Connection, ConnectionLost
-from tests.system.generated.hosts import Host, Platform
 from tests.system.generated.plan import Features
 
 PASSWORD = "secret"

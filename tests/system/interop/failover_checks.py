@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import signal
 
-from tests.support.cluster import ProcessCluster, key_in_shard
-from tests.support.polling import until
+from tests.support.processes.cluster import ProcessCluster, key_in_shard
+from tests.support.processes.polling import until
 
 KEYS = 10_000
 

@@ -10,8 +10,8 @@ from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode, RedisCluster
 from redis.retry import Retry
 
-from tests.support.cluster import SLOT_RANGES, ProcessCluster
-from tests.support.polling import until
+from tests.support.processes.cluster import SLOT_RANGES, ProcessCluster
+from tests.support.processes.polling import until
 
 NODE_TIMEOUT_S = 1.0
 KINDS = ["hashslot", "valkey", "redis"]

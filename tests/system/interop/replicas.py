@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 
 def fill(client: Any, keys: int = 2000) -> None:

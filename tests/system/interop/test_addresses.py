@@ -19,11 +19,11 @@ from redis.crc import key_slot
 
 from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.gossip.ids import ClientAddress
-from tests.support.cluster import SLOT_RANGES, ProcessCluster
-from tests.support.nodejs import run_script
-from tests.support.polling import until
-from tests.support.servers import ServerProcess
-from tests.support.six_nodes import RUN
+from tests.support.processes.cluster import SLOT_RANGES, ProcessCluster
+from tests.support.processes.nodejs import run_script
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess
+from tests.support.processes.six_nodes import RUN
 from tests.support.tools import require_tool
 
 pytestmark = [

@@ -24,9 +24,9 @@ from redis.retry import Retry
 
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.messages import Ping
-from tests.support.polling import until
-from tests.support.ports import find_free_port_range
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.polling import until
+from tests.support.processes.ports import find_free_port_range
+from tests.support.processes.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
 

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 import redis
 
-from tests.support.cluster import ProcessCluster, key_in_shard
-from tests.support.polling import until
+from tests.support.processes.cluster import ProcessCluster, key_in_shard
+from tests.support.processes.polling import until
 from tests.system.interop.failover_checks import KEYS, check_failover, check_manual_failover, count_missing, fill, role
 
 pytestmark = pytest.mark.real

@@ -35,9 +35,9 @@ from hashslot.gossip.messages import (
     Publish,
     Update,
 )
-from tests.support.machines import slots_to_bitmap
-from tests.support.polling import until
-from tests.support.up import UpProcess
+from tests.support.fakes.machines import slots_to_bitmap
+from tests.support.processes.polling import until
+from tests.support.processes.up import UpProcess
 
 pytestmark = pytest.mark.real
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 pytestmark = pytest.mark.real
 

@@ -12,10 +12,17 @@ from redis.crc import key_slot
 
 from hashslot.node.persistence.payload import restore
 from hashslot.node.types import VALUE_TYPES, is_large
-from tests.support.cluster import ProcessCluster
-from tests.support.large_values import FUTURE_MS, LARGE_VALUES, list_reads, migrate_slot, read_newest_job, send_lines
-from tests.support.polling import until
-from tests.support.servers import ServerProcess
+from tests.support.generators.large_values import (
+    FUTURE_MS,
+    LARGE_VALUES,
+    list_reads,
+    migrate_slot,
+    read_newest_job,
+    send_lines,
+)
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess
 
 pytestmark = pytest.mark.real
 

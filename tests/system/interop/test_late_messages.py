@@ -24,8 +24,8 @@ from hashslot.gossip.codec import decode, encode, frame_length
 from hashslot.gossip.events import GossipEvent
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.messages import MessageType, NodeFlag, Ping
-from tests.support.ports import free_port
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
 

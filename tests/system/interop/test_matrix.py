@@ -20,10 +20,10 @@ import pytest
 from redis.cluster import RedisCluster
 
 from tests.support.admin_tool import run
-from tests.support.cluster import ProcessCluster, key_in_shard
-from tests.support.migrating_keys import fill, find_migrating_keys, group_by_slot
-from tests.support.polling import until
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.cluster import ProcessCluster, key_in_shard
+from tests.support.processes.migrating_keys import fill, find_migrating_keys, group_by_slot
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess, start
 from tests.system.interop.failover_checks import check_failover, check_manual_failover, count_missing
 from tests.system.interop.failover_checks import fill as fill_shard
 from tests.system.interop.three_primaries import TAG, ThreePrimaries

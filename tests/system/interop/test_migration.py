@@ -19,9 +19,9 @@ import redis
 from redis.cluster import RedisCluster
 from redis.crc import key_slot
 
-from tests.support.cluster import SLOT_RANGES
-from tests.support.migrating_keys import count_wrong_keys, fill, find_migrating_keys, group_by_slot
-from tests.support.polling import until
+from tests.support.processes.cluster import SLOT_RANGES
+from tests.support.processes.migrating_keys import count_wrong_keys, fill, find_migrating_keys, group_by_slot
+from tests.support.processes.polling import until
 from tests.system.interop.three_primaries import MOVED, TAG, ThreePrimaries
 
 pytestmark = pytest.mark.real

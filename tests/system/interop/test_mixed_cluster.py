@@ -15,8 +15,8 @@ import redis
 from redis.cluster import LoadBalancingStrategy
 from redis.crc import key_slot
 
-from tests.support.polling import until
-from tests.support.servers import ServerProcess
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess
 from tests.system.interop.mixed_cluster import (
     FOLLOWS,
     KINDS,

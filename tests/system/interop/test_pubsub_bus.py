@@ -13,8 +13,8 @@ import redis
 from redis.crc import key_slot
 
 from tests.support.oracle.replies import RawConnection, parse_reply
-from tests.support.polling import until
-from tests.support.servers import ServerProcess
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess
 from tests.system.interop.mixed_cluster import FOLLOWS, KINDS, SLOTS, MixedCluster, cluster_info, owner_everywhere
 
 pytestmark = pytest.mark.real

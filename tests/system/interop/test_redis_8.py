@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
 from hashslot.cli.main import main
-from tests.support.servers import ServerProcess, start, start_all
+from tests.support.processes.servers import ServerProcess, start, start_all
 from tests.system.interop.replicas import content, fill
 
 pytestmark = pytest.mark.real

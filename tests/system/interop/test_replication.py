@@ -17,7 +17,7 @@ import redis
 
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
-from tests.support.servers import ServerProcess, program, start
+from tests.support.processes.servers import ServerProcess, program, start
 from tests.system.interop.replicas import content, fill, follow
 
 pytestmark = pytest.mark.real

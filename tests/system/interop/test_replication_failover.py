@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import redis
 
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 from tests.system.interop.replicas import content, fill, follow
 
 pytestmark = pytest.mark.real

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 import redis
 
-from tests.support.ports import is_listening
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.ports import is_listening
+from tests.support.processes.servers import ServerProcess, start
 from tests.system.interop.replicas import content, fill, follow
 
 pytestmark = pytest.mark.real

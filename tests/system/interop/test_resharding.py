@@ -20,9 +20,9 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
-from tests.support.cluster import ProcessCluster
-from tests.support.polling import until
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess, start
 from tests.support.tools import require_tool
 
 pytestmark = pytest.mark.real

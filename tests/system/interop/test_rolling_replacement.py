@@ -28,11 +28,11 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
-from tests.support.forked import fork
-from tests.support.polling import until
-from tests.support.servers import program
+from tests.support.processes.forked import fork
+from tests.support.processes.polling import until
+from tests.support.processes.servers import program
+from tests.support.processes.up import UpProcess, is_alive
 from tests.support.tools import ROOT
-from tests.support.up import UpProcess, is_alive
 
 pytestmark = pytest.mark.real
 

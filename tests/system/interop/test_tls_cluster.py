@@ -18,9 +18,9 @@ import pytest
 import redis
 
 from tests.support.certificates import CertificateSet
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, start
 from tests.support.tools import ROOT
 
 

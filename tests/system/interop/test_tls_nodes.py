@@ -22,8 +22,8 @@ from hashslot.cli.main import main
 from hashslot.node.net import handshakes
 from hashslot.node.net.handshakes import HandshakeTracker
 from tests.support.certificates import CertificateSet, create_certificates
-from tests.support.ports import free_port
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, start
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,7 @@ import pytest
 import redis
 
 from hashslot.node.replication.compatibility import FeatureLevel, required_level
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 
 pytestmark = pytest.mark.real
 

@@ -8,9 +8,9 @@ from typing import Any
 import redis
 from redis.crc import key_slot
 
-from tests.support.cluster import ProcessCluster
-from tests.support.polling import until
-from tests.support.servers import ServerProcess
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess
 
 MOVED = (0, 2730)
 TAG = next(b"{t%d}" % number for number in range(1000) if key_slot(b"{t%d}" % number) <= MOVED[1])

@@ -24,10 +24,10 @@ from typing import NamedTuple
 
 from tests.support.closing import ClosedOnExit
 from tests.support.manual import ShellBlock
-from tests.support.namespaces import NamespaceHosts
-from tests.support.polling import GiveUp, until
+from tests.support.processes.namespaces import NamespaceHosts
+from tests.support.processes.polling import GiveUp, until
+from tests.support.processes.up import COMMAND, READY
 from tests.support.tools import ROOT, SERVERS_DIR
-from tests.support.up import COMMAND, READY
 
 TIMEOUT_S = 60
 UNTIL_CTRL_C = {

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.manual import USER_PAGES, ShellBlock, shell_blocks
-from tests.support.namespaces import NamespaceHosts, missing_requirement
+from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
 from tests.support.tools import require_tool, skip_or_fail
 from tests.system.manual.terminal import Terminal
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from hashslot.node.protocol.resp import encode_request
 from tests.support.oracle.replies import RawConnection, ReplyTree
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 Request = tuple[str, ...]
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.oracle.oracle import Oracle
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 from tests.system.oracle.reference_servers import ReferenceServers
 
 

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 from tests.support.oracle.oracle import start_reference_server
 from tests.support.oracle.replies import RawConnection
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 
 class ReferenceServers:

@@ -19,7 +19,7 @@ from hashslot.node.protocol.registry import Command
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import SEED
 from tests.support.oracle.random_acl import DATABASES, generate_maybe_invalid_rules, generate_request, generate_user_rules
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 from tests.system.oracle.reference_servers import ReferenceServers
 
 PAIRS = int(os.environ.get("HASHSLOT_ORACLE_PAIRS", 4000))

@@ -17,7 +17,7 @@ import pytest
 
 from hashslot.node.protocol.resp import encode_request
 from tests.support.oracle.replies import RawConnection
-from tests.support.servers import start
+from tests.support.processes.servers import start
 from tests.system.oracle.admission_cases import DIRECT_CALLS, SCRIPT_CALLS, STATES, AdmissionDriver
 
 pytestmark = pytest.mark.real

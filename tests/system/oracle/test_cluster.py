@@ -24,8 +24,8 @@ from hashslot.gossip.messages import NodeFlag
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.protocol import resp
 from tests.support.harness import START_MS, Harness
-from tests.support.ports import free_port
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import ServerProcess, start
 
 NOBODY = "0" * 40
 

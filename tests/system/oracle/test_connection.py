@@ -13,7 +13,7 @@ from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import KnownDifference, Oracle, start_reference_server
 from tests.support.oracle.replies import RawConnection, parse_single_reply
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 TABLES = {
     "simple commands": """

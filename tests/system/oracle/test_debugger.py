@@ -8,7 +8,7 @@ from textwrap import dedent
 
 import pytest
 
-from tests.support.debug_client import DebugClient
+from tests.support.fakes.debug_client import DebugClient
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import split_arguments
 from tests.support.oracle.replies import RawConnection, ReplyTree, parse_reply

@@ -19,7 +19,7 @@ from tests.support.oracle.oracle import (
     sort_reply,
     split_arguments,
 )
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 FAR_S = int(time.time()) + 1000
 """An expiry time that no test reaches, in Unix seconds."""

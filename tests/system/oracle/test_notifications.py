@@ -17,7 +17,7 @@ from hashslot.node.persistence.options import EncodingLimits, SaveOptions
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import EXAMPLES, SEED, split_arguments
 from tests.support.oracle.replies import RawConnection, ReplyTree, parse_reply
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 from tests.system.oracle.reference_servers import ReferenceServers
 
 Events = list[tuple[bytes, bytes]]

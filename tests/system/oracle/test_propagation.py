@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import PropagationRecorder, ReplicationStreamReader, split_arguments
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 TABLES = {
     "set": """

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 import pytest
 
 from hashslot.node.protocol.resp import encode_request
-from tests.support.raw_requests import ERRORS, FINE, PING
-from tests.support.servers import start
+from tests.support.generators.raw_requests import ERRORS, FINE, PING
+from tests.support.processes.servers import start
 
 TIMEOUT_S = 10
 PASSWORD = "secret"

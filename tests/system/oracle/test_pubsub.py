@@ -11,7 +11,7 @@ import pytest
 from hashslot.node.commands.pubsub import commands as pubsub
 from tests.support.oracle.command_metadata import fetch_metadata, get_declared_metadata
 from tests.support.oracle.replies import RawConnection
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 from tests.system.oracle.client_groups import ClientGroup, check_scenario
 from tests.system.oracle.reference_servers import ReferenceServers
 

@@ -16,7 +16,7 @@ from hashslot.node.commands.server.introspection import build_command_docs, desc
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import SEED, KnownDifference, Oracle
 from tests.support.oracle.replies import RawConnection, ReplyTree
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 TABLES = {
     "flush": """

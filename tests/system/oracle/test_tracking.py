@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.oracle.oracle import EXAMPLES, SEED
 from tests.support.oracle.replies import RawConnection, ReplyTree
-from tests.support.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, start
 from tests.system.oracle.client_groups import ClientGroup, check_scenario
 from tests.system.oracle.reference_servers import ReferenceServers
 

@@ -22,7 +22,7 @@ from tests.support.harness import Harness
 from tests.support.oracle.command_metadata import reply_to_python
 from tests.support.oracle.oracle import split_arguments
 from tests.support.oracle.replies import RawConnection, ReplyTree, parse_single_reply
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 SERVER_KINDS = {
     "6.2": "redis-6.2",

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.builds import hatchling
+from tests.support.processes.builds import hatchling
 from tests.support.tools import ROOT
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]

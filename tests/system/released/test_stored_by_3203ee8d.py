@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.support.up import UpProcess
+from tests.support.processes.up import UpProcess
 from tests.system.released.contents import SEARCH_AND_SERIES_QUERIES
 
 STORED = Path(__file__).with_name("of_3203ee8d")

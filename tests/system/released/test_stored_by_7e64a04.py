@@ -17,8 +17,8 @@ from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.local import cluster_dir
 from hashslot.node.protocol.errors import CommandError
 from tests.support.harness import Harness
+from tests.support.processes.up import UpProcess
 from tests.support.simulated.world import WorldNode, load
-from tests.support.up import UpProcess
 from tests.system.released.contents import CLUSTER, EXTRA_QUERIES, STANDALONE
 
 STORED = Path(__file__).with_name("of_7e64a04")

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import redis
 
-from tests.support.up import UpProcess
+from tests.support.processes.up import UpProcess
 from tests.system.released.contents import CLUSTER
 from tests.system.released.recordings import check_replay
 

@@ -13,8 +13,8 @@ import pytest
 import redis
 
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from tests.support.polling import until
-from tests.support.up import UpProcess
+from tests.support.processes.polling import until
+from tests.support.processes.up import UpProcess
 from tests.system.released.contents import CLUSTER
 from tests.system.released.recordings import check_replay
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.command_work import write_setup
-from tests.support.instruction_counts import valgrind_command
+from tests.support.processes.command_work import write_setup
+from tests.support.processes.instruction_counts import valgrind_command
 from tests.support.tools import ROOT
 
 SIZES = [int(size) for size in os.environ.get("HASHSLOT_GROWTH_SIZES", "5000 100000").split()]
@@ -44,7 +44,7 @@ def test_command_cost_does_not_grow_with_the_data(engine: str, directory: Path) 
     if shutil.which("valgrind") is None:
         text = "valgrind is missing: apt-get install valgrind"
         pytest.fail(text) if os.environ.get("CI") else pytest.skip(text)
-    program = [sys.executable, "-m", "tests.support.command_work", str(directory), *map(str, SIZES)]
+    program = [sys.executable, "-m", "tests.support.processes.command_work", str(directory), *map(str, SIZES)]
     environment = {**os.environ, "HASHSLOT_NATIVE": str(int(engine == "native")), "PYTHONHASHSEED": "1"}
     output = subprocess.run(
         valgrind_command(program, directory), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True

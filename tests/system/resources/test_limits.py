@@ -17,11 +17,11 @@ import psutil
 import pytest
 
 from hashslot.node.native.choice import NATIVE
-from tests.support.command_work import setup_requests
-from tests.support.eviction_run import Connection
-from tests.support.servers import ServerProcess, start
+from tests.support.generators.typical_requests import build_requests
+from tests.support.processes.command_work import setup_requests
+from tests.support.processes.eviction_run import Connection
+from tests.support.processes.servers import ServerProcess, start
 from tests.support.tools import ROOT
-from tests.support.typical_requests import build_requests
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")]
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.native.choice import NATIVE
-from tests.support.eviction_run import Connection, run_eviction
-from tests.support.servers import start
-from tests.support.value_shapes import SHAPES
+from tests.support.generators.value_shapes import SHAPES
+from tests.support.processes.eviction_run import Connection, run_eviction
+from tests.support.processes.servers import start
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="measures resident memory as Linux does")]
 

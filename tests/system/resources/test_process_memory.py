@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from hashslot.node.native.choice import NATIVE
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 MIB = 1 << 20
 WRITES = int(os.environ.get("HASHSLOT_WRITES", "30000"))

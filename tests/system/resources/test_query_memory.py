@@ -12,9 +12,9 @@ import hiredis
 import pytest
 
 from hashslot import Cluster, Server
-from tests.support.eviction_run import Connection
-from tests.support.polling import until
-from tests.support.servers import start
+from tests.support.processes.eviction_run import Connection
+from tests.support.processes.polling import until
+from tests.support.processes.servers import start
 
 pytestmark = pytest.mark.real
 

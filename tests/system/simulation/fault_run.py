@@ -32,7 +32,7 @@ from hashslot.gossip.messages import NodeFlag
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
-from tests.support.setslot import set_slot_stable
+from tests.support.fakes.setslot import set_slot_stable
 from tests.system.simulation.fault_counts import FaultRunCounts
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.fault_nodes import FaultRunNode, contents, new_random, slot_of

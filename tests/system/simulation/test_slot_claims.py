@@ -15,7 +15,7 @@ from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
-from tests.support.setslot import set_slot_importing, set_slot_migrating, set_slot_node, set_slot_stable
+from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating, set_slot_node, set_slot_stable
 
 
 def meet_and_wait(world: CheckedWorld, nodes: list[SimNode]) -> None:

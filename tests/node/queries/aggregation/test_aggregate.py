@@ -15,8 +15,8 @@ import pytest
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.aggregation import grouping, ordering
 from hashslot.node.queries.aggregation.cursors import CURSORS_PER_INDEX_MAX
+from tests.support.fakes.machines import ME, B, C, D
 from tests.support.harness import Harness
-from tests.support.machines import ME, B, C, D
 from tests.support.simulated.shards import E, ShardsWithoutBus
 
 DATA = """

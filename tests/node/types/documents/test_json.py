@@ -25,7 +25,7 @@ from hashslot.node.types.documents.json import (
     serialize,
     serialize_pretty,
 )
-from tests.support.json_values import VALUES
+from tests.support.generators.json_values import VALUES
 
 
 def make_nested(depth: int) -> bytes:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from hashslot.node.types.documents import json_path
 from hashslot.node.types.documents.json_path import PathError, parse_path_argument
-from tests.support.json_values import VALUES
+from tests.support.generators.json_values import VALUES
 
 STORE: Any = {
     "store": {

@@ -21,7 +21,7 @@ from hashslot.node.types.streams.nodes import StreamNode
 from hashslot.node.types.streams.pending_entries import Delivery, DictPendingEntries, create_pending_entries
 from hashslot.node.types.streams.radix import RadixNodeCounter
 from hashslot.node.types.streams.stream import Stream
-from tests.support import rdb_samples as samples
+from tests.support.generators import rdb_samples as samples
 from tests.support.oracle.streams import stream_to_python
 
 

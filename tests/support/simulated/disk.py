@@ -12,8 +12,8 @@ from random import Random
 from hashslot.node.aof import writer
 from hashslot.node.persistence import storage
 from hashslot.node.persistence.snapshot_file import SnapshotFile
-from tests.support.disk_model import DiskModel, write_files
-from tests.system.generated.patching import replace_everywhere
+from tests.support.fakes.disk_model import DiskModel, write_files
+from tests.support.simulated.patching import replace_everywhere
 
 _JOB_DURATIONS_S = (0.0002, 0.001, 0.001, 0.02)
 

@@ -10,8 +10,8 @@ from typing import NamedTuple
 import hiredis
 import psutil
 
-from tests.support.polling import until
-from tests.support.value_shapes import Request, ValueShape
+from tests.support.generators.value_shapes import Request, ValueShape
+from tests.support.processes.polling import until
 
 _BATCH_BYTES = 64 * 1024
 _BATCH_KEYS = 10

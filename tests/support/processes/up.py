@@ -21,9 +21,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.support.closing import ClosedOnExit
-from tests.support.forked import ForkedProcess, fork
-from tests.support.polling import GiveUp, until
-from tests.support.ports import find_free_port_range, is_listening
+from tests.support.processes.forked import ForkedProcess, fork
+from tests.support.processes.polling import GiveUp, until
+from tests.support.processes.ports import find_free_port_range, is_listening
 from tests.support.tools import ROOT
 
 COMMAND = [sys.executable, "-m", "hashslot"]

@@ -14,8 +14,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.support.closing import ClosedOnExit
-from tests.support.polling import until
-from tests.support.servers import program
+from tests.support.processes.polling import until
+from tests.support.processes.servers import program
 from tests.support.tools import ROOT
 
 READY = "Ready to accept connections"

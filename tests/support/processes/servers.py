@@ -21,9 +21,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.support import tools
-from tests.support.forked import ForkedProcess, fork
-from tests.support.polling import GiveUp, until
-from tests.support.ports import free_port
+from tests.support.processes.forked import ForkedProcess, fork
+from tests.support.processes.polling import GiveUp, until
+from tests.support.processes.ports import free_port
 from tests.support.tools import ROOT
 
 HASHSLOT_NODE_COMMAND = [sys.executable, "-m", "hashslot", "node"]

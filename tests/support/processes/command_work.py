@@ -1,4 +1,4 @@
-"""The process whose instructions are counted: python -m tests.support.command_work DIRECTORY SIZE ...
+"""The process whose instructions are counted: python -m tests.support.processes.command_work DIRECTORY SIZE ...
 
 For each size, it creates a node with that many keys and one value of each type with that many elements, and sends it
 the requests from `typical_requests.py`. It prints the cost and the reply of each as JSON.
@@ -18,8 +18,8 @@ from pathlib import Path
 
 from hashslot.node.protocol import resp
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
-from tests.support.instruction_counts import InstructionCounter
-from tests.support.typical_requests import build_requests
+from tests.support.generators.typical_requests import build_requests
+from tests.support.processes.instruction_counts import InstructionCounter
 
 _AT_A_TIME = 500
 _WARM_UP_SIZE = 100

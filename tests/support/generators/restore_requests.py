@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from tests.support.rdb_samples import seal
+from tests.support.generators.rdb_samples import seal
 
 USES: dict[str, list[list[object]]] = {
     "string": [["GET", "k"], ["GETRANGE", "k", -9, -1], ["INCR", "k"], ["APPEND", "k", "x"], ["SETRANGE", "k", 3, "y"]],

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import IO, Self
 
 from tests.support.closing import ClosedOnExit
-from tests.support.forked import ForkedProcess, enter_network_namespace, fork, start_fork_servers
+from tests.support.processes.forked import ForkedProcess, enter_network_namespace, fork, start_fork_servers
 
 _TOGETHER, _APART = "together", "apart"
 _network_numbers = itertools.count()

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from tests.system.generated.actors import Actors
+from tests.support.simulated.actors import Actors
 
 
 @dataclass(eq=False)

@@ -14,12 +14,12 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import BUS_PORT_OFFSET
 from hashslot.node.runtime import process
 from tests.support.engines.fake_time import START_MS
+from tests.support.simulated.actors import Actors, Finding
+from tests.support.simulated.disk import SimulatedDisk, redirect_disk_access
+from tests.support.simulated.hosts import Host
+from tests.support.simulated.loop import Scheduler
+from tests.support.simulated.network import Network, NetworkLoop, Socket
 from tests.support.simulated.server import SimulatedServer, install_simulation
-from tests.system.generated.actors import Actors, Finding
-from tests.system.generated.hosts import Host
-from tests.system.generated.simulated_disk import SimulatedDisk, redirect_disk_access
-from tests.system.generated.simulated_loop import Scheduler
-from tests.system.generated.simulated_network import Network, NetworkLoop, Socket
 
 _PORT = 7000
 _CLIENTS_IP = "127.0.0.1"

@@ -15,8 +15,8 @@ import pytest
 import redis
 import redis.cluster
 
-from tests.support.polling import until
-from tests.support.up import UpProcess
+from tests.support.processes.polling import until
+from tests.support.processes.up import UpProcess
 
 RUN = secrets.token_hex(4)
 """Included in every key, so that repeated runs on the same cluster do not collide."""

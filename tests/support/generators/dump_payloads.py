@@ -12,8 +12,8 @@ import subprocess
 import sys
 from functools import cache
 
+from tests.support.generators.rdb_samples import EDGE_INTS, noise, ziplist, zipmap
 from tests.support.harness import Harness
-from tests.support.rdb_samples import EDGE_INTS, noise, ziplist, zipmap
 from tests.support.tools import ROOT
 
 _MODULES = [
@@ -101,7 +101,10 @@ def _encode_long_string(data: bytes) -> bytes:
 @cache
 def payloads() -> list[bytes]:
     """Return the result of `build_payloads` from a subprocess with a fixed hash seed."""
-    command, environment = [sys.executable, "-m", "tests.support.dump_payloads"], {**os.environ, "PYTHONHASHSEED": "0"}
+    command, environment = (
+        [sys.executable, "-m", "tests.support.generators.dump_payloads"],
+        {**os.environ, "PYTHONHASHSEED": "0"},
+    )
     done = subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, check=True)
     found: list[bytes] = pickle.loads(done.stdout)
     return found

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from hashslot.node.protocol.resp import encode_request
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 FUTURE_MS = 4_000_000_000_000
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from redis.crc import key_slot
 
-from tests.support.servers import ServerProcess
+from tests.support.processes.servers import ServerProcess
 
 SLOTS = (0, 2730)
 

@@ -28,11 +28,11 @@ from hashslot.cluster.slots import key_slot
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 from tests.support.closing import ClosedOnExit
-from tests.support.forked import ForkedProcess
-from tests.support.namespaces import NamespaceHosts
-from tests.support.polling import until
-from tests.support.ports import free_port
-from tests.support.servers import START_TIMEOUT_S, ServerProcess, Spawn, program, spawn_locally
+from tests.support.processes.forked import ForkedProcess
+from tests.support.processes.namespaces import NamespaceHosts
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
+from tests.support.processes.servers import START_TIMEOUT_S, ServerProcess, Spawn, program, spawn_locally
 from tests.support.tools import ROOT
 
 Key = int | str

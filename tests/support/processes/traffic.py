@@ -10,7 +10,7 @@ from itertools import accumulate
 from hashslot.admin.connection import AdminConnection, AdminError, parse_host_port
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.observed import parse_nodes_reply
-from tests.support.skewed_loads import find_key_for_each_slot
+from tests.support.generators.skewed_loads import find_key_for_each_slot
 
 TICK_S = 0.05
 MAX_REDIRECTS = 50

@@ -27,7 +27,7 @@ from typing import IO, Any, Literal, Self
 
 import pytest
 
-from tests.support.disk_model import DiskModel, write_files
+from tests.support.fakes.disk_model import DiskModel, write_files
 
 FaultKind = Literal["error", "full", "short", "crash"]
 KINDS: tuple[FaultKind, ...] = ("error", "full", "short", "crash")

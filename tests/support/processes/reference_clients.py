@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from tests.support.servers import start
+from tests.support.processes.servers import start
 
 Client: TypeAlias = Any  # redis-py's own types say too little about replies
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.support.polling import until
-from tests.support.servers import ServerProcess, program
+from tests.support.processes.polling import until
+from tests.support.processes.servers import ServerProcess, program
 from tests.support.tools import require_tool
 
 _END = "end of the recording"

@@ -32,7 +32,7 @@ class _ForkServer:
     """A process that forks on request. It exits, together with its children, when its stdin is closed."""
 
     def __init__(self) -> None:
-        command = [sys.executable, "-m", "tests.support.forked"]
+        command = [sys.executable, "-m", "tests.support.processes.forked"]
         self._process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self._lock = threading.Lock()
         atexit.register(self._end)

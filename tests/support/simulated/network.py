@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from random import Random
 from typing import Any
 
-from tests.system.generated.simulated_loop import Scheduler, SimulatedLoop
+from tests.support.simulated.loop import Scheduler, SimulatedLoop
 
 Address = tuple[str, int]
 _WINDOW_BYTES = 1 << 17

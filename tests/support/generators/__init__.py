@@ -1,0 +1,1 @@
+"""Values, requests, payloads and loads for tests."""

@@ -1,0 +1,1 @@
+"""Real servers, clusters and tools, run as processes."""
