@@ -14,7 +14,7 @@ from __future__ import annotations
 import socket
 import time
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any, Self
 
 from docker.errors import APIError, ImageNotFound
 from testcontainers.core.container import DockerContainer
@@ -25,9 +25,6 @@ from hashslot.local.messages import NotStarted
 from hashslot.local.node_options import SYNC_SETTINGS, format_arguments, resolve_replica_count
 from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.options import format_settings
-
-if TYPE_CHECKING:
-    from typing import Self
 
 _FIRST_PORT = 7000
 _CONTROL_PORT = _FIRST_PORT - 1

@@ -11,10 +11,10 @@ import hmac
 import os
 import select
 import socket
+import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import Address
 from hashslot.local import control
@@ -36,9 +36,6 @@ from hashslot.node.state.adjustable_clock import apply_clock_command, parse_seco
 from hashslot.testing.cluster import Cluster
 from hashslot.testing.servers import ManagedServers, Server
 from hashslot.testing.state import RequestFault
-
-if TYPE_CHECKING:
-    import ssl
 
 _CLIENTS_MAX = 256
 _REQUEST_BYTES_MAX = 1 << 20

@@ -13,6 +13,7 @@ import os
 import random
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -20,7 +21,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from msgspec.structs import replace
 
@@ -60,9 +61,6 @@ from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_file import ConfigFileError
-
-if TYPE_CHECKING:
-    import ssl
 
 READY_TIMEOUT_S = 30.0
 _EXTRA_NODE_TIMEOUTS = 3

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Self
 
 from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.client.replies import Address, Request, parse_info_fields
@@ -21,9 +21,6 @@ from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 from hashslot.testing.endpoints import ClientEndpoint
-
-if TYPE_CHECKING:
-    from typing import Self
 
 Key = str | bytes
 

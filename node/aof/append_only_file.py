@@ -12,32 +12,26 @@ with an `#AT` line before the EXEC, so that the commands and the position are ei
 
 from __future__ import annotations
 
-import logging
 import os
-from typing import TYPE_CHECKING
 
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import ReplicationPosition
 from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
 from hashslot.node.aof.writer import AofWriter, IncrementFile
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_written_aof_storage
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
+from hashslot.node.replication.compatibility import CommandGroup
 from hashslot.node.replication.state import Replication
 from hashslot.node.replies.gate import ReplyGate
 from hashslot.node.replies.reply_tracker import UNLIMITED
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
-
-if TYPE_CHECKING:
-    from hashslot.node.replication.compatibility import CommandGroup
-
-log = logging.getLogger("hashslot")
 
 _TIMESTAMP_PREFIX = b"#TS:"
 _MULTI, _EXEC = resp.encode_request([b"MULTI"]), resp.encode_request([b"EXEC"])

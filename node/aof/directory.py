@@ -11,25 +11,19 @@ must survive.
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 import threading
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from hashslot.node.aof.manifest import BASE, INCREMENT, Manifest, ManifestEntry, ManifestError, parse_manifest
 from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.base.files import fsync_directory, write_atomically
+from hashslot.node.base.logs import log
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
-
-if TYPE_CHECKING:
-    from hashslot.node.settings.config import Config
-
-
-log = logging.getLogger("hashslot")
+from hashslot.node.settings.config import Config
 
 
 class AofDirectory:

@@ -11,7 +11,6 @@ fsync takes longer, replies wait for it.
 
 from __future__ import annotations
 
-import logging
 import os
 import time
 from collections import deque
@@ -19,15 +18,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from threading import Event
-from typing import TYPE_CHECKING
 
 from hashslot.node.base.files import open_descriptor, sync_file
-from hashslot.node.base.logs import NOTICE
-
-if TYPE_CHECKING:
-    from hashslot.node.state.node_io import NodeIO
-
-log = logging.getLogger("hashslot")
+from hashslot.node.base.logs import NOTICE, log
+from hashslot.node.state.node_io import NodeIO
 
 _FSYNC_INTERVAL_MS = 1000
 """The fsync interval with `everysec`."""

@@ -10,11 +10,11 @@ clients, so that they see no errors.
 
 from __future__ import annotations
 
-import logging
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.node.aof.append_only_file import AppendOnlyFile
+from hashslot.node.base.logs import log
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage
 from hashslot.node.protocol.deferred import Deferred
@@ -26,12 +26,6 @@ from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerReply
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-
-log = logging.getLogger("hashslot")
 
 SHUTDOWN_FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
 _LINGER_AFTER_FAILOVER_MS = 1000

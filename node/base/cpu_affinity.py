@@ -5,7 +5,6 @@ The build hook runs this file before hashslot is installed, so it may import onl
 
 from __future__ import annotations
 
-import logging
 import math
 import os
 import re
@@ -13,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
-log = logging.getLogger("hashslot")
+from hashslot.node.base.logs import log
 
 _CPU_RANGE = re.compile(r"(\d{1,4})(?:-(\d{1,4})(?::(\d{1,4}))?)?")
 

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 
+log = logging.getLogger("hashslot")
+
 _LEVEL_MARKS = {logging.DEBUG: ".", logging.INFO: "-", 25: "*", logging.WARNING: "#", logging.ERROR: "#"}
 
 NOTICE = 25
@@ -118,7 +120,6 @@ def set_up(logfile: str, level: str, role: Callable[[], str], syslog: tuple[str,
     logging.addLevelName(NOTICE, "NOTICE")
     handler: logging.Handler = _ReopeningFileHandler(logfile) if logfile else logging.StreamHandler(sys.stdout)
     handler.setFormatter(_RedisLogFormatter(role))
-    log = logging.getLogger("hashslot")
     for old in list(log.handlers):
         log.removeHandler(old)
     log.addHandler(handler)
@@ -149,18 +150,18 @@ def _make_syslog_handler(name: str, facility: str) -> logging.Handler:
 def set_crash_logging(enabled: bool) -> None:
     """Enable or disable writing every thread's stack to the log when the process crashes (`crash-log-enabled`)."""
     faulthandler.disable()
-    for handler in logging.getLogger("hashslot").handlers:
+    for handler in log.handlers:
         if enabled and isinstance(handler, logging.StreamHandler):
             faulthandler.enable(handler.stream)
 
 
 def set_format(log_format: str, timestamp_format: str) -> None:
     """Apply `log-format` and `log-timestamp-format` to subsequent log lines."""
-    for handler in logging.getLogger("hashslot").handlers:
+    for handler in log.handlers:
         if isinstance(handler.formatter, _RedisLogFormatter):
             handler.formatter.log_format, handler.formatter.timestamp_format = log_format, timestamp_format
 
 
 def set_level(level: str) -> None:
     """Set the minimum log level: debug, verbose, notice, warning or nothing."""
-    logging.getLogger("hashslot").setLevel(VERBOSITY[level])
+    log.setLevel(VERBOSITY[level])

@@ -20,8 +20,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from itertools import groupby
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import bits_to_ranges
 from hashslot.cluster.views import ClientProfile, ClusterView, client_endpoint, client_port
 from hashslot.gossip.ids import NodeId
@@ -31,9 +32,6 @@ from hashslot.node.protocol.resp import Push, Reply
 from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.redirection import get_viewer
-
-if TYPE_CHECKING:
-    from hashslot.cluster.machine import ClusterMachine
 
 NO_ADDRESS: Final = "none"
 ENDPOINT_TYPES: Final = ("internal-ip", "internal-fqdn", "external-ip", "external-fqdn", NO_ADDRESS)

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from textwrap import wrap
-from typing import TYPE_CHECKING
 
 from hashslot.node.protocol.registry import Args, Command, CommandGroup, Flag
 from hashslot.node.protocol.resp import Reply
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
+from hashslot.node.state.context import Context
 
 _WIDTH = 74
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import logging
-
+from hashslot.node.base.logs import log
 from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.working import SMALL_QUERY_BYTES, WorkingMemory
 from hashslot.node.protocol.deferred import Deferred
@@ -12,8 +11,6 @@ from hashslot.node.protocol.resp import Reply
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.state.context import Context
 from hashslot.node.state.scheduler import STEP_NS
-
-log = logging.getLogger("hashslot")
 
 TIMED_OUT = "Timeout limit was reached"
 CANNOT_WAIT = "ERR This command needs other shards, so it cannot run in a transaction or script"

@@ -8,19 +8,16 @@ that restarts together with its primary (`cluster/failover/restarts.py`); other 
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from pathlib import Path
 
 from msgspec import Struct
 
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
-
-log = logging.getLogger("hashslot")
 
 KEYS_PER_SLICE = 512
 BYTES_PER_SLICE = 24 * 1024

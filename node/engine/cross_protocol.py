@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import logging
-
+from hashslot.node.base.logs import log
 from hashslot.node.protocol.resp import NO_REPLY, Reply
 from hashslot.node.state.client import Client
-
-log = logging.getLogger("hashslot")
 
 HTTP_COMMANDS = frozenset((b"post", b"host:"))
 """The command names that the first lines of an HTTP request are parsed as."""

@@ -11,7 +11,6 @@ from collections.abc import Iterable
 from dataclasses import replace
 from functools import cache, reduce, wraps
 from operator import or_
-from typing import TYPE_CHECKING
 
 from hashslot.node.base.version import MODULES_SINCE, REDIS_7, Version, is_later
 from hashslot.node.protocol.changes import Change, NewArity, NewOptions, NewReply, NewUsage
@@ -27,10 +26,8 @@ from hashslot.node.protocol.registry import (
     unknown_subcommand_error,
 )
 from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.syntax_matching import match_request
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 SUBCOMMAND_ERROR_OF_6_2 = "ERR Unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."
 

@@ -7,7 +7,6 @@ the checks of `admission.py`, in the order of Redis's `processCommand`.
 
 from __future__ import annotations
 
-import logging
 from binascii import crc_hqx
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, cast
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, cast
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.base.logs import log
 from hashslot.node.engine.admission import (
     SCRIPT_COMMANDS,
     Admission,
@@ -35,7 +35,6 @@ from hashslot.node.state.redirection import find_redirect
 if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
 
-log = logging.getLogger("hashslot")
 
 _ALLOCATION_REFUSED = "OOM out of memory: the operating system refused an allocation. Free memory or set maxmemory"
 

@@ -11,7 +11,6 @@ last complete request or transaction (`aof-load-truncated`). Malformed bytes nea
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 from collections.abc import Callable
@@ -30,7 +29,7 @@ from hashslot.node.aof.file_format import (
 )
 from hashslot.node.aof.manifest import ManifestError
 from hashslot.node.base.files import truncate_with_backup
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError, RdbError
 from hashslot.node.clients.transactions import TransactionManager
 from hashslot.node.dataset.contents import RecordLoader
@@ -45,8 +44,6 @@ from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.scheduler import BUDGET_NS
 from hashslot.node.stats.meters import RequestMeters
-
-log = logging.getLogger("hashslot")
 
 _READ_BYTES = 256 * 1024
 _NATIVE_BATCH_BYTES = 32 * 1024

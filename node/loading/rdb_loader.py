@@ -6,13 +6,12 @@ file that cannot be read to its end aborts startup: the log says where it is dam
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError, RdbError
 from hashslot.node.dataset.contents import Dataset, RecordLoader
 from hashslot.node.dataset.rdb_saver import SHARD_AUX_FIELD
@@ -33,8 +32,6 @@ from hashslot.node.persistence.records import (
 from hashslot.node.replication.state import Replication
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.scheduler import BUDGET_NS
-
-log = logging.getLogger("hashslot")
 
 _FIRST_BYTES = 1024
 """Bytes read before the node starts serving. Any keys in them are parsed in Python."""

@@ -6,13 +6,9 @@ and clients that set CLIENT NO-EVICT are never evicted.
 
 from __future__ import annotations
 
-import logging
-
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
-
-log = logging.getLogger("hashslot")
 
 CLIENT_BYTES = 4096
 """The cost of an idle client: its connection and its state."""

@@ -7,11 +7,11 @@ sets that flag after every write, because it knows a value's new size only once 
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Protocol
 
+from hashslot.node.base.logs import log
 from hashslot.node.keyspace.database import Database, Walker
 from hashslot.node.keyspace.lazy_free import LazyFreeQueue, is_slow_to_free
 from hashslot.node.memory.accounting import Accounting, StreamBuffers
@@ -28,8 +28,6 @@ from hashslot.node.state.client import SlowPathFlags, list_busy_clients
 from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
-
-log = logging.getLogger("hashslot")
 
 NO_LIMIT = (1 << 63) - 1
 _NO_HEAP_LIMIT = 1 << 61

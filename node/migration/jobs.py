@@ -31,7 +31,7 @@ from hashslot.gossip.ids import NodeId, random_id
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.aof.append_only_file import AppendOnlyFile
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.limit import MemoryLimiter
@@ -51,8 +51,6 @@ from hashslot.node.replies.reply_tracker import ReplyPolicy
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.expiry import ActiveExpiry
-
-log = logging.getLogger("hashslot")
 
 _LEVELS = {
     Level.DEBUG: logging.DEBUG,

@@ -7,7 +7,6 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -21,8 +20,9 @@ from hashslot.gossip.codec import decode, decode_light_messages, encode, encode_
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import Message
+from hashslot.node.assembly.node import Node
 from hashslot.node.base.files import Durability, write_atomically
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.net import clock
 from hashslot.node.net.bus_protection import enforce_bus_protection
 from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
@@ -34,11 +34,6 @@ from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.config import Config
 from hashslot.node.state.client import SlowPathFlags
-
-if TYPE_CHECKING:
-    from hashslot.node.assembly.node import Node
-
-log = logging.getLogger("hashslot")
 
 _UNKNOWN_PEER_FRAME_MAX = 64 * 1024
 """The maximum frame size on a link that is not yet known to belong to a member. Even a large cluster's pings are smaller."""

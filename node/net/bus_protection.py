@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import logging
-
+from hashslot.node.base.logs import log
 from hashslot.node.net.sockets import is_loopback
 from hashslot.node.settings.config import Config
-
-log = logging.getLogger("hashslot")
 
 
 def validate_bus_protection(config: Config) -> str:

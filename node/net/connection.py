@@ -7,13 +7,13 @@ request is postponed (`Postponed`), everything after it is queued until then.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable
 from itertools import groupby, islice
 from operator import itemgetter, length_hint
 from typing import TYPE_CHECKING, Any, cast
 
+from hashslot.node.base.logs import log
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
 from hashslot.node.net import clock
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
     from hashslot.node.net.server import NodeServer
 
-log = logging.getLogger("hashslot")
 
 _SUBSCRIBED = int(SlowPathFlags.SUBSCRIBED)
 _CONGESTED_BYTES = 64 * 1024

@@ -15,8 +15,9 @@ import select
 import signal
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
+from hashslot.node.assembly.node import Node
+from hashslot.node.base.logs import log
 from hashslot.node.net import clock
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.encryption import TlsSession
@@ -24,11 +25,6 @@ from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.scripts.debug_mode import DebugSession
 from hashslot.node.state.client import Client
-
-if TYPE_CHECKING:
-    from hashslot.node.assembly.node import Node
-
-log = logging.getLogger("hashslot")
 
 _READ_BYTES = 1 << 16
 _POLL_INTERVAL_MS = 1000

@@ -7,13 +7,11 @@ the connections that `maxclients` leaves, the oldest one is aborted.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from typing import Protocol
 
+from hashslot.node.base.logs import log
 from hashslot.node.net import clock
-
-log = logging.getLogger("hashslot")
 
 HANDSHAKE_TIMEOUT_S = 10.0
 _MIN_HANDSHAKES = 16

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 from collections.abc import Callable, Sequence
 
-log = logging.getLogger("hashslot")
+from hashslot.node.base.logs import log
 
 _INTERVAL_S = 1.0
 """The pause between two rounds of lookups."""

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
 
+from hashslot.node.assembly.node import Node
+from hashslot.node.net.connection import Connection
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.text.numbers import LLONG_MAX
-
-if TYPE_CHECKING:
-    from hashslot.node.assembly.node import Node
-    from hashslot.node.net.connection import Connection
 
 ROUND_MS = 1000
 """A quiet node does its periodic work once in this time."""

@@ -6,16 +6,14 @@ CONFIG SET can change `port`, `tls-port` and `bind` at any time.
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
+from hashslot.node.base.logs import log
 from hashslot.node.net.sockets import Listener, ListenError, bind_socket, bind_sockets, set_client_options
 from hashslot.node.settings.config import Config
-
-log = logging.getLogger("hashslot")
 
 ListenerFactory = Callable[[socket.socket, bool], Awaitable[Listener]]
 """Starts accepting clients on a bound socket. The second argument selects TLS."""

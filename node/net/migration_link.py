@@ -6,7 +6,6 @@ They speak Valkey's protocol. The state machine in `cluster/resharding/migration
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -19,6 +18,7 @@ from hashslot.cluster.resharding import migration
 from hashslot.cluster.resharding.migration import ExportJob, MigrationJob, Stage, SyncSlotsMessage, infer_takeover
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
+from hashslot.node.base.logs import log
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.net import clock
@@ -33,8 +33,6 @@ from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
 from hashslot.node.state.scheduler import BUDGET_NS, Scheduler
-
-log = logging.getLogger("hashslot")
 
 _WRITE_HIGH_BYTES = 1 << 20
 _RECEIVE_BYTES = 32 * 1024

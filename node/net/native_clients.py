@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import logging
 import os
 import socket
 import sys
@@ -15,19 +14,14 @@ import time
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING
 
+from hashslot.node.base.logs import log
 from hashslot.node.native import core
 from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection
+from hashslot.node.net.encryption import TlsSession
+from hashslot.node.net.server import NodeServer
 from hashslot.node.net.sockets import set_client_options
-
-if TYPE_CHECKING:
-    from hashslot.node.net.encryption import TlsSession
-    from hashslot.node.net.server import NodeServer
-
-
-log = logging.getLogger("hashslot")
 
 _RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _ACCEPT_RETRY_S = 1.0

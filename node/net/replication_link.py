@@ -10,19 +10,14 @@ the rest. So after a stall, the replica reads what has piled up before it sends 
 from __future__ import annotations
 
 import asyncio
-import logging
-from typing import TYPE_CHECKING
 
+from hashslot.node.assembly.node import Node
+from hashslot.node.base.logs import log
 from hashslot.node.net import clock
 from hashslot.node.net.delayed_input import DelayedInput
 from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
-
-if TYPE_CHECKING:
-    from hashslot.node.assembly.node import Node
-    from hashslot.node.replication.replica_side import ReplicaSide
-
-log = logging.getLogger("hashslot")
+from hashslot.node.replication.replica_side import ReplicaSide
 
 _PAUSED_RETRY_S = 0.01
 """How often to check whether a paused replication stream may continue."""

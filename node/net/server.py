@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import logging
 import os
 import signal
 import socket
@@ -23,7 +22,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.ids import NodeId, RandomSource
 from hashslot.node.assembly.node import Node
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError
 from hashslot.node.loading.aof_loader import AofLoader
 from hashslot.node.loading.rdb_loader import RdbLoader
@@ -57,8 +56,6 @@ from hashslot.node.settings.process import ProcessIdentity
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.node_io import PeerReply
 from hashslot.node.state.scheduler import BUDGET_NS, Scheduler
-
-log = logging.getLogger("hashslot")
 
 _THREADS = 4
 """Threads for blocking disk operations: one can write the AOF while another fsyncs it and a third writes a new base file."""

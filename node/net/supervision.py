@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import signal
 import socket
 
-log = logging.getLogger("hashslot")
+from hashslot.node.base.logs import log
 
 
 def detect_supervisor(mode: str) -> str:

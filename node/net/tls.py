@@ -6,7 +6,6 @@ itself, so that OpenSSL checks the certificate, key, validity dates, protocols a
 
 from __future__ import annotations
 
-import logging
 import re
 import ssl
 import time
@@ -17,11 +16,10 @@ from typing import Any
 
 from msgspec import Struct
 
+from hashslot.node.base.logs import log
 from hashslot.node.net.cipher_suites import set_cipher_suites
 from hashslot.node.settings.config import Config
 from hashslot.node.text.encodings import normalize_text
-
-log = logging.getLogger("hashslot")
 
 _VERSIONS = {
     "tlsv1": ssl.TLSVersion.TLSv1,

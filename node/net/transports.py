@@ -9,14 +9,13 @@ its timeout and socket options, handle EOF, and honour injected partitions.
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, cast
 
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.net.handshakes import HandshakeTracker
 from hashslot.node.net.sockets import ListenError, get_source_address, set_client_options
 from hashslot.node.settings.config import BY_NAME, Config
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from hashslot.node.net.encryption import SocketAdopter
     from hashslot.node.net.tls import TlsContexts
 
-log = logging.getLogger("hashslot")
 
 ProtocolFactory = Callable[[], asyncio.BaseProtocol]
 """Creates the protocol for a new connection."""

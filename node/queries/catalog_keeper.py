@@ -6,28 +6,23 @@ index sends none of them.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 from msgspec import Struct, msgpack
 
 from hashslot.cluster.catalog import Catalog, Stamp, admit_loaded_catalog, choose_catalog_without_slots
 from hashslot.cluster.synchronous.sync_queries import is_foreign
+from hashslot.gossip.ids import NodeId
+from hashslot.node.base.logs import log
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.search.state import SearchState
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
-
-if TYPE_CHECKING:
-    from hashslot.gossip.ids import NodeId
-    from hashslot.node.state.node_io import PeerReply
-
-log = logging.getLogger("hashslot")
+from hashslot.node.state.node_io import PeerReply
 
 _UNWRITABLE = int(SlowPathFlags.REPLICA | SlowPathFlags.LOADING)
 _ANNOUNCE_ATTEMPTS = 8

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import Raw, msgpack
 
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.scatter_gather import Gathering, ShardAnswer, ShardRequest
 from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.gossip.ids import NodeId
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.answering import GatherReply, GatherRequest, answer_request, pack_slots, unpack_slots
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, is_reachable, pause, wait_until_revealable
 from hashslot.node.queries.tasks import ShardTask, T
-
-if TYPE_CHECKING:
-    from hashslot.cluster.machine import ClusterMachine
-    from hashslot.gossip.ids import NodeId
-    from hashslot.node.state.node_io import PeerReply
+from hashslot.node.state.node_io import PeerReply
 
 
 def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:

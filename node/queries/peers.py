@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from msgspec import DecodeError, msgpack
 
+from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.routing import DOWN
 from hashslot.cluster.synchronous.sync_queries import is_foreign
+from hashslot.gossip.ids import NodeId
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.state.node_io import NodeIO, PeerFailure, PeerReply
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from hashslot.cluster.machine import ClusterMachine
-    from hashslot.gossip.ids import NodeId
 
 Tag = TypeVar("Tag")
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from hashslot.cluster.slots import key_slot
 from hashslot.cluster.views import ClusterView, client_endpoint, client_port
+from hashslot.gossip.ids import NodeId
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine.executor import Executor, Postponed
 from hashslot.node.protocol.errors import CommandError, InjectedError
@@ -25,9 +25,6 @@ from hashslot.node.state.core import NodeCore
 from hashslot.node.state.expiry import ActiveExpiry
 from hashslot.node.state.redirection import get_viewer
 from hashslot.node.text import glob
-
-if TYPE_CHECKING:
-    from hashslot.gossip.ids import NodeId
 
 _TIMEOUT_TICK_MS = 10
 _KEYSPACE_COMMANDS = frozenset(("dbsize", "keys", "scan", "randomkey"))

@@ -16,18 +16,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from functools import lru_cache
-from typing import TYPE_CHECKING
 
+from hashslot.node.keyspace.database import Database
 from hashslot.node.persistence.encodings import LEGACY_PAYLOAD_PREFIXES, MODULE_CLASSES
 from hashslot.node.persistence.encodings.arrays import TAG_ARRAY
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, is_legacy_value
 from hashslot.node.persistence.options import supports_field_expiry
 from hashslot.node.protocol.registry import Args
+from hashslot.node.replication.connected_replica import ReplicaCapabilities
 from hashslot.node.types import VALUE_TYPES
-
-if TYPE_CHECKING:
-    from hashslot.node.keyspace.database import Database
-    from hashslot.node.replication.connected_replica import ReplicaCapabilities
 
 HASHSLOT_CAPABILITY = b"hashslot"
 """The REPLCONF capability that identifies a hashslot replica. Redis and Valkey ignore unknown capabilities."""

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 from enum import Enum
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, rdb_version_for_replica
-
-if TYPE_CHECKING:
-    from hashslot.node.settings.compound_types import BufferLimit
-    from hashslot.node.state.client import Client
+from hashslot.node.settings.compound_types import BufferLimit
+from hashslot.node.state.client import Client
 
 
 class ReplicaPhase(Enum):

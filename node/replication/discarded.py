@@ -5,14 +5,12 @@ The copy is a directory of hard links, so it costs no time. Only the latest copy
 
 from __future__ import annotations
 
-import logging
 import os
 import shutil
 from pathlib import Path
 
+from hashslot.node.base.logs import log
 from hashslot.node.settings.config import Config
-
-log = logging.getLogger("hashslot")
 
 DIRECTORY_NAME = "discarded"
 

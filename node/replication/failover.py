@@ -6,10 +6,9 @@ FAILOVER`, which promotes it.
 
 from __future__ import annotations
 
-import logging
 from typing import TYPE_CHECKING
 
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.state.pause import Pauses
@@ -18,7 +17,6 @@ from hashslot.node.text.numbers import LLONG_MAX
 if TYPE_CHECKING:
     from hashslot.node.replication.state import Replication
 
-log = logging.getLogger("hashslot")
 
 NONE, WAITING, IN_PROGRESS = "no-failover", "waiting-for-sync", "failover-in-progress"
 

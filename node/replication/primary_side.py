@@ -7,11 +7,10 @@ expensive. An incremental snapshot is not, so `repl-diskless-sync-delay` default
 
 from __future__ import annotations
 
-import logging
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.binary.errors import UnsupportedValueError
 from hashslot.node.persistence.options import (
@@ -33,7 +32,6 @@ if TYPE_CHECKING:
     from hashslot.node.settings.compound_types import BufferLimit
     from hashslot.node.state.client import Client
 
-log = logging.getLogger("hashslot")
 
 _CONGESTED_RETRY_MS = 1
 _BUFFERED_BYTES_PER_SLICE = 256 * 1024

@@ -7,13 +7,12 @@ file first (`disk_load.py`); then the old data is dropped and the new data is lo
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.failover.failover_state import DataOrigin
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REPLICA_VERSION
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.dataset.contents import RecordLoader
@@ -36,7 +35,6 @@ from hashslot.node.state.core import NodeCore
 if TYPE_CHECKING:
     from hashslot.node.replication.state import Replication
 
-log = logging.getLogger("hashslot")
 
 COMMANDS_PER_SLICE = 256
 """Commands of the stream that are applied before other clients are served."""

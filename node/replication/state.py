@@ -6,13 +6,12 @@ and go to the backlog and the replicas in one batch per event-loop iteration (`f
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import random_id
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.clients.redirects import update_all_redirect_flags
 from hashslot.node.dataset.contents import Dataset
@@ -47,7 +46,6 @@ if TYPE_CHECKING:
     from hashslot.node.replication.recorder import StreamRecorder
     from hashslot.node.state.client import Client
 
-log = logging.getLogger("hashslot")
 
 NO_ID = "0" * 40
 _BATCH_BYTES = 256 * 1024

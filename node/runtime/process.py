@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import io
-import logging
 import os
 import random
 import signal
@@ -31,7 +30,7 @@ from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.base import logs
 from hashslot.node.base.cpu_affinity import set_cpu_affinity
 from hashslot.node.base.files import LockHeldError, acquire_lock, lock_file_path
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.subprocesses import build_node_command, can_fork_without_exec
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
 from hashslot.node.memory.accounting import exclude_imports
@@ -48,8 +47,6 @@ from hashslot.node.settings.config import Config, list_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError, ConfigLoader, load_command_line
 from hashslot.node.settings.process import ProcessIdentity
 from hashslot.node.text.encodings import normalize_text
-
-log = logging.getLogger("hashslot")
 
 EXIT_ON_STDIN_EOF_VARIABLE = "HASHSLOT_ENDS_WITH_INPUT"
 """Set by a launcher that does not fork. It makes the node shut down when its standard input is closed."""

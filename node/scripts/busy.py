@@ -8,12 +8,12 @@ partial effects of a script are never visible.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from hashslot.node.base.logs import log
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
@@ -25,8 +25,6 @@ from hashslot.node.state.core import NodeCore
 if TYPE_CHECKING:
     from greenlet import greenlet
 
-
-log = logging.getLogger("hashslot")
 
 SLICE_NS: Final = 5_000_000
 """How long a busy script runs before it yields to the event loop again."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from hashslot.cluster.routing import UNBOUND
 from hashslot.cluster.slots import key_slot
 from hashslot.node.access.users import Users
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import NOT_IN_REDIS, REDIS_VERSION, is_later
 from hashslot.node.engine.executor import Executor
 from hashslot.node.protocol import errors, resp
@@ -37,7 +37,6 @@ from hashslot.node.text.numbers import format_double
 if TYPE_CHECKING:
     from hashslot.node.scripts.debugger import Debugger
 
-log = logging.getLogger("hashslot")
 
 STATUS: Final = 1
 ENCODED: Final = 2

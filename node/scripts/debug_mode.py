@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 import os
 from collections.abc import Callable
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Protocol
 
+from hashslot.node.base.logs import log
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.engine.executor import Executor
 from hashslot.node.protocol.deferred import Deferred
@@ -23,7 +23,6 @@ from hashslot.node.state.core import NodeCore
 if TYPE_CHECKING:
     from hashslot.node.scripts.debugger import DebuggerConnection
 
-log = logging.getLogger("hashslot")
 
 DebugSession = Callable[["DebuggerConnection"], Reply]
 """Runs a script under the debugger on the given connection, and returns the script's reply."""

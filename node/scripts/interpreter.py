@@ -8,7 +8,6 @@ that `lua/libraries.lua` lists.
 
 from __future__ import annotations
 
-import logging
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lupa import lua51
 
+from hashslot.node.base.logs import log
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.registry import Args
 from hashslot.node.scripts import limits
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
 _NativeLua: type[NativeLua] | None = prefer_native("NativeLua", None)
 
-log = logging.getLogger("hashslot")
 
 Failure = tuple[bytes, bytes | None, int, bool]
 """The error that has ended a script: its text, the source name (if known) and line, and whether INFO has counted it."""

@@ -7,11 +7,11 @@ outrun the index. Existing keys are scanned in slices, and a query waits for the
 
 from __future__ import annotations
 
-import logging
 import math
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
+from hashslot.node.base.logs import log
 from hashslot.node.keyspace.database import Database
 from hashslot.node.native.boundary import shared_constant
 from hashslot.node.protocol.errors import CommandError
@@ -23,8 +23,6 @@ from hashslot.node.search.kernels import Matches
 from hashslot.node.state.context import Context
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.state.scheduler import STEP_NS
-
-log = logging.getLogger("hashslot")
 
 BACKLOG_MAX = shared_constant("INDEXING_BACKLOG_MAX", 32)
 _DELAY_MS = 20

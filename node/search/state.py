@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.keyspace.database import Database
 from hashslot.node.keyspace.observers import KeyspaceObservers
 from hashslot.node.state.context import Context
@@ -16,8 +15,6 @@ from hashslot.node.state.node_io import NodeIO
 if TYPE_CHECKING:
     from hashslot.node.persistence.load_state import LoadState
     from hashslot.node.search.indexer import Indexer
-
-log = logging.getLogger("hashslot")
 
 
 class SearchState:

@@ -6,10 +6,10 @@ those of Redis 8. An index that cannot be translated is logged and left out, and
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 
 from hashslot.cluster.catalog import Catalog
+from hashslot.node.base.logs import log
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.encodings.modules import PartReader
 from hashslot.node.persistence.records import ModuleAux
@@ -17,8 +17,6 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.definitions import Definitions, IndexDefinition, decode_definitions, encode_definitions
 from hashslot.node.search.schema import parse_schema
 from hashslot.node.text.numbers import format_double, parse_int
-
-log = logging.getLogger("hashslot")
 
 _VERSIONS = range(23, 28)
 _FIRST_WITH_INDEX_ALL, _FIRST_WITHOUT_CAPACITY = 24, 25

@@ -6,16 +6,13 @@ replication where they would promise copies that nothing keeps.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from functools import partial
 from pathlib import PurePath
 
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.descriptions import NO_EFFECT, UNSUPPORTED
-
-log = logging.getLogger("hashslot")
 
 _BUILT_IN_MODULES = ("json", "bloom", "search", "timeseries")
 """`loadmodule` is accepted if the module's file name contains one of these, because its commands are built in."""

@@ -9,16 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum, IntFlag
-from typing import TYPE_CHECKING
 
+from hashslot.node.keyspace.database import Database
 from hashslot.node.native.boundary import shared_slots
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol import resp
+from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.registry import Args, Command
-
-if TYPE_CHECKING:
-    from hashslot.node.keyspace.database import Database
-    from hashslot.node.protocol.deferred import Deferred
 
 
 class SlowPathFlags(IntFlag):

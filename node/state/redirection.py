@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING
 
 from hashslot.cluster.networks import parse_networks
 from hashslot.cluster.routing import KeyPresence, route
 from hashslot.cluster.views import ClientProfile, EndpointType
-from hashslot.node.protocol.registry import Flag
+from hashslot.node.protocol.registry import Command, Flag
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
-
-if TYPE_CHECKING:
-    from hashslot.node.protocol.registry import Command
 
 _READONLY = int(SlowPathFlags.READONLY)
 _PUBSUB = int(Flag.PUBSUB)

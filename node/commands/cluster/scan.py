@@ -8,7 +8,6 @@ slot from its beginning.
 from __future__ import annotations
 
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
@@ -17,10 +16,8 @@ from hashslot.node.commands.generic.commands import filter_scanned_keys, parse_s
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("cluster")
 

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.cluster.slots import SlotError, parse_ranges
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.commands import require_cluster
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
+from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.clients.disconnect import disconnect_client
@@ -26,10 +26,8 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, CommandTable, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply, Verbatim
 from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("connection")
 

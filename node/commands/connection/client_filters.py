@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.protocol import errors
@@ -11,10 +10,8 @@ from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 ClientFilter = Callable[[Client], bool]
 

@@ -5,7 +5,7 @@ The subcommands join the command group of `client.py`. `node/clients/tracking.py
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from hashslot.node.clients.tracking_table import find_overlap
 from hashslot.node.commands.arguments import parse_integer
@@ -15,9 +15,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, Flag
 from hashslot.node.protocol.resp import OK, OrderedSet, Reply
 from hashslot.node.state.client import TrackingOptions
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
+from hashslot.node.state.context import Context
 
 group = client_group
 

@@ -5,8 +5,6 @@ The subcommand joins the command group of `client.py`. `node/clients/maint_notif
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.clients.maint_notifications import ENDPOINT_TYPES, NO_ADDRESS
 from hashslot.node.commands.connection.client_tracking import group as client_group
@@ -14,9 +12,7 @@ from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, Flag
 from hashslot.node.protocol.resp import OK, Reply
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
+from hashslot.node.state.context import Context
 
 group = client_group
 

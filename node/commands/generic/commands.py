@@ -5,8 +5,6 @@ See also `expiry.py` (EXPIRE, TTL), `transfer.py` (COPY, MOVE, DUMP, RESTORE) an
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec import Struct
 
 from hashslot.gossip.messages import SLOT_COUNT
@@ -17,13 +15,11 @@ from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import KEY_METADATA, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import OK, BulkStrings, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.glob import Matcher
 from hashslot.node.text.numbers import parse_int
 from hashslot.node.types import get_type_name
 from hashslot.node.types.series.time_series import TimeSeries
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("generic")
 

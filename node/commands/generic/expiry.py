@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_expiry_delete_command
 from hashslot.node.protocol.changes import NewArity
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("generic")
 

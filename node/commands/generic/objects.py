@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.commands.help import add_help
 from hashslot.node.keyspace.database import Value
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import INT_MAX
 from hashslot.node.types import get_encoding
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("generic")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.binary.errors import PayloadError
@@ -25,12 +25,10 @@ from hashslot.node.protocol.registry import (
     KeySpec,
 )
 from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types import copy_value, get_encoding
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.string import STRING_TYPES, get_length, to_buffer
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("generic")
 server_group = CommandGroup("server")

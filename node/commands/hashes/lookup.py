@@ -6,13 +6,9 @@ while writes are paused, or if more have expired than one iteration deletes.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.protocol.registry import Args
+from hashslot.node.state.context import Context
 from hashslot.node.types.hash import Hash
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 
 def lookup_visible_hash(ctx: Context, key: bytes) -> Hash:

@@ -5,14 +5,14 @@ See https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hashslot.node.access.permissions import DatabaseScope, find_denial
 from hashslot.node.access.selectors import Selector
 from hashslot.node.access.users import format_denial
+from hashslot.node.base.logs import log
 from hashslot.node.base.version import NOT_IN_REDIS, Version, is_later
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.connection.client import declare_client_line_changes
@@ -23,11 +23,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, Command, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, OrderedSet, Reply
 from hashslot.node.settings.setting_types import to_text
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
-
-log = logging.getLogger("hashslot")
+from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

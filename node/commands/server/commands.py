@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.base.version import HASHSLOT_VERSION, NOT_IN_REDIS
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_database
@@ -14,10 +12,8 @@ from hashslot.node.protocol.changes import NewOptions, NewUsage
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply, Verbatim
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import INT_MAX, INT_MIN
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.commands.help import add_help
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.changes import NewArity
@@ -12,9 +10,7 @@ from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.settings.config import ConfigError
 from hashslot.node.settings.config_rewrite import rewrite_config_file
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
+from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

@@ -8,7 +8,6 @@ Performs I/O: DEBUG SLEEP blocks the process and DEBUG PANIC aborts it.
 from __future__ import annotations
 
 import hashlib
-import logging
 import os
 import re
 import time
@@ -16,6 +15,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
+from hashslot.node.base.logs import log
 from hashslot.node.binary.errors import LoadError
 from hashslot.node.commands.arguments import parse_integer, parse_non_negative_integer
 from hashslot.node.commands.common import build_save_options
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
     from hashslot.node.state.context import Context
 
-log = logging.getLogger("hashslot")
 
 group = CommandGroup("server")
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.help import add_help
@@ -11,11 +9,9 @@ from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.stats.hotkeys import HotKeysOptions
 from hashslot.node.text.numbers import INT_MAX
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING
 
 from hashslot.node.base.version import Version, is_later
 from hashslot.node.commands.help import add_help
@@ -17,12 +16,10 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.key_flags import find_keys_and_flags
 from hashslot.node.protocol.registry import Args, Command, CommandGroup, CommandTable, Flag, KeySpec
 from hashslot.node.protocol.resp import EncodedReply, OrderedSet, Reply, ReusedArray, encode2, encode3
+from hashslot.node.state.context import Context
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from hashslot.node.text.glob import compile_glob
 from hashslot.node.text.syntax_matching import omit_tokens
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.commands.help import add_help
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import Reply, Verbatim
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
+from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

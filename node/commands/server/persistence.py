@@ -5,16 +5,13 @@
 
 from __future__ import annotations
 
-import logging
-
+from hashslot.node.base.logs import log
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-
-log = logging.getLogger("hashslot")
 
 group = CommandGroup("server")
 

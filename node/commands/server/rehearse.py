@@ -8,7 +8,6 @@ combines them into faults of a whole cluster.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from hashslot.cluster.events import ClusterError, Tick
 from hashslot.gossip.ids import NodeId
@@ -23,9 +22,7 @@ from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.rehearse.fault_injection import InjectedFault
 from hashslot.node.settings.setting_types import to_bytes, to_text
 from hashslot.node.state.client import SlowPathFlags
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
+from hashslot.node.state.context import Context
 
 group: CommandGroup = CommandGroup("server")
 

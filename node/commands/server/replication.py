@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 from functools import partial
 
 from hashslot.cluster.failover import restarts
-from hashslot.node.base.logs import NOTICE
+from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
@@ -16,8 +15,6 @@ from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_
 from hashslot.node.replication.connected_replica import ReplicaPhase, supports_replicated_setslot
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
-
-log = logging.getLogger("hashslot")
 
 group = CommandGroup("server")
 

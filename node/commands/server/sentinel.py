@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import format_subcommand_help
@@ -18,9 +18,7 @@ from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, Handler, unknown_command_error
 from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply, Verbatim
 from hashslot.node.rehearse.fault_injection import MonitoredInstance, MonitoredService
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
+from hashslot.node.state.context import Context
 
 group = CommandGroup("sentinel")
 

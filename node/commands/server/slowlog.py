@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.commands.arguments import parse_integer
@@ -11,10 +10,8 @@ from hashslot.node.commands.help import add_help
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.stats.command_log import ThresholdLog
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("server")
 

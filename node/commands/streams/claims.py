@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec import Struct
 
 from hashslot.node.commands.arguments import parse_integer
@@ -23,13 +21,11 @@ from hashslot.node.protocol.changes import NewReply
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply, encode_bulk, join_encoded_array
+from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import LONG_MAX
 from hashslot.node.types.streams.groups import DELIVERIES_MAX, Consumer, ConsumerGroup
 from hashslot.node.types.streams.ids import format_id, parse_id
 from hashslot.node.types.streams.stream import Stream
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec import Struct, field
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer
@@ -23,12 +21,10 @@ from hashslot.node.protocol.changes import NewArity, NewOptions, NewUsage
 from hashslot.node.protocol.errors import NO_SUCH_KEY, SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_DELETE, KEY_METADATA, KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.streams.ids import ID_MAX, MS_SHIFT, SEQUENCE_MASK, format_id, parse_id
 from hashslot.node.types.streams.producers import compute_message_id
 from hashslot.node.types.streams.stream import NODE_BYTES_MAX, Stream
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import EncodedArray, encode_bulk, encode_request, join_encoded_array
+from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import NEVER, Consumer, ConsumerGroup
 from hashslot.node.types.streams.ids import ID_MAX, SEQUENCE_MASK, format_id, parse_bound, parse_id
 from hashslot.node.types.streams.pending_entries import Delivery
 from hashslot.node.types.streams.stream import Stream
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 REFERENCE_POLICIES = (b"KEEPREF", b"DELREF", b"ACKED")
 """How to delete an entry that groups still reference: keep the references, delete them too, or keep the entry."""

@@ -7,8 +7,6 @@ replicas support.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.streams.common import (
     REFERENCE_POLICIES,
@@ -21,10 +19,8 @@ from hashslot.node.commands.streams.common import (
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_DELETE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.streams.stream import Stream
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
 from hashslot.node.commands.streams.common import (
@@ -22,12 +20,10 @@ from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_READ, KEY_UPDATE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import NULL_ARRAY, OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import UNKNOWN, ConsumerGroup
 from hashslot.node.types.streams.ids import format_id
 from hashslot.node.types.streams.stream import Stream
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -6,19 +6,15 @@ replicas that do not support it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.streams.common import parse_stream_id
 from hashslot.node.protocol.errors import NO_SUCH_KEY, SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_UPDATE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.streams.ids import format_id
 from hashslot.node.types.streams.producers import DURATION_S_LIMIT, MESSAGES_LIMIT, Producers
 from hashslot.node.types.streams.stream import Stream
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import add_help
@@ -14,12 +14,10 @@ from hashslot.node.protocol.changes import declare_new_fields
 from hashslot.node.protocol.errors import NO_SUCH_KEY, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import EncodedArray, Reply
+from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import NEVER, UNKNOWN, Consumer, ConsumerGroup
 from hashslot.node.types.streams.ids import ID_MAX, format_id
 from hashslot.node.types.streams.stream import Stream
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 

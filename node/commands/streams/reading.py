@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec import Struct, field
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_timeout_ms
@@ -22,12 +20,10 @@ from hashslot.node.protocol.changes import NewOptions, NewUsage
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import NULL_ARRAY, EncodedArray, NamedPairs, Reply, join_encoded_array
+from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import Consumer, ConsumerGroup
 from hashslot.node.types.streams.ids import ID_MAX, format_id
 from hashslot.node.types.streams.stream import Stream
-
-if TYPE_CHECKING:
-    from hashslot.node.state.context import Context
 
 group = CommandGroup("stream")
 
