@@ -1,6 +1,7 @@
 """What a hashslot node tells other hashslot nodes about synchronous replication: a ping extension, and its encoding.
 
-`cluster/synchronous/sync_epochs.py` has the rules. A status describes its sender's whole state, so a lost or repeated one is harmless.
+`cluster/synchronous/sync_epochs.py` has the rules. A status describes its sender's whole state, so a lost or repeated one
+is harmless.
 """
 
 from __future__ import annotations

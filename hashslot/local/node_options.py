@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
 
 SYNC_SETTINGS = {"sync-eligible": "yes"}
-"""What `sync=True` and `hashslot up --sync` stand for."""
+"""The settings that `sync=True` and `hashslot up --sync` stand for."""
 REHEARSE_SETTINGS = {
     "enable-rehearse-command": "yes",
     "cluster-replica-no-failover": "yes",

@@ -234,9 +234,7 @@ class ManagedServers(ResettableServers):
         """Kill `nodes` once their acknowledged writes are safe, and let the other nodes react."""
         for node in nodes:
             if node.number in self._paused:
-                self._send_to_launcher(
-                    LauncherCommand("continue", node.number)
-                )  # It is still partitioned, and has yet to save.
+                self._send_to_launcher(LauncherCommand("continue", node.number))  # It stays partitioned, and must save.
                 self._paused.remove(node.number)
         for node in nodes:
             with suppress(ConnectionError, NodeReplyError):  # It has already exited, or a script keeps it busy.

@@ -63,7 +63,7 @@ class WorkingMemory(AccountGroup):
         assert self.active is not None
         self.active.is_limited = False
 
-    # What outlasts a query --------------------------------------------------------------------------------------------
+    # Memory that outlasts a query -------------------------------------------------------------------------------------
 
     def free_and_close(self, account: MemoryAccount, garbage: LazyFreeQueue) -> None:
         """Free `garbage` a little at a time, and then close `account`, which holds it."""

@@ -16,7 +16,7 @@ from hashslot.node.types.rebuild import Recipient
 
 
 class TargetFeatures(Struct):
-    """What the handshake has revealed about a migration's target."""
+    """The features of a migration's target, as the handshake has revealed them."""
 
     accepts_chunks: bool = False
     """It and its replicas have RESTORE-CHUNK."""

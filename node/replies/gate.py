@@ -3,9 +3,10 @@
 A reply may have to wait until enough replicas have acknowledged an offset (WAIT, `ReplyGate`). The handler then
 returns a `Deferred`, and the connection keeps all later replies in order after it.
 
-`LeaseGuard` is consulted before and after a cluster node runs requests. Once the node's lease (`cluster/failover/lease.py`) has
-expired, no request runs and no reply is sent until the node knows whether it has been replaced. Replies to writes also
-wait while write confirmation (`cluster/failover/write_confirmation.py`) is overdue. `held_replies.py` queues those replies.
+`LeaseGuard` is consulted before and after a cluster node runs requests. Once the node's lease
+(`cluster/failover/lease.py`) has expired, no request runs and no reply is sent until the node knows whether it has been
+replaced. Replies to writes also wait while write confirmation (`cluster/failover/write_confirmation.py`) is overdue.
+`held_replies.py` queues those replies.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-/* HyperLogLog insertion, counting and merging. The steps are the same as in node/types/probabilistic/hyperloglog.py, which explains them.
+/* HyperLogLog insertion, counting and merging. The steps are the same as in node/types/probabilistic/hyperloglog.py, which
+ * explains them.
  */
 #include <math.h>
 #include <string.h>

@@ -1,4 +1,4 @@
-/* HyperLogLogs in Redis's string format. node/types/probabilistic/hyperloglog.py defines the format and the exact results. */
+/* HyperLogLogs in Redis's string format. node/types/probabilistic/hyperloglog.py defines it and the exact results. */
 #ifndef HASHSLOT_ALGORITHMS_HYPERLOGLOG_H
 #define HASHSLOT_ALGORITHMS_HYPERLOGLOG_H
 #include <stddef.h>

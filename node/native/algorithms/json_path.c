@@ -7,7 +7,7 @@
 
 enum {
     DESCENT_MAX = 64,     /* the levels that `..` may descend */
-    SEARCH_MAX = 3 << 20, /* the bytes that a search may pass, which keeps it below VISITS_MAX of node/types/documents/json_path.py */
+    SEARCH_MAX = 3 << 20, /* the bytes that a search may pass, which keeps it below VISITS_MAX of json_path.py */
 };
 
 /* Values ---------------------------------------------------------------------------------------------------------------- */

@@ -1,8 +1,8 @@
 /* Finds the values at a JSONPath in the compact text of a document, without parsing it.
  *
- * node/types/documents/json_path.py defines paths. This covers names, indexes, slices without a step, wildcards, one `..`, and
- * filters that compare one member with a scalar. Every text must be valid and compact, as stored documents and the results
- * of json_compact are. */
+ * node/types/documents/json_path.py defines paths. This covers names, indexes, slices without a step, wildcards, one `..`,
+ * and filters that compare one member with a scalar. Every text must be valid and compact, as stored documents and the
+ * results of json_compact are. */
 #ifndef HASHSLOT_ALGORITHMS_JSON_PATH_H
 #define HASHSLOT_ALGORITHMS_JSON_PATH_H
 #include "commands/handler.h"

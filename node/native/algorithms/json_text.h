@@ -1,7 +1,7 @@
 /* Converts JSON to the compact text in which documents are stored, without building its values.
  *
- * The result is exactly what `serialize(parse(text))` of node/types/documents/json.py gives. Anything rare is left to those two:
- * exponents, integers of over 18 digits, escaped control characters without a short form, and objects with very many,
+ * The result is exactly what `serialize(parse(text))` of node/types/documents/json.py gives. Anything rare is left to those
+ * two: exponents, integers of over 18 digits, escaped control characters without a short form, and objects with very many,
  * escaped or repeated names. */
 #ifndef HASHSLOT_ALGORITHMS_JSON_TEXT_H
 #define HASHSLOT_ALGORITHMS_JSON_TEXT_H

@@ -1,5 +1,6 @@
-/* The samples of time series: their chunks (node/types/series/sample_chunks.py), their aggregates (node/types/series/sample_buckets.py)
- * and their form in replies (node/commands/time_series/ranges.py). Those modules define every function here. */
+/* The samples of time series: their chunks (node/types/series/sample_chunks.py), their aggregates
+ * (node/types/series/sample_buckets.py) and their form in replies (node/commands/time_series/ranges.py). Those modules
+ * define every function here. */
 #ifndef HASHSLOT_ALGORITHMS_SAMPLES_H
 #define HASHSLOT_ALGORITHMS_SAMPLES_H
 #include "commands/doubles.h"

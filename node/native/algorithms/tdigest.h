@@ -1,4 +1,5 @@
-/* The arithmetic of t-digests. node/types/probabilistic/tdigest.py has the same operations in the same order, and explains them. */
+/* The arithmetic of t-digests. node/types/probabilistic/tdigest.py has the same operations in the same order, and explains
+ * them. */
 #ifndef HASHSLOT_ALGORITHMS_TDIGEST_H
 #define HASHSLOT_ALGORITHMS_TDIGEST_H
 #include <stddef.h>

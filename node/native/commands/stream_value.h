@@ -1,5 +1,5 @@
-/* Streams as handlers see them, in either of their forms. node/types/streams/stream.py and node/types/streams/nodes.py define the
- * value.
+/* Streams as handlers see them, in either of their forms. node/types/streams/stream.py and node/types/streams/nodes.py
+ * define the value.
  *
  * A small stream (one node, no consumer groups) is packed in its entry: see store/packed_stream.h. Any other is a Python
  * object whose attributes are accessed directly. Changes are staged in the journal (commands/journal.h), so a handler that

@@ -1,5 +1,5 @@
-/* Fast paths for t-digests (node/types/probabilistic/tdigest.py). Queries of an empty digest, and weights that doubles cannot hold, are
- * left to Python. */
+/* Fast paths for t-digests (node/types/probabilistic/tdigest.py). Queries of an empty digest, and weights that doubles
+ * cannot hold, are left to Python. */
 #include "commands/module_value.h"
 #include "algorithms/tdigest.h"
 #include "bridge/pyarray.h"

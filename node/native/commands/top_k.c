@@ -1,4 +1,5 @@
-/* Fast paths for top-k sketches. Python creates them. node/types/probabilistic/top_k.py has the same steps, and explains them. */
+/* Fast paths for top-k sketches. Python creates them. node/types/probabilistic/top_k.py has the same steps, and explains
+ * them. */
 #include "commands/module_value.h"
 #include "algorithms/murmur.h"
 #include "bridge/pyarray.h"

@@ -1,4 +1,4 @@
-/* What the parts of a client's output reveal, in a synchronous shard. node/protocol/output_labels.py defines the behaviour. */
+/* What the parts of a client's output reveal, in a synchronous shard. node/protocol/output_labels.py defines it. */
 #ifndef HASHSLOT_NET_OUTPUT_LABELS_H
 #define HASHSLOT_NET_OUTPUT_LABELS_H
 #include "commands/handler.h"

@@ -1,4 +1,4 @@
-"""What makes a node ready and a cluster healthy."""
+"""Decide whether a node is ready and a cluster is healthy."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a power loss leaves of a real directory, given the fsyncs that were made in it.
+"""The files that a power loss leaves in a real directory, given the fsyncs that were made in it.
 
 A file keeps the content of its last fsync, and anything from none to all of what was appended since. A directory has
 either the entries of its last fsync or its latest ones. So a rename can be lost, and a name can survive without its data.

@@ -19,7 +19,7 @@ UNSYNCED_S = 2.0
 
 @dataclass
 class History:
-    """What the clients were shown."""
+    """The results that the clients received."""
 
     operations: list[Operation] = field(default_factory=list)
     values_on_all_disks: set[int] = field(default_factory=set)
@@ -40,7 +40,7 @@ class KeyMigration:
 
 @dataclass
 class FaultRecord:
-    """What happened to the cluster. An event is a time and the name of a host."""
+    """The faults of the cluster. An event is a time and the name of a host."""
 
     shards: dict[str, int] = field(default_factory=dict)
     """The number of each host's shard."""
@@ -55,7 +55,7 @@ class FaultRecord:
 
 @dataclass
 class Promises:
-    """What a cluster with `features` still guarantees after the faults in `record`."""
+    """The guarantees of a cluster with `features` that remain after the faults in `record`."""
 
     features: Features
     record: FaultRecord

@@ -20,7 +20,7 @@ _IDLE_FIELDS = (
 )  # fmt: skip
 """Fields of INFO that are 0 on a node without clients and keys."""
 _PROCESS_GROWTH_BYTES = {"used_memory": 6 << 20, "used_memory_rss": 20 << 20}
-"""What an emptied node may hold beyond a new one: the backlog, its logs and caches, and modules that it has imported."""
+"""The bytes that an emptied node may hold beyond a new one: the backlog, its logs and caches, and imported modules."""
 _LEDGER_GROWTH_BYTES = {"used_memory": 1 << 20}
 """The same for the Python engine's own count, which is the only one that nodes in one process do not share."""
 
