@@ -64,6 +64,11 @@ def _parse_numbers(text: str) -> list[int]:
     return [int(item) for item in items]
 
 
+_add_baseline_option = click.option(
+    "--baseline", type=click.Path(path_type=Path, file_okay=False), help="Compare with this checkout, not with real servers."
+)
+
+
 def _parse_servers(names: str, checkout: Path = ROOT) -> list[ServerProgram]:
     """Return the server programs selected by the comma-separated `names`."""
     makers: dict[str, Callable[[], ServerProgram]] = {kind.upper(): partial(find_real_server, kind) for kind in NAMES}
@@ -128,9 +133,7 @@ _add_share_option = click.option(
 @_add_format_options
 @click.option("--page", is_flag=True, help="Also write the tables to the report.")
 @click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), default=ROOT, help="Measure another checkout.")
-@click.option(
-    "--baseline", type=click.Path(path_type=Path, file_okay=False), help="Compare with this checkout, not with real servers."
-)
+@_add_baseline_option
 @_add_share_option
 @click.pass_context
 def main(
@@ -193,17 +196,23 @@ def main(
 @_servers_option("redis,redis8,valkey,hashslot")
 @_add_format_options
 @click.option("--page", is_flag=True, help="Also store the results, and rewrite the report.")
-def apps(parts: str, only: str, modes: str, rounds: int, share: float, servers: str, form: str, page: bool) -> None:
+@_add_baseline_option
+def apps(
+    parts: str, only: str, modes: str, rounds: int, share: float, servers: str, form: str, page: bool, baseline: Path | None
+) -> None:
     """Measure real libraries, application mixes, every command, value sizes, latency and idle clusters."""
     selected = _parse_names(only, [*map(str.upper, applications.WORKLOADS), *sorted(applications.COMMANDS)])
     mode_names = [name.lower() for name in _parse_names(modes, [mode.upper() for mode in MODES])]
-    if page and (selected or len(mode_names) < len(MODES) or len(_parse_names(servers)) <= len(NAMES)):
+    if page and (baseline or selected or len(mode_names) < len(MODES) or len(_parse_names(servers)) <= len(NAMES)):
         raise click.UsageError("--page replaces whole tables, so it needs all workloads, modes and servers")
     caption = ""
     for part in [name.lower() for name in _parse_names(parts, [name.upper() for name in applications.PARTS])]:
         began = time.monotonic()
         with _show_progress(part) as show_status:
-            plan = BenchPlan(_parse_servers(servers), rounds, share, selected, mode_names, show_status)
+            kinds = _parse_servers(OURS if baseline else servers)
+            if baseline:
+                kinds.insert(0, prepare_hashslot(baseline.absolute(), "baseline"))
+            plan = BenchPlan(kinds, rounds, share, selected, mode_names, show_status)
             caption = caption or applications.describe_run(plan)
             results = applications.PARTS[part].measure(plan)
         if not results.samples:
