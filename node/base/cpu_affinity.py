@@ -5,6 +5,7 @@ The build hook runs this file before hashslot is installed, so it may import onl
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import re
@@ -12,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
-from hashslot.node.base.logs import log
+log = logging.getLogger("hashslot")  # The build runs this file alone, so it cannot import `logs.py`.
 
 _CPU_RANGE = re.compile(r"(\d{1,4})(?:-(\d{1,4})(?::(\d{1,4}))?)?")
 
