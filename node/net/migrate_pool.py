@@ -171,7 +171,7 @@ class _MigrateConnection(NodeConnection):
                 return
         if batch.has_retries:
             self._chunks = self._memory.exempt_chunks(batch.encode_retries())
-            self._write_chunks()
+            self._pool.io.scheduler.start_now(self._write_chunks)
         if len(rest) > _LINE_MAX:
             self.abort()
 
@@ -196,6 +196,8 @@ class _MigrateConnection(NodeConnection):
         batch = self._batch
         if batch is None:
             return
+        if self._pool.io.scheduler.is_running(self._write_chunks):
+            self._progress_s = self._loop.time()  # The delay is this node's own, as during a busy script.
         remaining_s = self._progress_s + batch.request.timeout_ms / 1000 - self._loop.time()
         if remaining_s > 0.0005:
             self._timer = self._loop.call_later(remaining_s, self._check_timeout)

@@ -71,6 +71,10 @@ class Scheduler:
         if (delay_ms := 0 if job in self._jobs else job()) is not None:
             self.start(job, delay_ms)
 
+    def is_running(self, job: Job) -> bool:
+        """Return whether `job` has been started and has not ended."""
+        return job in self._jobs
+
     def _enqueue(self, job: Job, delay_ms: int) -> None:
         """Put `job` behind the jobs that are ready after `delay_ms`."""
         if delay_ms:
