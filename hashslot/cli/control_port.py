@@ -235,8 +235,6 @@ class ControlPort:
 
     def _create_tls_context(self) -> ssl.SSLContext:
         """Return a server context with the nodes' certificate and their rule for client certificates."""
-        import ssl
-
         config, context = self._config, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(config.tls_cert_file, config.tls_key_file, lambda: config.tls_key_file_pass)
         if config.tls_auth_clients == "yes":

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
-log = logging.getLogger("hashslot")  # The build runs this file alone, so it cannot import `logs.py`.
+log = logging.getLogger("hashslot")
 
 _CPU_RANGE = re.compile(r"(\d{1,4})(?:-(\d{1,4})(?::(\d{1,4}))?)?")
 

@@ -5,6 +5,8 @@
 - net/: sockets, request parsing and execution, and sending replies and the replication stream
 - rdb/: incremental snapshots and the RDB format
 - algorithms/: HyperLogLog, MurmurHash, vectors and the HNSW graph
+- lua/: scripts and their libraries
+- search/: the tables of search indexes
 - bridge/: direct access from C to Python objects, and Cython declarations of the C headers
 
 boundary.py declares the attributes and constants that C shares with Python.
