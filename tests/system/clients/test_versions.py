@@ -42,7 +42,11 @@ def test_failover_and_atomic_migration_work_under_the_oldest_version() -> None:
         client.xreadgroup("group", "consumer", {"stream": ">"})
         slot, source = key_slot(b"stream"), client.get_node_from_key("stream")
         other_slot = (slot + 8192) % 16384
-        target, replica = (up.connect(node.port) for node in client.nodes_manager.slots_cache[other_slot])
+        nodes = client.nodes_manager
+        until(
+            lambda: nodes.initialize() or len(nodes.slots_cache[other_slot]) == 2, "the replica's offset has been gossiped"
+        )
+        target, replica = (up.connect(node.port) for node in nodes.slots_cache[other_slot])
         target_id = target.execute_command("CLUSTER", "MYID")
         source.redis_connection.execute_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target_id)
         until(lambda: replica.dbsize() == 1 and not source.redis_connection.dbsize(), "the slot has moved")
