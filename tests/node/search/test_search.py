@@ -203,7 +203,8 @@ def test_user_needs_read_access_to_the_prefixes():
 def test_node_without_an_index_imports_no_implementation_of_search():
     code = (
         "import sys; from tests.support.harness import Harness; Harness().run('HSET', 'k', 'f', 1);"
-        "print(*sorted(name.rpartition('.')[2] for name in sys.modules if 'node.search.' in name or 'Stemmer' in name))"
+        "parts = 'node.search.', 'queries.search', 'queries.aggregation', 'Stemmer';"
+        "print(*sorted(name.rpartition('.')[2] for name in sys.modules if any(part in name for part in parts)))"
     )
     imported = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True).stdout
     assert imported.split() == ["aggregation", "cursors", "loading", "state"]

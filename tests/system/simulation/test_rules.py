@@ -25,7 +25,7 @@ ROWS = re.findall(
 TEST_FILES = {
     name: path
     for directory in ("system/simulation", "cluster", "node/replication", "node/net", "system/faults", "gossip")
-    for path in sorted((ROOT / "tests" / directory).glob("test_*.py"))
+    for path in sorted((ROOT / "tests" / directory).rglob("test_*.py"))
     for name in re.findall(r"^(?:async )?def (test_\w+)", path.read_text(), re.M)
 }
 
@@ -188,7 +188,9 @@ def run_test(name):
 def test_page_names_existing_tests_and_each_simulated_safety_rule_can_be_disabled():
     assert {name for _, name in ROWS} <= TEST_FILES.keys()
     simulated = {
-        name for kind, name in ROWS if kind == "safety" and TEST_FILES[name].parent.name in ("simulation", "cluster")
+        name
+        for kind, name in ROWS
+        if kind == "safety" and TEST_FILES[name].parent.name in ("simulation", "cluster", "resharding")
     }
     assert simulated - SELF_CHECKING == DISABLED.keys()
 
