@@ -27,11 +27,12 @@ COPIED = (
 COMPILED = {
     "hashslot/gossip": "core cron detector events gossip_section ids inbound machine members messages outbox pings "
     "verification",
-    "hashslot/cluster": "claims core elections epochs events failover_state health lease lease_state "
-    "machine manual_failover "
-    "primary_link replica_migration restarts roles saved_state settings slotmap unowned_slots voting "
-    "write_confirmation idle in_sync_set sync_epochs sync_queries sync_state sync_waits transitions",
-    "hashslot/node/engine": "gate held_replies reply_tracker",
+    "hashslot/cluster": "claims core epochs events health idle machine roles saved_state settings slotmap transitions",
+    "hashslot/cluster/failover": "elections failover_state lease lease_state manual_failover primary_link "
+    "replica_migration restarts voting write_confirmation",
+    "hashslot/cluster/resharding": "unowned_slots",
+    "hashslot/cluster/synchronous": "in_sync_set sync_epochs sync_queries sync_state sync_waits",
+    "hashslot/node/replies": "gate held_replies reply_tracker",
     "hashslot/simulation": "network nodes serving world",
     "tests/system/simulation": "fault_nodes fault_run sync_run",
     "tests/support": "checked_world",
