@@ -60,7 +60,8 @@ class MemoryPressure:
 
     def _set_limit(self, headroom_bytes: int) -> None:
         world, host = self._world, self._host
-        world.actors.sleep(0.3)
+        # A simulated disk copies a file at each fsync, on the heap that the nodes measure.
+        world.actors.sleep(1.3 if world.features.appendfsync == "everysec" else 0.3)
         limit = int(world.read_info(host, "memory")["used_memory"]) + headroom_bytes
         world.call(host, "CONFIG", "SET", "maxmemory-policy", self._policy, "maxmemory", limit)
 
