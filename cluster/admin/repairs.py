@@ -199,6 +199,8 @@ class _RepairPlanner:
         Outside a migration, it is contested if `claims` lists more than one primary that claims it.
         """
         target = self._views[owner].migrating.get(slot)
+        if target is not None and target in self._observed.members:
+            target = self._observed.members[target].entry.primary or target  # It may have been replaced by its replica.
         if target in self._views:
             # A failover may have outdated the target's mark. Its keys cannot return, because the owner would redirect them.
             if self._keys.get(target, {}).get(slot):

@@ -186,8 +186,7 @@ class Repairer:
         """
         if not repair.key_sources:
             return
-        own, foreign = self._split_by_ownership(repair.new_owner, slots)
-        self._setslot(repair.new_owner, own, "STABLE")  # While a slot is migrating, its owner answers RESTORE with ASK.
+        _, foreign = self._split_by_ownership(repair.new_owner, slots)
         self._setslot(repair.new_owner, foreign, "IMPORTING", repair.key_sources[0])
         for source in repair.key_sources:
             # MIGRATE works on a slot that is open in either direction, whether or not the node owns it.
