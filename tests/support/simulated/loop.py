@@ -16,7 +16,7 @@ class Scheduler:
     """The simulated clocks, and the callbacks of all loops in the order of their times."""
 
     callback_ns = 5_000
-    """What each callback costs, so that time passes even for a node that polls."""
+    """The duration of each callback, so that time passes even for a node that polls."""
     wall_ms = START_MS
     """The wall clock, which moves only when it is set."""
 

@@ -47,7 +47,7 @@ class StartupFailed(Exception):
 
 
 class _Installation(logging.Handler):
-    """What the worlds of one test change in this process. `tests/conftest.py` undoes it after each test."""
+    """The changes that the worlds of one test make to this process. `tests/conftest.py` undoes them after each test."""
 
     world: World | None = None
 
