@@ -16,7 +16,7 @@ import os
 
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
 from hashslot.node.aof.directory import AofDirectory
-from hashslot.node.aof.file_format import ReplicationPosition
+from hashslot.node.aof.file_format import ReplicationPosition, encode_select
 from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
 from hashslot.node.aof.writer import AofWriter, IncrementFile
 from hashslot.node.base.logs import NOTICE, log
@@ -43,11 +43,6 @@ _QUEUED_MAX = 64 << 20
 
 Beyond this (a replica cannot refuse writes), the queue is dropped and a new base is needed.
 """
-
-
-def _encode_select(database: int) -> bytes:
-    """Return the command SELECT `database` in RESP."""
-    return resp.encode_request([b"SELECT", b"%d" % database])
 
 
 class AppendOnlyFile:
@@ -118,9 +113,9 @@ class AppendOnlyFile:
         for database, args in group:
             if database != selected:
                 selected = database
-                parts.append(_encode_select(database))
+                parts.append(encode_select(database))
             parts.append(resp.encode_request(args))
-        parts += _encode_select(replication.stream_database), self._position_annotation(replication.offset - len(_EXEC))
+        parts += encode_select(replication.stream_database), self._position_annotation(replication.offset - len(_EXEC))
         self._append(b"".join([*parts, _EXEC]))
 
     def _can_record(self) -> bool:
@@ -249,7 +244,7 @@ class AppendOnlyFile:
         directory.manifest = directory.manifest.without_history()
         self._enable()
         self.writer.start(increment, self._replication.offset)
-        self._append_preamble()
+        self._append_preamble(increment)
         self._is_complete = self.writer.gates_replies = True
         self._measure_size()
 
@@ -261,14 +256,14 @@ class AppendOnlyFile:
         core, directory = self._core, self.directory
         base = directory.allocate_base()
         if not any(map(len, core.databases)) and not self._replication.dataset.list_libraries():
-            write_base_blocking(self._replication.dataset, directory)
+            write_base_blocking(self._replication, directory)
             return
         try:
             directory.ensure_exists()
             directory.file_path(base).unlink(missing_ok=True)
             os.link(self._rdb_saver.path, directory.file_path(base))
         except OSError:  # Not every file system supports hard links.
-            write_base_blocking(self._replication.dataset, directory)
+            write_base_blocking(self._replication, directory)
             return
         directory.replace_with_base(base)
         self.rewrite_scheduled = True
@@ -280,15 +275,17 @@ class AppendOnlyFile:
         self._update_fsync_policy()
         self._replication.set_recorder(self)
 
-    def _append_preamble(self) -> None:
-        """Append SELECT and an `#AT` comment line, so that a loader knows the database and the replication position.
+    def _append_preamble(self, increment: IncrementFile) -> None:
+        """Append an `#AT` comment line to the newly opened `increment`, after a SELECT if the file is empty.
 
-        Written at the start of each incremental file, and after each restart.
+        That SELECT is not part of the stream. Anywhere but at the start of a file, a loader would add it to the offset
+        if a power loss took the line after it.
         """
         replication = self._replication
         offset = replication.offset
         self._next_position = replication.id, offset
-        self.writer.append(_encode_select(replication.stream_database) + self._position_annotation(offset), offset)
+        select = encode_select(replication.stream_database) if increment.is_empty else b""
+        self.writer.append(select + self._position_annotation(offset), offset)
         self.writer.flush()
 
     def _on_appendonly_changed(self, enable: bool) -> str | None:
@@ -336,7 +333,7 @@ class AppendOnlyFile:
         if self._is_complete and not self.writer.needs_new_base:
             self.writer.flush_blocking()
         else:
-            write_base_blocking(self._replication.dataset, self.directory)
+            write_base_blocking(self._replication, self.directory)
             self.writer.gates_replies = self.lacks_synced_data = False
             self._report_progress()
 
@@ -429,7 +426,7 @@ class AppendOnlyFile:
             self._is_recording = True
         else:
             self.writer.switch_file(increment)
-        self._append_preamble()
+        self._append_preamble(increment)
 
     def _on_rewrite_done(self, error: str) -> None:
         """Record the result of a rewrite (`error` is "" on success) and, on success, delete the old files in a thread."""

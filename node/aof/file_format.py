@@ -7,7 +7,12 @@ from typing import BinaryIO
 
 from msgspec import Struct
 
+from hashslot.node.binary.errors import RdbError
+from hashslot.node.dataset.rdb_saver import SHARD_AUX_FIELD
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import AuxField
 from hashslot.node.protocol.errors import ProtocolError
+from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replication.stream_parser import StreamParser
 
 POSITION_PREFIX = b"#AT:"
@@ -57,6 +62,21 @@ def find_first_position(start: bytes) -> tuple[ReplicationPosition, int] | None:
     except ProtocolError:
         return None
     return None
+
+
+def read_base_position(start: bytes) -> ReplicationPosition | None:
+    """Return the position in the RDB header at `start`, the first bytes of an AOF file, or None if there is none."""
+    try:
+        fields = {record.name: record.value for record in RdbReader().feed(start) if type(record) is AuxField}
+    except RdbError:
+        return None
+    values = (fields.get(name, b"") for name in (b"repl-id", b"repl-offset", SHARD_AUX_FIELD))
+    return parse_position(POSITION_PREFIX + b":".join(values))
+
+
+def encode_select(database: int) -> bytes:
+    """Return the command SELECT `database` in RESP."""
+    return encode_request([b"SELECT", b"%d" % database])
 
 
 def has_only_zeros_left(file: BinaryIO) -> bool:

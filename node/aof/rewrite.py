@@ -18,11 +18,8 @@ from collections.abc import Callable
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.manifest import BASE, ManifestEntry
 from hashslot.node.aof.writer import IncrementFile
-from hashslot.node.base.version import REDIS_VERSION
-from hashslot.node.dataset.contents import Dataset
 from hashslot.node.dataset.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE, write_rdb_blocking
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN
-from hashslot.node.persistence.rdb import build_aux_fields
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.replication.state import Replication
@@ -33,14 +30,14 @@ _SLICES_PER_WRITE = 32
 """Snapshot slices, of about 24 KB each, that are handed to a thread at a time."""
 
 
-def create_base_snapshot(dataset: Dataset) -> IncrementalSnapshot:
-    """Return a new incremental snapshot of `dataset`, which produces the RDB contents of an AOF base file.
+def create_base_snapshot(replication: Replication) -> IncrementalSnapshot:
+    """Return a new incremental snapshot of the dataset, which produces the RDB contents of an AOF base file.
 
     It uses an RDB version that Redis 7.0 can read, unless hash fields have expiry times. A stream that uses XNACK or
     IDMP has a newer type all the same, because the older one would lose that state.
     """
-    aux = build_aux_fields(REDIS_VERSION, dataset.core.now_ms // 1000, dataset.memory.used, True)
-    return dataset.create_file_snapshot(aux, RDB_VERSION_OLDEST_WRITTEN)
+    header = replication.build_file_header(is_aof_base=True)
+    return replication.dataset.create_file_snapshot(header, RDB_VERSION_OLDEST_WRITTEN)
 
 
 class AofRewrite:
@@ -156,7 +153,7 @@ class AofRewrite:
             self._error = f"{error.strerror}"
             self._finish()
             return
-        self._snapshot = create_base_snapshot(self._replication.dataset)
+        self._snapshot = create_base_snapshot(self._replication)
         core.io.scheduler.start(self._snapshot_slice)
 
     def _snapshot_slice(self) -> int | None:
@@ -241,8 +238,8 @@ class AofRewrite:
             self._directory.unused.update(self._increments)
 
 
-def write_base_blocking(dataset: Dataset, directory: AofDirectory) -> None:
-    """Write `dataset` to a new AOF base file in `directory`, and list only that file as data in the manifest.
+def write_base_blocking(replication: Replication, directory: AofDirectory) -> None:
+    """Write the dataset to a new AOF base file in `directory`, and list only that file as data in the manifest.
 
     Blocks until done.
 
@@ -250,5 +247,5 @@ def write_base_blocking(dataset: Dataset, directory: AofDirectory) -> None:
     """
     directory.ensure_exists()
     base = directory.allocate_base()
-    write_rdb_blocking(directory.file_path(base), lambda: create_base_snapshot(dataset))
+    write_rdb_blocking(directory.file_path(base), lambda: create_base_snapshot(replication))
     directory.replace_with_base(base)

@@ -42,6 +42,11 @@ class IncrementFile:
         self._size = path.stat().st_size if path.exists() else 0
         self._fd = open_descriptor(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether the file has no bytes."""
+        return not self._size
+
     def write(self, data: bytes) -> tuple[int, OSError | None]:
         """Append `data`, and return the number of bytes written and the error, if any.
 

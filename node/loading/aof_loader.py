@@ -19,14 +19,18 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
+from msgspec.structs import replace
+
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import (
     CorruptAofError,
     ReplicationPosition,
+    encode_select,
     find_first_position,
     has_later_requests,
     has_only_zeros_left,
     parse_position,
+    read_base_position,
 )
 from hashslot.node.aof.manifest import ManifestError
 from hashslot.node.base.files import sync_file, truncate_with_backup
@@ -46,6 +50,7 @@ from hashslot.node.state.core import NodeCore
 from hashslot.node.state.scheduler import BUDGET_NS
 from hashslot.node.stats.meters import RequestMeters
 
+_HEADER_BYTES = 4096
 _READ_BYTES = 256 * 1024
 _NATIVE_BATCH_BYTES = 32 * 1024
 """Bytes that the native engine applies in one call. It may exceed this by one request."""
@@ -98,6 +103,12 @@ class AofLoader:
         """Bytes of the replication stream applied since the last `#AT` annotation."""
         self._valid_position: tuple[ReplicationPosition | None, int] = None, 0
         """Those two values at `_valid_offset`."""
+        self._requests_offset = 0
+        """Where the requests of the current file begin."""
+        self._end_position: ReplicationPosition | None = None
+        """The position after the RDB data and the files that are fully read. None if it is unknown."""
+        self._end_database = 0
+        """The database that the stream has selected at `_end_position`."""
         self._is_foreign = True
         """Whether the current file has had no `#AT` annotation so far, which means that Redis or Valkey has written it."""
         self._is_replay = False
@@ -172,33 +183,48 @@ class AofLoader:
         """Set the node's replication offset to an estimate of where the AOF ends, before it is loaded.
 
         The estimate is the offset in the `#AT` comment line at the start of the newest file that has one, plus the
-        bytes after it. `_restore_replication_state` sets the exact value after loading.
+        bytes after it, or else the base's offset. `_restore_replication_state` sets the exact value after loading.
         """
         for path in reversed(self._paths):
             with path.open("rb") as file:
-                found = find_first_position(file.read(4096))
-            if found is not None:
-                position, annotation_end = found
-                offset = position.offset + path.stat().st_size - annotation_end
+                start = file.read(_HEADER_BYTES)
+            size = path.stat().st_size
+            position, annotation_end = find_first_position(start) or (read_base_position(start), size)
+            if position is not None:
+                offset = position.offset + size - annotation_end
                 self._replication.restore_offset(offset)
                 if self._core.cluster is not None:
                     self._core.cluster.on_data_loaded(position.shard, offset)
                 return
 
+    def _update_end_position(self) -> None:
+        """Advance `_end_position` past the requests of the current file, which has been read to its end.
+
+        Without an `#AT` line, the position stays if the file has at most its opening SELECT, as after a power loss.
+        Any more is another server's work, after which the position is unknown.
+        """
+        assert self._client is not None
+        (position, later_bytes), database = self._valid_position, self._client.database.index
+        if self._is_foreign or position is None:
+            with self._paths[0].open("rb") as file:  # The open file may still buffer bytes that were truncated.
+                file.seek(self._requests_offset)
+                if file.read(_HEADER_BYTES) not in (b"", encode_select(database)):
+                    self._end_position = None
+        else:
+            self._end_position, self._end_database = replace(position, offset=position.offset + later_bytes), database
+
     def _restore_replication_state(self) -> None:
         """Resume replication at the position where the AOF ends, so that a partial resync is possible."""
-        core, client = self._core, self._client
-        position, bytes_since_position = self._valid_position
-        assert client is not None
+        core, position = self._core, self._end_position
         self._replication.set_offset_meaningful(position is not None or not any(map(len, core.databases)))
         if position is None:
             self._replication.restore_offset(0)
             return
-        offset = position.offset + bytes_since_position
+        offset = position.offset
         is_replica = self._replication.is_replica or (core.cluster is not None and core.cluster.myself.is_replica)
         written_ms = int(self._paths[-1].stat().st_mtime * 1000)
         age_ms = max(0, core.now_ms - written_ms)
-        self._replication.restore_position(position.replid, offset, client.database.index, age_ms, as_replica=is_replica)
+        self._replication.restore_position(position.replid, offset, self._end_database, age_ms, as_replica=is_replica)
         if core.cluster is not None:
             core.cluster.on_data_loaded(position.shard, offset)
 
@@ -251,9 +277,10 @@ class AofLoader:
         """Open the next AOF file to load. If it starts with RDB data, as a base file may, also create a reader for that."""
         self._file = self._paths[0].open("rb")
         self._parser = StreamParser()
-        self._file_offset = self._valid_offset = 0
+        self._file_offset = self._valid_offset = self._requests_offset = 0
         self._is_foreign = True
-        if self._file.read(5) in _RDB_MAGIC:
+        if (start := self._file.read(_HEADER_BYTES)).startswith(_RDB_MAGIC):
+            self._end_position = read_base_position(start)
             self._rdb = RdbReader(relaxed=self._core.config.rdb_version_check == "relaxed")
             self._rdb.bulk_loader = make_native_key_loader(self._core.databases)
         self._file.seek(0)
@@ -285,7 +312,8 @@ class AofLoader:
             self._records.install_libraries()
             self._records.install_catalog()
             self._rdb = None
-            self._file_offset = self._valid_offset = reader.offset
+            self._file_offset = self._valid_offset = self._requests_offset = reader.offset
+            self._end_database = self._records.stream_database
             if reader.leftover:
                 self._parser.feed(reader.leftover)
 
@@ -366,6 +394,7 @@ class AofLoader:
         After the last file, also sets the node's replication ID and offset to those at the end of the AOF.
         """
         assert self._file is not None
+        self._update_end_position()
         self._file.close()
         self._file = None
         if len(self._paths) == 1 and not self._is_replay:

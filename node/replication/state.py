@@ -14,7 +14,7 @@ from hashslot.gossip.ids import random_id
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.clients.redirects import update_all_redirect_flags
-from hashslot.node.dataset.contents import Dataset
+from hashslot.node.dataset.contents import AuxFields, Dataset
 from hashslot.node.dataset.rdb_saver import SHARD_AUX_FIELD, RdbSaver
 from hashslot.node.persistence.options import RDB_VERSION
 from hashslot.node.persistence.rdb import build_aux_fields
@@ -84,7 +84,8 @@ class Replication:
         self.acks_requested = False
         self.offset_is_meaningful = True
         """Whether the offset reflects how much data the node has. False after loading a file that has no offset."""
-        self._loaded_database = 0
+        self._loaded_database: int | None = None
+        """The database that the stream has selected in a replica's file, until `on_loading_done`."""
         self._loaded_age_ms = 0
         self._ticked_ms = core.io.monotonic_ms()
         self._pinged_ms = core.io.monotonic_ms()
@@ -311,6 +312,8 @@ class Replication:
     @property
     def stream_database(self) -> int:
         """The index of the database that the stream has selected."""
+        if self._loaded_database is not None:
+            return self._loaded_database
         replica_side = self.replica_side
         if replica_side is not None:
             return (replica_side.client or replica_side).database.index
@@ -328,19 +331,23 @@ class Replication:
         return self.stream_database, self.id, self.offset
 
     def create_rdb_snapshot(self, resumable: bool) -> IncrementalSnapshot:
-        """Start and return an incremental snapshot of the whole dataset for the RDB file.
+        """Start and return an incremental snapshot of the whole dataset for the RDB file."""
+        return self.dataset.create_file_snapshot(self.build_file_header(resumable=resumable), RDB_VERSION)
 
-        Its header records the replication offset, the replication ID if `resumable`, and a cluster node's shard.
+    def build_file_header(self, *, resumable: bool = True, is_aof_base: bool = False) -> AuxFields:
+        """Return the aux fields for a snapshot that starts now.
+
+        They record the replication offset, the replication ID if `resumable`, and a cluster node's shard.
         """
         core = self._core
         self.flush()
         position = self.position() if resumable else None
-        aux = build_aux_fields(REDIS_VERSION, core.now_ms // 1000, self.dataset.memory.used, False, position)
+        aux = build_aux_fields(REDIS_VERSION, core.now_ms // 1000, self.dataset.memory.used, is_aof_base, position)
         if position is None and self.offset and self.offset_is_meaningful:
             aux.append((b"repl-offset", self.offset))  # No history, but the offset continues from here.
         if core.cluster is not None and self.offset:
             aux.append((SHARD_AUX_FIELD, core.cluster.data_shard_name.encode()))
-        return self.dataset.create_file_snapshot(aux, RDB_VERSION)
+        return aux
 
     def restore_position(self, replid: str, offset: int, database: int, age_ms: int, *, as_replica: bool) -> None:
         """Restore the replication ID, offset and selected `database` that were saved in a file `age_ms` ago.
@@ -385,6 +392,7 @@ class Replication:
         A primary with a backlog starts appending writes to the stream. A replica connects to its primary, and asks for
         a partial resync if the file had a replication offset.
         """
+        db_index, self._loaded_database = self._loaded_database or 0, None
         replica_side = self.replica_side
         if replica_side is None:
             if self.backlog is not None and not self.is_feeding:
@@ -392,7 +400,6 @@ class Replication:
             return
         if self.backlog is not None:
             databases = self._core.databases
-            db_index = self._loaded_database
             replica_side.resume_from_disk(databases[db_index if db_index < len(databases) else 0], self._loaded_age_ms)
         self._core.io.connect_to_primary(replica_side.host, replica_side.port)
 

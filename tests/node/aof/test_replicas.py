@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 from collections.abc import Callable
+from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-from tests.support.fakes.aof_nodes import dataset, start, tick
+from hashslot.node.persistence.snapshot_file import SnapshotFile
+from hashslot.node.protocol.resp import encode_request
+from tests.support.fakes.aof_nodes import close_all_nodes, dataset, rewrite, start, tick
 from tests.support.simulated.world import World, WorldNode, follow
 
 
@@ -80,6 +87,56 @@ def test_restarted_primary_keeps_its_replication_position(tmp_path: Path) -> Non
     restarted = start(tmp_path / "primary", World(), 7000)
     assert restarted.node.replication.offset == offset == replica.node.replication.offset
     assert restarted.node.replication.second_id == replica.node.replication.id
+
+
+@pytest.mark.parametrize("kept_bytes", [0, 9, 23, 30], ids=["nothing", "within SELECT", "SELECT", "within the annotation"])
+@pytest.mark.parametrize("event", ["rewrite", "failed rewrite", "restart"])
+def test_replica_resumes_exactly_if_a_power_loss_tears_the_preamble(tmp_path: Path, event: str, kept_bytes: int) -> None:
+    world = World()
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
+    primary.run("SELECT", 3)
+    primary.run("SET", "before", 1)
+    world.settle()
+    directory, offset = replica.node.aof.directory, replica.node.replication.offset
+    sizes = {path: path.stat().st_size for path in directory.path.iterdir()}
+    restart = partial(start, tmp_path / "replica", replicaof="127.0.0.1 7000")
+    if event == "restart":
+        restart(World(), 7001)
+    else:
+        with patch.object(SnapshotFile, "commit", side_effect=OSError("full")) if event != "rewrite" else nullcontext():
+            rewrite(replica)
+    close_all_nodes()
+    path = directory.file_path(directory.manifest.increments[-1])
+    os.truncate(path, sizes.get(path, 0) + kept_bytes)
+    for _ in range(2):
+        assert restart(World(), 7001).node.replication.position() == (3, primary.node.replication.id, offset)
+
+
+def test_writes_that_a_restarted_replica_receives_are_loaded_into_their_own_database(tmp_path: Path) -> None:
+    world = World()
+    primary, replica = start_pair(tmp_path, world)
+    world.until(lambda: replica.node.aof.current_rewrite is None)
+    primary.run("SELECT", 3)
+    primary.run("SET", "before", 1)
+    world.settle()
+    copy = shutil.copytree(tmp_path / "replica", tmp_path / "copy")
+    restarted = start(copy, world, 7002, replicaof="127.0.0.1 7000")
+    primary.run("SET", "after", 1)
+    world.until(lambda: dataset(restarted) == dataset(primary))
+    world.settle()
+    assert dataset(start(copy)).keys() == dataset(primary).keys()
+
+
+def test_position_of_the_base_is_void_once_another_server_has_appended_to_it(tmp_path: Path) -> None:
+    server = start(tmp_path)
+    server.run("SET", "a", 1)
+    rewrite(server)
+    directory = server.node.aof.directory
+    foreign = encode_request([b"SELECT", b"0"]) + encode_request([b"SET", b"b", b"1"])
+    directory.file_path(directory.manifest.increments[-1]).write_bytes(foreign)
+    restarted = start(tmp_path)
+    assert len(dataset(restarted)) == 2 and not restarted.node.replication.offset_is_meaningful
 
 
 def test_replicas_report_their_fsynced_offset_for_waitaof(tmp_path: Path) -> None:
