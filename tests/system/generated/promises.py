@@ -68,6 +68,8 @@ class Promises:
             return False
         if self._was_key_migration_interrupted(operation.key):
             return True
+        if violation.anomaly is Anomaly.STALE:
+            return self._may_lack_writes_that_return(operation)
         if violation.anomaly is not Anomaly.LOST or operation.value in self.history.values_on_all_disks:
             return False
         shown = operation if operation.outcome is Outcome.OK else violation.evidence[1]
@@ -87,24 +89,51 @@ class Promises:
         has_lost_power = any(host == primary for _, host in self.record.power_losses)
         return self.features.sync and self.features.appendfsync != "always" and has_lost_power
 
-    def _may_lose_write(self, shard: int, start_s: float, end_s: float) -> bool:
-        """Return whether a failover, or a power loss before the next fsync, can have taken a write of that period."""
+    def _may_lack_writes_that_return(self, read: Operation) -> bool:
+        """Return whether earlier faults explain every write that `read` lacks, and a later failover can bring some back."""
+        shards, history = self.record.shards, self.history
+        if not self._has_failed_over(shards[read.node], read.start_s, math.inf):
+            return False
+        operations = [each for each in history.operations if each.key == read.key]
+        shown_s: dict[int, float] = {}
+        for each in operations:
+            if each.outcome is Outcome.OK and each.end_s < read.start_s:
+                for value in (each.value,) if each.is_write else each.elements:
+                    shown_s[value] = min(each.end_s, shown_s.get(value, math.inf))
+        missing = shown_s.keys() - read.elements
+        return not missing & history.values_on_all_disks and all(
+            self._may_lose_write(shards[each.node], each.start_s, shown_s[each.value], before_s=read.end_s)
+            for each in operations
+            if each.value in missing
+        )
+
+    def _has_failed_over(self, shard: int, after_s: float, before_s: float) -> bool:
+        return any(after_s < at_s < before_s and self.record.shards[host] == shard for at_s, host in self.record.promotions)
+
+    def _may_lose_write(self, shard: int, start_s: float, end_s: float, before_s: float = math.inf) -> bool:
+        """Return whether a failover, or a power loss before the next fsync, can have taken a write of that period.
+
+        Only faults earlier than `before_s` count.
+        """
         record = self.record
         if self.features.sync or end_s < record.began_s:
             return False
-        if any(at_s > start_s and record.shards[host] == shard for at_s, host in record.promotions):
+        if self._has_failed_over(shard, start_s, before_s):
             return True
         return self.features.appendfsync != "always" and any(
             halted == host and record.shards[host] == shard and start_s <= halt_s <= min(loss_s, end_s + UNSYNCED_S)
             for (halt_s, halted), (loss_s, host) in itertools.product(record.halts, record.power_losses)
+            if loss_s < before_s
         )
 
     def _was_key_migration_interrupted(self, key: str) -> bool:
         """Return whether a failover interrupted a key-by-key migration of `key`, or its commands may have been lost."""
         if (move := self.record.key_migrations.get(key)) is None:
             return False
-        failed_over = {self.record.shards[host] for at_s, host in self.record.promotions if move.start_s < at_s < move.end_s}
-        return any(shard in failed_over or self._may_lose_write(shard, move.start_s, move.end_s) for shard in move.shards)
+        period_s = move.start_s, move.end_s
+        return any(
+            self._has_failed_over(shard, *period_s) or self._may_lose_write(shard, *period_s) for shard in move.shards
+        )
 
 
 def end_at_last_reads(operations: list[Operation]) -> list[Operation]:

@@ -50,6 +50,32 @@ def test_write_on_all_disks_must_survive_a_failover() -> None:
     assert not promises.allows(*check_history(LOSS))
 
 
+@pytest.mark.parametrize(
+    ("features", "faults", "on_all_disks", "is_allowed"),
+    [
+        (EVERYSEC, lose_power(11, "a") | FAILOVER, set(), True),
+        (EVERYSEC, lose_power(11, "a") | FAILOVER, {1}, False),
+        (EVERYSEC, lose_power(12.5, "a") | FAILOVER, set(), False),
+        (EVERYSEC, lose_power(11, "a") | {"promotions": [(15, "b")]}, set(), False),
+        (EVERYSEC, FAILOVER, set(), False),
+        (ALWAYS, {"promotions": [(12, "a-replica"), (15, "a")]}, set(), True),
+        (ALWAYS, {"promotions": [(12, "a-replica")]}, set(), False),
+        (SYNC, {"promotions": [(12, "a-replica"), (15, "a")]}, set(), False),
+    ],
+)
+def test_writes_that_return_each_need_a_loss_before_the_read_and_a_failover_after_it(
+    features: Features, faults: dict[str, Any], on_all_disks: set[int], is_allowed: bool
+) -> None:
+    operations = [
+        LOSS[0],
+        Operation(Action.APPEND, "k", Outcome.OK, 10.8, 10.9, 2, node="a"),
+        Operation(Action.READ_LIST, "k", Outcome.OK, 13, 14, node="a"),
+        Operation(Action.READ_LIST, "k", Outcome.OK, 50, 51, elements=(1, 2)),
+    ]
+    promises = Promises(features, FaultRecord(SHARDS, **faults), History(operations, on_all_disks))
+    assert promises.allows(*check_history(operations)) == is_allowed
+
+
 @pytest.mark.parametrize(("hosts", "wrong"), [("a", ["created", "dropped"]), ("ab", [])])
 def test_change_of_an_index_may_be_lost_only_by_all_shards(hosts: str, wrong: list[str]) -> None:
     history = History(indexes={"created": (True, 10, 10.1), "dropped": (False, 10, 10.1)})
