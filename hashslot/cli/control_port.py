@@ -43,6 +43,8 @@ _SOCKET_TIMEOUT_S = 5.0
 """How long a client that stalls in a TLS handshake or does not read can hold up the others."""
 _INFO = f"# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nrole:master\r\nloading:0\r\n".encode()
 """What clients check before they send commands."""
+_OWN_FLAGS = {b"PARTITION": [b"KEEPCLIENTS"], b"FAILOVER": [b"FORCE"]}
+"""The flags that only one subcommand has. Elsewhere they are keys."""
 
 _HELP = {
     "NODES": "Lists the nodes with their addresses and states. Elsewhere, a node is its port, host:port, ID or a key.",
@@ -51,7 +53,7 @@ _HELP = {
     "PARTITION node [node ...] [NOFAILOVER] [KEEPCLIENTS]": "Partitions the nodes from all others, and from their clients.",
     "LAG node": "Keeps later writes from a replica, or from all replicas of a primary, so that its reads are stale.",
     "SLOW [node] seconds": "Delays all that the node receives.",
-    "FAILOVER node": "Promotes a replica in the node's shard.",
+    "FAILOVER node [FORCE]": "Promotes a replica in the node's shard. With FORCE, a synchronous shard may lose writes.",
     "RESTART node [NOSAVE]": "Restarts the node, and waits until it is in sync.",
     "HEAL": "Brings all nodes back in their current roles, and ends lag and latency.",
     "MOVESLOT key node": "Migrates the key's slot to another primary.",
@@ -112,7 +114,7 @@ class RehearseCommands:
     def _run_failure(self, name: bytes, arguments: Args) -> str | None:
         """Run a subcommand that takes nodes down or brings them back, and return OK. Return None for any other."""
         servers, names, flags = self._servers, list(arguments), set()
-        while names and names[-1].upper() in (b"NOFAILOVER", b"NOSAVE", *([b"KEEPCLIENTS"] if name == b"PARTITION" else [])):
+        while names and names[-1].upper() in (b"NOFAILOVER", b"NOSAVE", *_OWN_FLAGS.get(name, ())):
             flags.add(names.pop().upper())
         failover, save = b"NOFAILOVER" not in flags, b"NOSAVE" not in flags
         which = names[0] if names else None
@@ -131,8 +133,8 @@ class RehearseCommands:
                 servers.restart(which, save=save)
             case b"LOSEWRITES", [] | [_] if not flags:
                 servers.lose_writes(which)
-            case b"FAILOVER", [] | [_] if not flags:
-                self._require_cluster().failover(which)
+            case b"FAILOVER", [] | [_] if failover and save:
+                self._require_cluster().failover(which, force=b"FORCE" in flags)
             case b"MOVESLOT", [key, target] if not flags:
                 self._require_cluster().move_slot(key, target)
             case b"HEAL", [] if not flags:

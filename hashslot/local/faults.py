@@ -52,7 +52,7 @@ class InjectedFaults:
         """Return whether `node` is in a group that is partitioned from all other nodes."""
         return any(node in group for group in self._partitions)
 
-    def _can_reach(self, node: str, other: str) -> bool:
+    def can_reach(self, node: str, other: str) -> bool:
         """Return whether no partition separates `node` from `other`."""
         is_separated = any((node in group) != (other in group) for group in self._partitions)
         return not is_separated and frozenset((node, other)) not in self._cut_links
@@ -63,7 +63,7 @@ class InjectedFaults:
         `members` are all nodes of the cluster.
         """
         scope = "CLIENTS" if clients or node in self.without_clients else "BUS"
-        return "REHEARSE", "CUT", scope, *(other for other in members if not self._can_reach(node, other))
+        return "REHEARSE", "CUT", scope, *(other for other in members if not self.can_reach(node, other))
 
     def build_delays(self, node: str, *, lags: bool = False) -> list[tuple[str, ...]]:
         """Return the requests that give `node` exactly its lag and latency. With `lags`, it lags in any case."""

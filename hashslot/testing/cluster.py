@@ -1,10 +1,15 @@
-"""`Cluster`: a local cluster for tests, with failures that happen only on request."""
+"""`Cluster`: a local cluster for tests, with failures that happen only on request.
+
+Replicas are promoted with CLUSTER FAILOVER TAKEOVER, which needs no timeout and no majority, but also bypasses the checks of
+synchronous replication. In that mode, this module therefore promotes only a node that has all acknowledged writes.
+"""
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -32,6 +37,23 @@ _POLLS_PER_BROADCAST = 4
 _ANNOUNCEMENT_TIMEOUT_S = 2.0
 _RENEWAL_TIMEOUT_S = 3.0
 """After this time, restarting all nodes is the quicker way."""
+
+
+@dataclass(slots=True)
+class _AcknowledgedWrites:
+    """The location of the writes that a synchronous primary had acknowledged when it stopped serving.
+
+    Attributes:
+        offset: Where they end in its replication stream.
+        replica_ids: The nodes that followed this stream. Another node's offset may count different writes.
+        are_saved: Whether the primary's RDB file has them.
+        are_outdated: Whether the primary has been replaced, so that its shard may have later writes.
+    """
+
+    offset: int
+    replica_ids: frozenset[str]
+    are_saved: bool = False
+    are_outdated: bool = False
 
 
 class Cluster(ClusterEndpoint, ManagedServers):
@@ -96,6 +118,8 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._client_factory = ClusterClientFactory()
         self._initial_layout: Layout = {}
         self._initial_slots: SlotRanges = []
+        self._acknowledged: dict[str, _AcknowledgedWrites] = {}
+        """The writes of each synchronous primary that is out of service, by node ID."""
 
     def get_client(self, **options: Any) -> Any:
         """Return a new `redis.RedisCluster`, passing `options` to its constructor. The caller closes it."""
@@ -122,6 +146,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
     def _on_all_started(self) -> None:
         """Forget what was true of the previous processes, and record the initial roles and slots."""
         super()._on_all_started()
+        self._acknowledged.clear()
         self._initial_layout = self._fetch_layout(self.nodes[0])
         self._wait_for_in_sync_sets()
 
@@ -153,7 +178,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
         One that is promoted earlier loses its slots, and its writes, when the former primary returns.
         """
-        if self._has_elections and all(self.describe_state(node) == "up" for node in self.nodes):
+        if self._has_elections and all(self.describe_state(node) == "up" for node in self.nodes) and not self._list_fenced():
             self._wait_until(
                 lambda: all(self._fetch_info(node, "replication").get("sync_state") != "catching-up" for node in self.nodes),
                 "a replica has not joined its in-sync set",
@@ -277,7 +302,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         reachable = self._reachable_nodes
         self._execute(reachable, ["REHEARSE", "FAILED", *(member.id for member in self.nodes if member not in reachable)])
 
-    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False) -> None:
+    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False, force: bool = False) -> None:
         """Promote a replica in place of each primary in `nodes`, then wait until the cluster serves again.
 
         `nodes` are killed, paused or partitioned. A primary that has no suitable replica is skipped.
@@ -286,27 +311,36 @@ class Cluster(ClusterEndpoint, ManagedServers):
             return
         for node in nodes:
             owns_slots = self._fetch_view(self._reachable_nodes[0])[node.id].slots
-            if owns_slots and (successor := self._choose_successor(node, complete=complete)):
-                self._take_over(successor)
+            if owns_slots and (successor := self._choose_successor(node, complete=complete, force=force)):
+                self._take_over(node, successor)
+            elif owns_slots and not complete and node.id in self._acknowledged:
+                self._add_event(_explain_waiting(node))
+        self._finish_takeovers()
+
+    def _finish_takeovers(self) -> None:
+        """Wait until the reachable nodes know the new primaries, and serve."""
         self._wait_for_agreement()
         # In a small cluster the remaining primaries were a minority, and would otherwise wait before serving again.
         self._execute(self._reachable_nodes, ["REHEARSE", "AGREED"])
         self._wait_until(self._is_serving, "a node still reports that the cluster is down")
 
-    def _take_over(self, replica: NodeHandle) -> None:
-        """Promote `replica`, whose primary is unreachable."""
+    def _take_over(self, primary: NodeHandle, successor: NodeHandle) -> None:
+        """Make `successor` serve the shard of the unreachable or fenced `primary`, which may be the same node."""
         try:
-            self._execute([replica], ["CLUSTER", "FAILOVER", "TAKEOVER"])
+            self._execute([successor], ["CLUSTER", "FAILOVER", "TAKEOVER"])
         except NodeReplyError:
-            if not self._owns_slots(replica):  # With automatic failover enabled, it may just have been elected.
+            if not self._owns_slots(successor):  # With automatic failover enabled, it may just have been elected.
                 raise
-        self._end_lag(replica)
+        if primary.id in self._acknowledged:  # It may return before any node that knows of its successor.
+            self._acknowledged[primary.id].are_outdated = True
+        self._acknowledged.pop(successor.id, None)
+        self._end_lag(successor)
 
     def _owns_slots(self, node: NodeHandle) -> bool:
         """Return whether `node` is a primary with slots, according to its own view."""
         return bool(self._fetch_view(node)[node.id].slots)
 
-    def failover(self, which: NodeName | None = None) -> None:
+    def failover(self, which: NodeName | None = None, *, force: bool = False) -> None:
         """Promote a replica to primary of its shard.
 
         If the primary is reachable, this is a coordinated CLUSTER FAILOVER, which loses no writes. Otherwise the
@@ -314,27 +348,43 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
         Args:
             which: Any node of the shard, or a key that the shard serves.
+            force: Whether a synchronous shard that waits for a node with all its acknowledged writes gives them up, as
+                after CLUSTER FAILOVER TAKEOVER. Its reachable node with the most data then serves.
 
-        Raises: ValueError if the shard has no reachable replica, or it lags behind a reachable primary.
+        Raises: ValueError if the shard has no reachable replica, the replica lags behind a reachable primary, or a
+            synchronous shard could lose acknowledged writes without `force`.
         """
         node = self.node(which)
         view = self._fetch_view(self._reachable_nodes[0]) if self._reachable_nodes else {}
         primary_id = (node.id in view and view[node.id].primary) or node.id
         primary = next(member for member in self.nodes if member.id == primary_id)
         candidates = self._find_replicas(primary)
+        is_fenced = primary in self._list_fenced()
+        if is_fenced or (candidates and primary not in self._reachable_nodes):
+            self._replace_primary(primary, [*candidates, primary] if is_fenced else candidates, force)
+            return
         if not candidates:
             raise ValueError(f"{primary.host}:{primary.port} has no replica that is reachable, so it cannot fail over")
         successor = node if node in candidates else min(candidates, key=self._is_lagging)
-        if primary in self._reachable_nodes and self._is_lagging(successor):
+        if self._is_lagging(successor):
             raise ValueError(f"{successor.host}:{successor.port} lags. Call heal() first, or kill the primary.")
         self._record("fail over from", [primary])
-        if primary in self._reachable_nodes:
-            self._execute([successor], ["CLUSTER", "FAILOVER"])
-            self._wait_until(lambda: self._owns_slots(successor), "the replica has not been promoted")
-            self._wait_for_agreement()
-            self._wait_for_replicas()
-        else:
-            self._promote_replicas([primary])
+        self._execute([successor], ["CLUSTER", "FAILOVER"])
+        self._wait_until(lambda: self._owns_slots(successor), "the replica has not been promoted")
+        self._wait_for_agreement()
+        self._wait_for_replicas()
+        self.checkpoint()
+
+    def _replace_primary(self, primary: NodeHandle, candidates: list[NodeHandle], force: bool) -> None:
+        """Let one of `candidates` serve the shard of the unreachable or fenced `primary`. See `failover`."""
+        successor = self._choose_successor(primary)
+        if successor is None and not force:
+            raise ValueError(f"Cannot fail over: {_explain_waiting(primary)}")
+        self._record("fail over from", [primary], note="" if successor else "by force")
+        self._take_over(primary, successor or max(candidates, key=self._fetch_offset))
+        self._finish_takeovers()
+        if primary in candidates:
+            self._rejoin([])
         self.checkpoint()
 
     def _rejoin(self, isolated: list[NodeHandle]) -> None:
@@ -353,6 +403,12 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._wait_until(self._resolve_fenced_primaries, "a synchronous primary has not been confirmed")
         self._wait_for_replicas()
         self._wait_for_in_sync_sets()
+        fenced = self._list_fenced()
+        for node in nodes:
+            if node in fenced:
+                self._add_event(_explain_waiting(node))
+            else:
+                self._acknowledged.pop(node.id, None)
 
     def _demote_replaced_primaries(self, isolated: list[NodeHandle], informed: NodeHandle) -> None:
         """Reconnect `isolated` to the other nodes only, and wait until they know of the failovers that `informed` has seen.
@@ -366,21 +422,6 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._execute([node for node in self._reachable_nodes if node not in isolated], ["REHEARSE", "TELL"])
         replaced = [node for node in isolated if not view[node.id].slots]
         self._wait_until(lambda: not any(map(self._owns_slots, replaced)), "a replaced primary still claims its slots")
-
-    def _resolve_fenced_primaries(self) -> bool:
-        """Replace each synchronous primary that cannot prove that it has its data, or else make it serve what it has.
-
-        In production an election or an operator would. Returns whether there is nothing left to wait for.
-        """
-        nodes = self._reachable_nodes
-        states = [self._fetch_info(node, "replication").get("sync_state") for node in nodes]
-        for node, state in zip(nodes, states, strict=True):
-            if state == "fenced" and self._owns_slots(node):
-                self._execute([self._choose_successor(node, complete=True) or node], ["CLUSTER", "FAILOVER", "TAKEOVER"])
-                self._wait_for_agreement()
-                self._execute(nodes, ["REHEARSE", "AGREED"])
-                return False
-        return "pending" not in states or self._is_serving()
 
     def _wait_for_replicas(self) -> None:
         """Wait until the reachable replicas are in sync, and the reachable nodes serve clients."""
@@ -403,6 +444,76 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._wait_until(lambda: self._find_slot_owner(slot) == target, "the slot has not moved")
         self._wait_for_agreement()
         self.checkpoint()
+
+    # Synchronous replication ------------------------------------------------------------------------------------------
+
+    def _secure_writes(self, primary: NodeHandle, info: Mapping[str, str], replicas: list[NodeHandle]) -> None:
+        """Let `replicas` catch up, and record where the acknowledged writes of a synchronous `primary` are."""
+        state = info.get("sync_state", "off")
+        if state == "fenced":  # It has neither served nor replicated since its restart.
+            return
+        super()._secure_writes(primary, info, replicas)
+        earlier = self._acknowledged.get(primary.id)
+        if state != "off" and not (earlier and earlier.are_outdated):
+            replica_ids = frozenset([*info["sync_replica_ids"].split(), *(replica.id for replica in replicas)])
+            self._acknowledged[primary.id] = _AcknowledgedWrites(self._get_acknowledged_offset(info), replica_ids)
+
+    def _get_acknowledged_offset(self, info: Mapping[str, str]) -> int:
+        """Return up to which offset a primary with the INFO replication `info` can acknowledge writes on its own."""
+        needs_votes = info["sync_state"] == "active" and self._primary_count > 1
+        return int(info["sync_committed_offset" if needs_votes else "master_repl_offset"])
+
+    def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool, failover: bool) -> None:
+        """Partition `nodes`, and record the writes that they have committed meanwhile by dropping a lagging replica."""
+        super()._isolate(nodes, keeps_clients=keeps_clients, failover=failover)
+        for node in nodes:
+            if self._network.lagging and (writes := self._acknowledged.get(node.id)):
+                info = self._fetch_info(node, "replication")
+                if info.get("sync_state") == "active":
+                    writes.offset = self._get_acknowledged_offset(info)
+
+    def _on_saved(self, node: NodeHandle) -> None:
+        """Note that the RDB file of a synchronous primary has its acknowledged writes, unless it had lost some."""
+        if node.id in self._acknowledged and self._fetch_info(node, "replication").get("sync_state") != "fenced":
+            self._acknowledged[node.id].are_saved = True
+
+    def _may_replace(self, primary: NodeHandle, replica: NodeHandle, info: Mapping[str, str], complete: bool) -> bool:
+        """Return whether `replica` may replace `primary`. In a synchronous shard, it needs all acknowledged writes."""
+        writes = self._acknowledged.get(primary.id)
+        if writes is None:  # The shard is asynchronous, or its primary has exited by itself.
+            return info.get("sync_state") != "catching-up" and super()._may_replace(primary, replica, info, complete)
+        has_writes = replica.id in writes.replica_ids and int(info["master_repl_offset"]) >= writes.offset
+        return has_writes and not writes.are_outdated and not self._can_commit_without(primary, replica)
+
+    def _can_commit_without(self, primary: NodeHandle, replica: NodeHandle) -> bool:
+        """Return whether `primary` is partitioned with its clients, and can acknowledge writes that `replica` lacks."""
+        if not self._network.is_partitioned(primary.id) or primary.id in self._network.without_clients:
+            return False
+        voters = [self._network.can_reach(primary.id, node.id) for node in self._fetch_view(primary).values() if node.slots]
+        is_in_set = replica.id in self._fetch_info(primary, "replication")["sync_replica_ids"]
+        return not is_in_set or 2 * sum(voters) > len(voters)
+
+    def _list_fenced(self) -> list[NodeHandle]:
+        """Return the reachable synchronous primaries that cannot prove that they have their data, and so do not serve."""
+        nodes = self._reachable_nodes if self._has_elections else []
+        replies = zip(nodes, self._execute(nodes, ["INFO", "replication"]), strict=True)
+        return [node for node, (info,) in replies if b"sync_state:fenced" in info and self._owns_slots(node)]
+
+    def _resolve_fenced_primaries(self) -> bool:
+        """Let a node with all acknowledged writes serve the shard of each fenced primary, if there is one.
+
+        In production an election or an operator would. Returns whether there is nothing left to wait for.
+        """
+        is_settled = not self._has_elections or self._is_serving()
+        for node in self._list_fenced():
+            writes = self._acknowledged.get(node.id)
+            has_writes = writes is not None and writes.are_saved and not writes.are_outdated
+            if successor := self._choose_successor(node) or (node if has_writes else None):
+                self._take_over(node, successor)
+                self._wait_for_agreement()
+                self._execute(self._reachable_nodes, ["REHEARSE", "AGREED"])
+                return False
+        return is_settled
 
     # Waiting for convergence ------------------------------------------------------------------------------------------
 
@@ -436,14 +547,23 @@ class Cluster(ClusterEndpoint, ManagedServers):
         return all(
             are_replicas_online(info, [infos[replica] for replica in following if view[replica].primary == primary])
             for primary, info in infos.items()
+            if info.get("sync_state") != "fenced"
         )
 
     def _is_serving(self) -> bool:
         """Return whether all reachable nodes serve.
 
-        Also returns True if an unreachable node owns slots, because the cluster cannot recover by waiting then.
+        Also returns True if an unreachable or fenced node owns slots, because the cluster cannot recover by waiting then.
         """
         view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
-        if any(view[member.id].slots for member in self.nodes if member not in nodes):
+        if any(view[member.id].slots for member in self.nodes if member not in nodes) or self._list_fenced():
             return True
         return not any(explain_not_serving("", parse_status(replies)) for replies in self._execute(nodes, *STATUS_REQUESTS))
+
+
+def _explain_waiting(primary: NodeHandle) -> str:
+    """Return why the synchronous shard of `primary` gets no new primary, with the remedies."""
+    return (
+        f"the shard of node {primary.number} waits, because no reachable node is known to have all its acknowledged writes. "
+        "Call heal() to bring such a node back, or failover(..., force=True) to give them up."
+    )

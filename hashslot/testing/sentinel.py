@@ -182,7 +182,7 @@ class SentinelGroup(ManagedServers):
         self._switch_primary(successor)
         self.checkpoint()
 
-    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False) -> None:
+    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False, force: bool = False) -> None:
         """Promote a replica if the primary is among `nodes`, which are unreachable."""
         is_lost = self._primary_number in (node.number for node in nodes)
         if is_lost and (successor := self._choose_successor(self.primary, complete=complete)):

@@ -2,6 +2,7 @@
 
 No failure loses an acknowledged write unless the test asks for it, with `lose_writes`, `lag` or a partition that keeps its
 clients. Before a node goes down, it stops serving clients, its replicas catch up, and a node that is killed saves its data.
+A synchronous cluster is stricter: see `cluster.py`.
 """
 
 from __future__ import annotations
@@ -80,7 +81,8 @@ class ManagedServers(ResettableServers):
         """
         nodes = self._select_nodes([which])
         self._record("kill", nodes, failover)
-        self._kill(nodes, failover, save)
+        self._kill(nodes, save)
+        self._on_nodes_lost(nodes, failover)
 
     def pause(self, which: NodeName | None = None, *, failover: bool = True) -> None:
         """Suspend a node with SIGSTOP, so that its clients get no reply until `heal` is called.
@@ -123,7 +125,8 @@ class ManagedServers(ResettableServers):
     def lag(self, which: NodeName | None = None) -> None:
         """Keep all later writes from a replica until `heal` is called, so that its reads are stale.
 
-        The replica stays connected. If it is promoted, the writes that it lacks are lost.
+        The replica stays connected. If it is promoted, the writes that it lacks are lost. With `sync=True`, writes wait
+        until it has left the in-sync set, and then only `failover(force=True)` promotes it.
 
         Args:
             which: The replica; or a primary or key, for all replicas of that primary.
@@ -216,7 +219,8 @@ class ManagedServers(ResettableServers):
             raise
         self._record(f"lose the writes to {count} keys on", [node])
         has_replicas = bool(self._find_replicas(node))
-        self._kill([node], failover=True, save=True)
+        self._kill([node], save=True)
+        self._on_nodes_lost([node], failover=True, force=True)
         if not has_replicas:
             self._recover([node], [])
 
@@ -230,8 +234,8 @@ class ManagedServers(ResettableServers):
         names = ", ".join(f"node {node.number} ({node.host}:{node.port})" for node in nodes)
         self._add_event(" ".join(filter(None, [action, names, note, "" if failover else "without failover"])))
 
-    def _kill(self, nodes: list[NodeHandle], failover: bool, save: bool) -> None:
-        """Kill `nodes` once their acknowledged writes are safe, and let the other nodes react."""
+    def _kill(self, nodes: list[NodeHandle], save: bool) -> None:
+        """Kill `nodes` once their acknowledged writes are safe."""
         for node in nodes:
             if node.number in self._paused:
                 self._send_to_launcher(LauncherCommand("continue", node.number))  # It stays partitioned, and must save.
@@ -249,7 +253,6 @@ class ManagedServers(ResettableServers):
             self._network.lagging.discard(node.id)
             self._network.slow.pop(node.id, None)
             self._connections.drop([node.address])
-        self._on_nodes_lost(nodes, failover)
 
     def _try_save(self, node: NodeHandle) -> bool:
         """Make `node` write its RDB file. Return False if a background save has to finish first."""
@@ -259,7 +262,13 @@ class ManagedServers(ResettableServers):
             if "in progress" in str(error):
                 return False
             self._add_event(f"node {node.number} could not save its data: {error}")
+        else:
+            self._on_saved(node)
         return True
+
+    def _on_saved(self, node: NodeHandle) -> None:
+        """Note that `node`, which is about to be killed, has saved its data."""
+        return
 
     def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool, failover: bool) -> None:
         """Partition `nodes` from their clients and then, once their writes are replicated, from the other nodes.
@@ -291,17 +300,25 @@ class ManagedServers(ResettableServers):
         for node in serving:
             self._execute([node], ["CLIENT", "UNPAUSE"], self._build_cut(node, clients=True))
         for node in serving:
-            if self._fetch_info(node, "replication")["role"] == "master":
+            if (info := self._fetch_info(node, "replication"))["role"] == "master":
                 replicas = self._find_replicas(node) if node in self._reachable_nodes else []
-                self._final_offsets[node.number] = self._catch_up(node, replicas)
+                self._secure_writes(node, info, replicas)
+
+    def _secure_writes(self, primary: NodeHandle, info: Mapping[str, str], replicas: list[NodeHandle]) -> None:
+        """Let `replicas` catch up with `primary`, which has stopped serving and has the INFO replication `info`."""
+        self._final_offsets[primary.number] = self._catch_up(primary, replicas)
 
     def _catch_up(self, primary: NodeHandle, replicas: list[NodeHandle]) -> int:
         """Wait until those of `replicas` that do not lag have all writes of `primary` so far. Return its offset."""
-        offset = int(self._fetch_info(primary, "replication")["master_repl_offset"])
+        offset = self._fetch_offset(primary)
         for replica in replicas:
             if not self._is_lagging(replica):
                 self._wait_for_offset(replica, offset)
         return offset
+
+    def _fetch_offset(self, node: NodeHandle) -> int:
+        """Return the replication offset of `node`."""
+        return int(self._fetch_info(node, "replication")["master_repl_offset"])
 
     def _wait_for_offset(self, replica: NodeHandle, offset: int) -> None:
         """Wait until `replica` has applied the stream up to `offset`, unless the test has stopped it with CLIENT PAUSE."""
@@ -330,33 +347,40 @@ class ManagedServers(ResettableServers):
         """Return each pair of a reachable primary and one of its reachable replicas."""
         return [(primary, replica) for primary in self._reachable_nodes for replica in self._find_replicas(primary)]
 
-    def _choose_successor(self, primary: NodeHandle, *, complete: bool = False) -> NodeHandle | None:
-        """Return the reachable replica of `primary` that has the most data, or None.
+    def _choose_successor(self, primary: NodeHandle, *, complete: bool = False, force: bool = False) -> NodeHandle | None:
+        """Return the reachable replica of `primary` that has the most data and may replace it, or None.
 
-        With `complete`, only a replica that has all the writes that `primary` acknowledged qualifies.
+        With `complete`, it must have all the writes of `primary`. With `force`, any replica qualifies.
         """
+        infos = {replica: self._fetch_info(replica, "replication") for replica in self._find_replicas(primary)}
         offsets = {
-            replica: int(self._fetch_info(replica, "replication")["master_repl_offset"])
-            for replica in self._find_replicas(primary)
+            replica: int(info["master_repl_offset"])
+            for replica, info in infos.items()
+            if force or self._may_replace(primary, replica, info, complete)
         }
-        needed = self._final_offsets.get(primary.number, 0) if complete else 0
-        candidates = [replica for replica in offsets if offsets[replica] >= needed]
-        return max(candidates, key=lambda replica: (offsets[replica], replica.id not in self._network.lagging), default=None)
+        return max(offsets, key=lambda replica: (offsets[replica], replica.id not in self._network.lagging), default=None)
 
-    def _on_nodes_lost(self, nodes: list[NodeHandle], failover: bool) -> None:
+    def _may_replace(self, primary: NodeHandle, replica: NodeHandle, info: Mapping[str, str], complete: bool) -> bool:
+        """Return whether `replica`, with the INFO replication `info`, may replace `primary`. See `_choose_successor`."""
+        return not complete or int(info["master_repl_offset"]) >= self._final_offsets.get(primary.number, 0)
+
+    def _on_nodes_lost(self, nodes: list[NodeHandle], failover: bool, *, force: bool = False) -> None:
         """Let the reachable nodes react to the loss of `nodes`, and promote replicas if `failover` is true."""
         self._apply_network_faults()
         self._announce_unreachable()
         if failover:
-            self._promote_replicas(nodes)
+            self._promote_replicas(nodes, force=force)
         self.checkpoint()
 
     def _announce_unreachable(self) -> None:
         """Notify the reachable nodes of all that are not. A standalone server has no peers."""
         return
 
-    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False) -> None:
-        """Promote a replica in place of each primary in `nodes`, which are unreachable. See `_choose_successor`."""
+    def _promote_replicas(self, nodes: list[NodeHandle], *, complete: bool = False, force: bool = False) -> None:
+        """Promote a replica in place of each primary in `nodes`, which are unreachable.
+
+        `complete` is as for `_choose_successor`. With `force`, even a synchronous shard may lose acknowledged writes.
+        """
         return
 
     # Recovery ---------------------------------------------------------------------------------------------------------
@@ -372,7 +396,8 @@ class ManagedServers(ResettableServers):
         nodes = self._select_nodes([which])
         self._record("restart", nodes)
         if running := [node for node in nodes if node.pid]:
-            self._kill(running, failover=True, save=save)
+            self._kill(running, save)
+            self._on_nodes_lost(running, failover=True)
         self._recover(nodes, [])
 
     def heal(self) -> None:

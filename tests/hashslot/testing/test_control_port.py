@@ -93,6 +93,16 @@ def test_standalone_server_with_password_and_tls(hashslot):
     assert client.get("a") == b"1"
 
 
+def test_synchronous_shard_gives_up_writes_only_by_force(hashslot):
+    up = start(hashslot, "--rehearse", "--nodes", 1, "--sync")
+    rehearse, client = connect_control(up), redis.Redis(port=up["port"])
+    client.set("a", 1)
+    rehearse("RESTART NOSAVE")
+    with pytest.raises(redis.ResponseError, match="waits"):
+        rehearse("FAILOVER a")
+    assert rehearse("FAILOVER a FORCE") == "OK" and client.get("a") is None
+
+
 def test_down_chooses_among_clusters_and_reset_spares_persistent_data(hashslot, tmp_path):
     plain = start(hashslot, "--nodes", 1)
     assert plain["control"] is None

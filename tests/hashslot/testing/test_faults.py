@@ -1,6 +1,7 @@
 """Faults of `Cluster` and `Server`: which writes survive them, how nodes are named, and faults for single requests."""
 
 from contextlib import closing
+from functools import partial
 
 import pytest
 import redis
@@ -204,12 +205,91 @@ def test_synchronous_cluster_serves_right_after_each_fault(sync_cluster):
         cluster.heal()
 
 
+def check_shard_waits(cluster):
+    with pytest.raises(ValueError, match="force=True"):
+        cluster.failover("a")
+    assert "waits, because no reachable node" in cluster.report()
+
+
+def increment(cluster):
+    with redis.Redis(*cluster.node("a").address, socket_timeout=20, **ONCE) as direct:
+        return direct.incr("a")
+
+
+def increment_without_replica(cluster):
+    """Have a write acknowledged that the replica lacks. Closing its link saves half a node timeout."""
+    cluster.lag("a")
+    cluster._execute([cluster.node("a")], ["CLIENT", "KILL", "TYPE", "replica"])
+    return increment(cluster)
+
+
+def test_synchronous_shard_waits_rather_than_promote_a_stale_replica(sync_cluster):
+    cluster, primary = sync_cluster, sync_cluster.node("a")
+    for count, fault in enumerate([cluster.kill, cluster.pause, partial(cluster.partition, clients=False)], 1):
+        assert increment_without_replica(cluster) == count
+        fault("a")
+        check_shard_waits(cluster)
+        cluster.heal()
+    assert increment_without_replica(cluster) == 4
+    cluster.restart("a")
+    assert cluster.node("a").id == primary.id and increment(cluster) == 5
+    cluster.kill("a")
+    cluster.failover("a", force=True)
+    assert increment(cluster) == 4
+
+
+def test_lagging_replica_that_is_still_in_the_in_sync_set_is_promoted(sync_cluster):
+    assert increment(sync_cluster) == 1
+    sync_cluster.lag("a")
+    with (
+        redis.Redis(*sync_cluster.node("a").address, socket_timeout=0.1, **ONCE) as hasty,
+        pytest.raises(redis.TimeoutError),
+    ):
+        hasty.incr("a")
+    sync_cluster.kill("a")
+    assert increment(sync_cluster) == 2
+
+
+def test_synchronous_primary_that_has_not_saved_waits_for_a_node_with_its_writes(sync_cluster):
+    cluster, primary, (replica,) = sync_cluster, sync_cluster.node("a"), sync_cluster.replicas_of("a")
+    assert increment(cluster) == 1
+    cluster.kill(primary, failover=False, save=False)
+    cluster.kill(replica)
+    for _ in range(2):  # The second restart saves the empty dataset.
+        cluster.restart(primary)
+        check_shard_waits(cluster)
+    cluster.heal()
+    assert increment_without_replica(cluster) == 2
+    cluster.restart("a", save=False)
+    cluster.heal()
+    check_shard_waits(cluster)
+    cluster.failover("a", force=True)
+    assert increment(cluster) == 2
+
+
+def test_only_synchronous_shard_never_has_two_primaries_that_acknowledge_writes():
+    with Cluster(nodes=2, replicas=1, sync=True) as cluster:
+        cluster.partition(0, clients=False)  # It is a majority by itself.
+        check_shard_waits(cluster)
+        assert increment(cluster) == 1
+        cluster.heal()
+        cluster.kill(0)
+        assert increment(cluster) == 2
+        cluster.kill(1)
+        cluster.restart(0)
+        check_shard_waits(cluster)
+        cluster.heal()
+        assert increment(cluster) == 3
+
+
 def test_synchronous_primary_without_replicas_restarts():
     with Cluster(nodes=1, sync=True, load=lambda client: client.set("a", 1)) as cluster, cluster.get_client() as client:
         client.incr("a")
         cluster.restart()
         assert client.incr("a") == 3
         cluster.restart(save=False)
+        check_shard_waits(cluster)
+        cluster.failover(force=True)
         assert client.get("a") == b"2"
         cluster.reset()
         assert client.get("a") == b"1"
