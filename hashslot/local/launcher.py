@@ -550,7 +550,7 @@ class Launcher(NodeSupervisor):
         """
         started_at = time.monotonic()
         timeout_s = READY_TIMEOUT_S + _EXTRA_NODE_TIMEOUTS * self.settings.cluster_node_timeout / 1000
-        members = [child.address for child in self.children if not child.is_joining]
+        members = {child.address: child.pid for child in self.children if not child.is_joining}
         readiness = ReadinessCheck(
             members,
             self._external_members,

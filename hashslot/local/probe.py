@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hashslot.client.blocking import BlockingConnection
-from hashslot.client.replies import NodeReplyError
+from hashslot.client.replies import NodeReplyError, parse_info_fields
 from hashslot.local.health import STATUS_REQUESTS, StatusFields, parse_status
 
 if TYPE_CHECKING:
@@ -33,6 +33,15 @@ class StatusProbe:
         except OSError:
             self.close()
             return {}
+
+    def fetch_pid(self) -> int | None:
+        """Return the process ID of the server that answers, or None if it reports none."""
+        try:
+            (info,) = self._ensure_connected().execute_all([["INFO", "server"]])
+        except OSError:
+            self.close()
+            return None
+        return int(parse_info_fields(info)["process_id"]) if isinstance(info, bytes) else None
 
     def take_over(self) -> None:
         """Send CLUSTER FAILOVER TAKEOVER on the connection of the last query. The next status shows the outcome."""

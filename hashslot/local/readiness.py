@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import socket
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from hashslot.gossip.ids import Address
@@ -25,19 +26,20 @@ class ReadinessCheck:
 
     def __init__(
         self,
-        local: Sequence[Address],
+        local: Mapping[Address, int],
         external: Sequence[StoredMember],
         login: Sequence[str],
         tls: ssl.SSLContext | None = None,
         target_sync_replicas: int = 0,
     ) -> None:
-        """Set up the polling of the `local` nodes, which the launcher has started, until they are ready.
+        """Set up the polling of the `local` nodes, which the launcher has started with these PIDs, until they are ready.
 
         `external` are the members that run elsewhere; those that own slots must be listening too. `login` holds the
         arguments of AUTH, and `tls` is the context to connect with, if any. `target_sync_replicas` is the nodes' setting.
         """
         self._target_sync_replicas = target_sync_replicas
         self._waiting = {format_address(node): StatusProbe(node.ip, node.port, login, tls) for node in local}
+        self._pids = {format_address(node): pid for node, pid in local.items()}
         self._external_owners = [node for node in external if node.slot_count]
         self.statuses: dict[str, StatusFields] = {}
         """The INFO and CLUSTER INFO fields of each node that is ready, by node name."""
@@ -63,6 +65,9 @@ class ReadinessCheck:
             status = probe.fetch_status()
             if reason := explain_not_ready(name, status, self._target_sync_replicas):
                 return reason
+            # Another launcher may have won the port. On Windows, the started process can be a wrapper of the interpreter.
+            if os.name == "posix" and probe.fetch_pid() != self._pids[name]:
+                return f"another server is listening on {name}"
             self.statuses[name] = status
             probe.close()
             del self._waiting[name]

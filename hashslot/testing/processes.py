@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -67,7 +68,12 @@ class NodeProcesses(ClientEndpoint):
             launcher = LauncherProcess(LaunchOptions(**self._plan, options=format_arguments(self._settings)))
             with suppress(ImportError):
                 import redis  # noqa: F401  Overlaps with node startup, which takes twice as long as this import.
-            self.attach(launcher)
+            try:
+                self.attach(launcher)
+            except NotStarted as error:
+                if self._plan["port"] and "PYTEST_XDIST_WORKER" in os.environ and "already in use" in str(error):
+                    error.add_note("The workers of pytest-xdist cannot share a fixed port. Remove the port, or pytest's -n.")
+                raise
         return self
 
     def attach(self, launcher: LauncherChannel) -> None:

@@ -21,6 +21,7 @@ from redis.exceptions import MovedError
 from hashslot import Cluster, NotStarted, Server
 from hashslot.local.messages import LauncherCommand
 from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port
 from tests.support.processes.up import is_alive
 
 pytestmark = pytest.mark.real
@@ -267,6 +268,15 @@ def test_not_started_explains_the_problem() -> None:
         Cluster(nodes=2, replicas=2).start()
     with pytest.raises(NotStarted, match="maxclients"):
         Cluster(nodes=1, maxclients="many").start()
+
+
+def test_launcher_that_loses_the_race_for_a_port_names_the_conflict(monkeypatch: pytest.MonkeyPatch) -> None:
+    unchecked = "from hashslot.local import control, ports; ports.find_bind_problem = lambda *a, **k: ''; control.main()"
+    with Server(port=free_port()) as winner:
+        monkeypatch.setattr("hashslot.local.launcher_process.PYTHON_ARGS", ("-c", unchecked))
+        monkeypatch.setenv("PYTEST_XDIST_WORKER", "gw1")
+        with pytest.raises(NotStarted, match=rf"(?s){winner.port}.*Address already in use.*cannot share a fixed port"):
+            Server(port=winner.port).start()
 
 
 def test_async_context_manager() -> None:
