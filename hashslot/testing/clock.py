@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 
 from hashslot.client.replies import Request
 from hashslot.node.state.adjustable_clock import LATEST_MS, ClockState, seconds_to_ms
-from hashslot.testing.mocked_time import MockedTime, Motion, listen_to_mocked_time, read_mocked_time
+from hashslot.testing.mocked_time import MockedTime, Motion, list_mocking_libraries, listen_to_mocked_time, read_mocked_time
 from hashslot.testing.report import ReportingServers
 
 Moment = datetime | float | str
@@ -19,6 +20,8 @@ Moment = datetime | float | str
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _CALENDAR_CYCLE_MS = 10_227 * 86_400_000
 """28 years, after which dates and weekdays repeat. Redis has no time before 1970, so a mocked one is moved by cycles."""
+_USES_CLOCK = re.compile(r"(?i)\S*(EXPIRE|TTL|ETEX|TIME|EVAL|FCALL)|SET .* [EP]X(AT)? ")
+"""Matches the text of a request that may depend on the clock."""
 
 
 class ClockedServers(ReportingServers):
@@ -121,6 +124,13 @@ class ClockedServers(ReportingServers):
         """Follow freezegun and time-machine until the nodes are stopped, if `follow_time` asks for that."""
         if self._follow_time:
             self.closing.enter_context(listen_to_mocked_time(self._follow_mocked_time))
+
+    def _list_hints(self) -> list[str]:
+        """Suggest `follow_time` if the test may have mocked the time, and its commands depend on the clock."""
+        libraries = list_mocking_libraries()
+        if self._follow_time or not libraries or not any(_USES_CLOCK.match(text) for *_, text in self._saved_requests):
+            return []
+        return [f"The servers ignore {' and '.join(libraries)} without follow_time=True or --hashslot-follow-time."]
 
     def _read_followed_time(self) -> MockedTime | None:
         """Return the time that freezegun or time-machine has set, if the servers follow it."""

@@ -96,5 +96,5 @@ class SessionServers:
     def list_report_sections(self, fixture_names: Container[str]) -> Iterator[tuple[str, str]]:
         """Yield a title and a report for each server that a test with `fixture_names` has used or injected a fault into."""
         for servers, fixture in self.running.items():
-            if fixture in fixture_names or servers in self._requested or servers.history:
+            if fixture in fixture_names or servers in self._requested or servers.history or servers.has_had_commands():
                 yield f"hashslot: {fixture}", servers.report()

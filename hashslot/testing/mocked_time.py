@@ -55,6 +55,11 @@ def read_mocked_time() -> MockedTime | None:
     return None
 
 
+def list_mocking_libraries() -> list[str]:
+    """Return the names of those of the two libraries that are installed."""
+    return [name for name in ("freezegun", "time-machine") if _is_installed(name.replace("-", "_"))]
+
+
 def _get_travellers() -> Any:
     """Return time-machine's stack of active travels, which version 3 has renamed, or None."""
     module = _import_optional("time_machine")

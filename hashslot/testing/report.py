@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from operator import itemgetter
@@ -15,6 +16,8 @@ _EVENTS_MAX = 30
 _COMMANDS_MAX = 20
 _LOG_LINES_MAX = 8
 _LOG_TAIL_BYTES = 8192
+_LOG_WARNING = re.compile(r"\d # |^(?!\d+:[A-Z] )")
+"""Matches all log lines but those that have Redis's format and a level below warning."""
 
 
 class ReportingServers(NodeProcesses):
@@ -29,8 +32,8 @@ class ReportingServers(NodeProcesses):
         """The faults and clock changes since the last reset."""
         self._event_times_ns: list[int] = []
         """When each of them happened, by the clock that the nodes use for their requests."""
-        self._saved_requests: set[tuple[int, str]] = set()
-        """The time and description of the last requests of nodes that have been killed or paused since."""
+        self._saved_requests: set[tuple[int, int, str]] = set()
+        """The time, node number and description of the last requests of nodes that have been killed or paused since."""
         self._saved_roles: dict[int, str] = {}
         """The role of each node that has been asked for it since the last reset, or the error that it gave instead."""
         self._log_starts: dict[str, int] = {}
@@ -56,7 +59,7 @@ class ReportingServers(NodeProcesses):
         """Fetch the role and the last requests of `node`. While a script keeps it busy, it gives only the requests."""
         try:
             for time_ns, request, reply in self._execute([node], ["REHEARSE", "RECENT"])[0][0]:
-                self._saved_requests.add((time_ns, f"node {node.number}: {request.decode()} -> {reply.decode()}"))
+                self._saved_requests.add((time_ns, node.number, f"{request.decode()} -> {reply.decode()}"))
             self._saved_roles[node.number] = self._describe_role(node)
         except ConnectionError:
             self._saved_roles.pop(node.number, None)
@@ -74,8 +77,8 @@ class ReportingServers(NodeProcesses):
     def report(self) -> str:
         """Describe what has happened since the last reset, to explain a failed test.
 
-        The text has the faults and clock changes, each node's role and state, the last commands with their nodes and
-        replies, and the nodes' new log lines. It shows no password.
+        The text has the faults and clock changes, the last commands with their nodes and replies, and each node's role,
+        state and new log lines. Of a healthy node that has had no command, only warnings are shown. It shows no password.
         """
         self.refresh_nodes()
         for node in self._running_nodes:
@@ -84,17 +87,30 @@ class ReportingServers(NodeProcesses):
         if len(self.history) > _EVENTS_MAX:
             lines.append(f"  ({len(self.history) - _EVENTS_MAX} earlier ones)")
         lines += [f"  {event}" for event in self.history[-_EVENTS_MAX:]]
+        lines += [*self._list_last_commands(), *self._list_hints()]
         for node in self.nodes:
             role = self._saved_roles.get(node.number, "has exited by itself, so its last commands are unknown")
             zone = f", {node.zone}" if node.zone else ""
             lines.append(f"Node {node.number} at {node.host}:{node.port} ({self.describe_state(node)}): {role}{zone}")
             lines += [f"  {line}" for line in self._read_new_log_lines(node)]
-        text = "\n".join([*lines, *self._list_last_commands()])
-        return text.replace(self._details.secret, "(redacted)")
+        return "\n".join(lines).replace(self._details.secret, "(redacted)")
+
+    def has_had_commands(self) -> bool:
+        """Return whether a client has sent a command since the last reset."""
+        used_ports = self._shared_directory.list_used_ports() if self._launcher is not None else ()
+        for node in self._running_nodes:
+            if node.port in used_ports:
+                self._save_for_report(node)
+        return bool(self._saved_requests)
+
+    def _list_hints(self) -> list[str]:
+        """Return the report's lines about likely causes of a failure."""
+        return []
 
     def _list_last_commands(self) -> list[str]:
         """Return the report's lines with the last commands of all nodes, and the events among them, in order."""
-        requests = sorted(self._saved_requests)[-_COMMANDS_MAX:]
+        last = sorted(self._saved_requests)[-_COMMANDS_MAX:]
+        requests = [(time_ns, f"node {number}: {text}") for time_ns, number, text in last]
         if not requests:
             return ["No commands were recorded."]
         events = zip(self._event_times_ns, self.history, strict=False)
@@ -102,11 +118,15 @@ class ReportingServers(NodeProcesses):
         return ["Last commands:", *(f"  {text}" for _, text in sorted([*requests, *later], key=itemgetter(0)))]
 
     def _read_new_log_lines(self, node: NodeHandle) -> list[str]:
-        """Return the last of the lines that `node` has logged since the last reset, or none if it logs elsewhere."""
+        """Return the last relevant lines that `node` has logged since the last reset, or none if it logs elsewhere."""
         path = self._details.logs[node.number]
         try:
             with open(path, "rb") as file:
                 file.seek(max(self._log_starts.get(path, 0), file.seek(0, os.SEEK_END) - _LOG_TAIL_BYTES))
-                return file.read().decode(errors="replace").splitlines()[-_LOG_LINES_MAX:]
+                lines = file.read().decode(errors="replace").splitlines()
         except OSError:
             return []
+        is_involved = self.describe_state(node) != "up" or any(
+            number == node.number for _, number, _ in self._saved_requests
+        )
+        return [line for line in lines if is_involved or _LOG_WARNING.search(line)][-_LOG_LINES_MAX:]

@@ -221,11 +221,21 @@ def test_released_flag_works_if_a_conftest_loads_the_plugin(run, monkeypatch):
 def test_report_of_a_failed_test_has_faults_and_logs(run):
     run.makepyfile(
         """
-        def test_it(redis_node_proc):
+        import pytest, redis
+
+        @pytest.fixture(scope="session")
+        def url(request):
+            return request.getfixturevalue("redis_node_proc").url
+
+        def test_it(redis_node_proc, url):
             redis_node_proc.answer("a*", "LOST")
             redis_node_proc.advance(5)
             redis_node_proc.kill()
             assert False
+
+        def test_indirect(url):
+            with redis.Redis.from_url(url) as client:
+                assert client.get("b")
 
         def test_unrelated():
             assert False
@@ -236,7 +246,7 @@ def test_report_of_a_failed_test_has_faults_and_logs(run):
         [
             "*- hashslot: redis_node_proc -*", "Injected faults:", "  answer a* LOST (fired 0 of 1 times)",
             "  clock: advance 5.0 s", "  kill node 0 (127.0.0.1:*)", "Node 0 at 127.0.0.1:* (killed): primary",
-            "*DB saved on disk*",
+            "*DB saved on disk*", "  node 0: GET b -> (nil)",
         ]
     )  # fmt: skip
-    assert done.stdout.str().count("hashslot: redis_node_proc") == 1
+    assert done.stdout.str().count("hashslot: redis_node_proc") == 2

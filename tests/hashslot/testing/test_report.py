@@ -2,6 +2,7 @@
 
 from contextlib import closing
 
+import freezegun
 import pytest
 import redis
 
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.real
 
 
 def list_commands(servers):
-    return [line.strip() for line in servers.report().partition("Last commands:\n")[2].splitlines()]
+    return [line.strip() for line in servers.report().splitlines() if line.startswith(("  node ", "  -- "))]
 
 
 def test_report_has_only_what_happened_since_the_reset(cluster):
@@ -24,8 +25,8 @@ def test_report_has_only_what_happened_since_the_reset(cluster):
         cluster.restart("earlier")
     cluster.reset()
     lines = cluster.report().splitlines()
-    assert lines[0] == "No faults were injected." and lines[-1] == "No commands were recorded." and len(lines) == 8
-    assert lines[1].endswith("(up): primary of slots 0-5460") and lines[4].endswith("(up): replica of node 0")
+    assert lines[0] == "No faults were injected." and lines[1] == "No commands were recorded." and len(lines) == 8
+    assert lines[2].endswith("(up): primary of slots 0-5460") and lines[5].endswith("(up): replica of node 0")
 
 
 def test_commands_and_faults_are_listed_in_order_also_of_a_killed_node(cluster):
@@ -47,7 +48,16 @@ def test_commands_and_faults_are_listed_in_order_also_of_a_killed_node(cluster):
     ]
     report = cluster.report()
     assert f"Node 2 at 127.0.0.1:{port} (killed): primary of slots 10923-16383" in report and "Taking over" in report
-    assert "Ready to accept" not in report
+    assert "Ready to accept" not in report and report.index("Last commands:") < report.index("Node 0 at")
+    assert " * " not in report[report.index("Node 3 at") : report.index("Node 5 at")], "these nodes were not involved"
+
+
+def test_report_suggests_follow_time_only_for_commands_that_use_the_clock(server):
+    with server.get_client() as client, freezegun.freeze_time():
+        client.set("a", 1)
+        assert "follow_time" not in server.report()
+        client.set("a", 1, ex=5)
+    assert "follow_time=True" in server.report()
 
 
 def test_replies_are_summarized_on_the_fast_path(server):
