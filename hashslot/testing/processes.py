@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 import time
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -44,6 +45,8 @@ class NodeProcesses(ClientEndpoint):
         self._launcher: LauncherChannel | None = None
         self.password = self._settings.get("requirepass", "")
         self._connections = BlockingConnectionPool("", CONTROL_USER.encode())
+        self._lock = threading.RLock()
+        """Guards the connections and the launcher, because an exploration injects its faults from another thread."""
         self.starts = 0
         """How many times the whole set of nodes has been started. Existing connections are stale once this changes."""
         self.nodes: list[NodeHandle] = []
@@ -146,8 +149,9 @@ class NodeProcesses(ClientEndpoint):
 
     def _send_to_launcher(self, command: LauncherCommand) -> None:
         """Have the launcher execute `command`, and update `nodes`."""
-        self._last_reply = self._require_launcher().execute(command)
-        self.nodes = self._last_reply.nodes
+        with self._lock:
+            self._last_reply = self._require_launcher().execute(command)
+            self.nodes = self._last_reply.nodes
 
     def refresh_nodes(self) -> None:
         """Update `nodes`, so that a node that has exited by itself counts as killed."""
@@ -253,7 +257,8 @@ class NodeProcesses(ClientEndpoint):
         """
         self._require_launcher()
         self._needs_full_reset = True
-        return self._connections.execute([node.address for node in nodes], *requests)
+        with self._lock:
+            return self._connections.execute([node.address for node in nodes], *requests)
 
     def _list_used_nodes(self) -> list[NodeHandle]:
         """Return the nodes that may have changed since the last reset."""

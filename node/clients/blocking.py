@@ -172,6 +172,10 @@ class BlockedClients:
         self._finish_without_retry(waiter, reply)
         return True
 
+    def list_requests(self) -> list[BlockedRequest]:
+        """Return the requests that are blocked on keys."""
+        return list(self._by_client.values())
+
     def is_blocked(self, client: Client) -> bool:
         """Return whether `client` is blocked on keys."""
         return client in self._by_client

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from binascii import crc_hqx
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from hashslot.cluster.routing import UNBOUND
@@ -273,6 +274,13 @@ class Executor:
             raise self._reject(client, command, args, error) from None
         if slow_path_flags & _QUEUEING and client.transaction is not None and command.name not in NOT_QUEUED_IN_MULTI:
             return client.transaction.queue(command, args)
+        if slow_path_flags & _FAULT_INJECTION:
+            run = partial(self._call_admitted, client, command, args, slow_path_flags)
+            return self._node.fault_injection.run_request(client, command, args, run)
+        return self._call_admitted(client, command, args, slow_path_flags)
+
+    def _call_admitted(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> Reply:
+        """Run a request that has passed the admission checks and routing, and return its reply."""
         try:
             if slow_path_flags & _RECEIVES_PUSHES:
                 return self._call_buffering_pushes(client, command, args, slow_path_flags)

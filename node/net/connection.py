@@ -573,7 +573,7 @@ class Connection(asyncio.Protocol):
         while held:
             first = held[0]
             if isinstance(first, Deferred):
-                if not first.ready:
+                if not first.ready or first.is_withheld:
                     return
                 if self.client.blocked_on is first:
                     self.client.blocked_on = None

@@ -21,6 +21,9 @@ class Deferred:
         self.value: Reply = None
         self.reveals = Reveals.WRITE
         """The most that the reply reveals about the data."""
+        self.is_withheld = False
+        """Whether an injected fault keeps the reply from being sent, although it is ready."""
+        self._hooks: tuple[Callable[[Deferred], None], ...] = ()
         self._listener: Callable[[], None] | None = None
 
     def resolve(self, value: Reply) -> None:
@@ -32,11 +35,30 @@ class Deferred:
             return
         self.ready = True
         self.value = value
+        for hook in self._hooks:
+            hook(self)
         if self._listener is not None:
             self._listener()
 
     def when_ready(self, listener: Callable[[], None]) -> None:
-        """Call `listener` once, as soon as the reply is available."""
+        """Call `listener` as soon as the reply is available, and again if it is released after being withheld."""
         self._listener = listener
         if self.ready:
             listener()
+
+    def before_sending(self, hook: Callable[[Deferred], None]) -> None:
+        """Call `hook` with this object once it is ready, before the listener."""
+        if self.ready:
+            hook(self)
+        else:
+            self._hooks += (hook,)
+
+    def withhold(self) -> None:
+        """Keep the reply from being sent until `release` is called."""
+        self.is_withheld = True
+
+    def release(self) -> None:
+        """Let a withheld reply be sent."""
+        self.is_withheld = False
+        if self._listener is not None:
+            self._listener()

@@ -6,8 +6,9 @@ This costs nothing when unused: requests are matched against faults only while `
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from msgspec import Struct
 
@@ -16,9 +17,13 @@ from hashslot.cluster.views import ClusterView, client_endpoint, client_port
 from hashslot.gossip.ids import NodeId
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine.executor import Executor, Postponed
+from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError, InjectedError
 from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.protocol.resp import Reply
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
+from hashslot.node.rehearse.reply_hook import asks_for_retry, run_with_reply_hook
+from hashslot.node.rehearse.tracer import RequestTracer
 from hashslot.node.state.adjustable_clock import AdjustableClock, ClockState
 from hashslot.node.state.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
@@ -60,19 +65,23 @@ class InjectedFault(Struct, eq=False):
     is_shared: bool = False
     fired: int = 0
 
+    @property
+    def loses_reply(self) -> bool:
+        """Whether the request runs, and only its reply is lost."""
+        return self.closes and not self.error
+
     def match(self, command: Command, args: Args, queued: Sequence[tuple[Command, Args]] | None) -> bytes | None:
         """Return the key by which a request matches (b"" if none is needed), or None if it does not match.
 
         `queued` holds the client's queued requests inside MULTI. The reply to lose in a transaction is that of EXEC,
         because nothing has run before. All other faults affect the request as it is queued, like real errors.
         """
-        loses_reply = self.closes and not self.error
         if queued is not None and command.name == "exec":
             if self.command == "exec":
                 return self._match_keys([key for request in queued for key in _get_keys(*request)])
-            matches = (self.match(*request, None) for request in queued if loses_reply)
+            matches = (self.match(*request, None) for request in queued if self.loses_reply)
             return next((key for key in matches if key is not None), None)
-        if queued is not None and loses_reply and command.name not in NOT_QUEUED_IN_MULTI:
+        if queued is not None and self.loses_reply and command.name not in NOT_QUEUED_IN_MULTI:
             return None
         if self.command and self.command not in (command.name, command.name.partition("|")[0]):
             return None
@@ -135,6 +144,11 @@ class FaultInjector:
         """The faults that have a name, including those that are used up."""
         self._delayed: dict[int, bool] = {}
         """For each client ID with a delayed request, whether the delay has elapsed."""
+        self._reply_fault: InjectedFault | None = None
+        """The fault that would lose the reply to the request that has just been admitted."""
+        self._losing_replies: set[Client] = set()
+        """The clients whose connections are about to be closed. One pipeline uses up a fault only once."""
+        self.tracer: RequestTracer | None = None
         self.unreachable: frozenset[NodeId] = frozenset()
         """The members on the other side of the simulated partition."""
         self.latency_ms = 0
@@ -210,9 +224,17 @@ class FaultInjector:
         if self.latency_ms or self.is_lagging:
             self.set_lagging(False)
             self.set_latency(0, delays_clients=False)
+        self.set_tracer(None)
         self._faults.clear()
         self.named_faults.clear()
         self._delayed = {number: over for number, over in self._delayed.items() if number in self._core.clients}
+        self._update_slow_path_flag()
+
+    def set_tracer(self, tracer: RequestTracer | None) -> None:
+        """End the current trace, and pass the requests of applications to `tracer` from now on."""
+        if self.tracer is not None:
+            self.tracer.end()
+        self.tracer = tracer
         self._update_slow_path_flag()
 
     def _update_slow_path_flag(self) -> None:
@@ -221,7 +243,7 @@ class FaultInjector:
         The native engine's handlers do not know either that this node is a Sentinel endpoint.
         """
         is_needed = self._faults or self._delayed or self.latency_ms or self.clock.state.is_followed or self.monitored
-        self._core.flags.set(SlowPathFlags.FAULT_INJECTION, bool(is_needed))
+        self._core.flags.set(SlowPathFlags.FAULT_INJECTION, bool(is_needed or self.tracer))
 
     def inject_fault(self, client: Client, command: Command, args: Args) -> None:
         """Apply the first queued fault that matches the request `args`: an error, a delay or a disconnect.
@@ -230,6 +252,7 @@ class FaultInjector:
 
         Raises: CommandError for an injected error, or Postponed for an injected delay.
         """
+        self._reply_fault = None
         if client.is_internal or client.is_replica:
             return
         if self.clock.state.is_followed:
@@ -247,9 +270,41 @@ class FaultInjector:
                 continue
             # A request that is redirected anyway must meet the fault on the node that serves it.
             self._executor.bind_context(client, command, args, client.slow_path_flags)
+            if fault.loses_reply and not self._is_used_up(fault):
+                self._reply_fault = fault
+                return
             if self._consume_fault(fault):
                 self._apply_fault(fault, client, command, args, key)
                 return
+
+    def run_request(self, client: Client, command: Command, args: Args, run: Callable[[], Reply]) -> Reply:
+        """Return the reply of `run`, which executes the request that `inject_fault` has just let pass.
+
+        Raises: The CommandError of `run`, or Postponed at a breakpoint.
+        """
+        if self._reply_fault is not None:
+            run = partial(run_with_reply_hook, client, run, partial(self._lose_reply, self._reply_fault, client))
+        if self.tracer is None or client.is_internal or client.is_replica:
+            return run()
+        return self.tracer.run(client, command, args, run)
+
+    def _lose_reply(self, fault: InjectedFault, client: Client, reply: Deferred) -> None:
+        """Close the connection instead of sending `reply`, if its request has run and `fault` is still pending."""
+        with suppress(CommandError):  # The fault cannot be counted, so it does not fire.
+            is_first = client not in self._losing_replies
+            if is_first and fault in self._faults and not asks_for_retry(reply.value) and self._consume_fault(fault):
+                reply.withhold()
+                self._losing_replies.add(client)
+                self._core.io.call_later(0, partial(self._close_without_reply, client))
+
+    def _close_without_reply(self, client: Client) -> None:
+        """Close the connection of `client`, now that the requests that arrived together have run."""
+        self._losing_replies.remove(client)
+        client.close()
+
+    def _is_used_up(self, fault: InjectedFault) -> bool:
+        """Return whether other nodes have used up `fault`."""
+        return fault.is_shared and self.directory is not None and self.directory.count_matches(fault.name) >= fault.times
 
     def _consume_fault(self, fault: InjectedFault) -> bool:
         """Count a request that matches `fault`, and remove a fault that is used up. Return whether the fault fires."""

@@ -55,7 +55,7 @@ class RecentRequests:
         """Record `requests` with their encoded `replies`. The last ones have no reply if they are waiting."""
         first = max(0, len(requests) - _PIPELINE_MAX)
         for index, args in enumerate(requests[first:], first):
-            shortened = [arg[: self.argument_bytes_kept] for arg in args[: self.arguments_kept]]
+            shortened = shorten_request(args)
             self.add_shortened(
                 client, time_ns + index, [shortened], replies[index][:_REPLY_BYTES_MAX] if index < len(replies) else b""
             )
@@ -81,14 +81,14 @@ class RecentRequests:
             for offset, args in enumerate(requests):
                 reply, is_error = b"...", False
                 if position is not None:
-                    reply, is_error, position = _summarize_reply(replies, position)
+                    reply, is_error, position = summarize_reply(replies, position)
                 names = args[0].lower(), b" ".join(args[:2]).lower()
                 if names[1] in _OPTIONAL_COMMANDS or (not is_error and any(name in _SETUP_COMMANDS for name in names)):
                     continue
                 redacted = self._redact_renamed(args)
                 if redacted != args and is_error:
                     reply = reply.partition(b" ")[0]  # The text may quote an argument.
-                yield time_ns + offset, _format_request(redacted), reply
+                yield time_ns + offset, format_request(redacted), reply
 
     def _redact_renamed(self, args: Args) -> Args:
         """Return `args` without passwords, also if `rename-command` has given the command another name."""
@@ -98,7 +98,12 @@ class RecentRequests:
         return [args[0], *self._redact(original)[1:]]
 
 
-def _format_request(args: Args) -> bytes:
+def shorten_request(args: Args) -> Args:
+    """Return as much of `args` as `format_request` needs."""
+    return [arg[: RecentRequests.argument_bytes_kept] for arg in args[: RecentRequests.arguments_kept]]
+
+
+def format_request(args: Args) -> bytes:
     """Return the shortened request `args` as it would be typed into redis-cli, with dots for what is missing."""
     shown = [_format_text(arg) for arg in args[:_ARGUMENTS_MAX]]
     return b" ".join([*shown, b"..."] if len(args) > _ARGUMENTS_MAX else shown)
@@ -112,7 +117,7 @@ def _format_text(text: bytes) -> bytes:
     return shown + b"..." if len(text) > _ARGUMENT_BYTES_MAX else shown
 
 
-def _summarize_reply(data: bytes, position: int) -> tuple[bytes, bool, int | None]:
+def summarize_reply(data: bytes, position: int) -> tuple[bytes, bool, int | None]:
     """Describe the RESP reply at `position` in `data`, which may be cut off.
 
     Returns the text, whether the reply is an error, and the position of the next reply, or None if that is not in `data`.

@@ -7,7 +7,8 @@ Performs I/O: files. It holds the state that must be the same on all nodes at on
     control     the address of the control port, for error messages
     temporary   exists if the cluster's files are deleted at its end, so that they need no fsync
     used-PORT   exists while the node on that port has had a client's request since its last reset
-    fault-HEX   one byte for each request that has matched an injected fault
+    fault-HEX   one byte for each request that has matched an injected fault or a breakpoint
+    trace       the requests of an explored block (`trace.py`)
 """
 
 from __future__ import annotations
@@ -114,6 +115,22 @@ class RehearseDirectory:
     def remove_matches(self, name: bytes) -> None:
         """Delete the count of the fault `name`."""
         self._get_fault_path(name).unlink(missing_ok=True)
+
+    @property
+    def trace_path(self) -> Path:
+        """The file of the current trace. The controlling program creates it."""
+        return self._path / "trace"
+
+    def append_to_trace(self, line: bytes) -> None:
+        """Append `line` to the trace, atomically.
+
+        Raises: OSError if the file cannot be written.
+        """
+        handle = open_descriptor(self.trace_path, os.O_WRONLY | os.O_APPEND, 0o600)
+        try:
+            os.write(handle, line)
+        finally:
+            os.close(handle)
 
     def _get_fault_path(self, name: bytes) -> Path:
         """Return the file that counts the matches of the fault `name`. Any name stays inside the directory."""

@@ -16,6 +16,7 @@ from hashslot.node.commands.cluster.commands import require_cluster
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server import rehearse_state, sentinel
 from hashslot.node.commands.server.rehearse_clock import build_control_port_error, rehearse_clock, rehearse_set_clock
+from hashslot.node.commands.server.rehearse_trace import rehearse_trace
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
@@ -40,7 +41,9 @@ _ERROR_REPLIES = {
 }
 _NAME_BYTES_MAX = 100
 _DELAY_MS_MAX = 24 * 3600 * 1000
-_CONTROL_PORT_ONLY = frozenset(b"NODES KILL PAUSE PARTITION FAILOVER RESTART HEAL MOVESLOT LOSEWRITES REPORT".split())
+_CONTROL_PORT_ONLY = frozenset(
+    b"EXPLORE NODES KILL PAUSE PARTITION FAILOVER RESTART HEAL MOVESLOT LOSEWRITES REPORT".split()
+)
 
 
 def parse_fault(args: Args) -> InjectedFault:
@@ -235,6 +238,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"SETCLOCK": (3, 4, rehearse_set_clock),
     b"SLOW": (3, 4, _rehearse_slow),
     b"TELL": (2, 2, _rehearse_tell),
+    b"TRACE": (3, 5, rehearse_trace),
     b"UNPIN": (2, 2, rehearse_state.rehearse_unpin),
 }
 """Subcommand name -> minimum and maximum of `len(args)`, and handler."""

@@ -1,5 +1,6 @@
 """Faults of `Cluster` and `Server`: which writes survive them, how nodes are named, and faults for single requests."""
 
+import socket
 from contextlib import closing
 from functools import partial
 
@@ -293,3 +294,19 @@ def test_synchronous_primary_without_replicas_restarts():
         assert client.get("a") == b"2"
         cluster.reset()
         assert client.get("a") == b"1"
+
+
+def test_lost_reply_waits_for_a_script_to_be_loaded(servers):
+    with servers.get_client() as client:
+        fault = servers.answer("n", "LOST")
+        assert client.register_script("return redis.call('incr', KEYS[1])")(["n"]) == 2
+        assert fault.fired == 1
+
+
+def test_lost_reply_of_a_blocked_client_loses_the_element(servers):
+    with servers.get_client() as client, socket.create_connection(servers.node("q").address, 30) as worker:
+        fault = servers.answer("q", "LOST", command="BRPOP")
+        worker.sendall(b"PING\r\nBRPOP q 0\r\n")
+        assert (worker.recv(100), fault.fired) == (b"+PONG\r\n", 0)
+        client.rpush("q", "job")
+        assert (worker.recv(100), fault.fired, client.llen("q")) == (b"", 1, 0)

@@ -77,7 +77,8 @@ def test_connection_is_closed_before_or_after_the_request_runs(redis: Harness, w
     ended = []
     redis.client.close = lambda: ended.append(True)
     redis.run("REHEARSE", "ANSWER", "k", 1, word)
-    redis.wire("SET", "k", 1)
+    redis.io.call_later = lambda delay_ms, action: action()
+    redis.node.executor.run(redis.client, iter([[b"SET", b"k", b"1"]]), [])
     assert ended == [True]
     assert redis.run("GET", "k") == (b"1" if runs else None)
 

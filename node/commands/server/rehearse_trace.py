@@ -1,0 +1,51 @@
+"""REHEARSE TRACE, with which the fixtures observe requests and stop at one of them (`node/rehearse/tracer.py`)."""
+
+from __future__ import annotations
+
+import msgspec
+
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.redaction import redact_passwords
+from hashslot.node.protocol.errors import SYNTAX, CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.rehearse.trace import Breakpoint
+from hashslot.node.rehearse.tracer import RequestTracer
+from hashslot.node.state.context import Context
+
+
+def rehearse_trace(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE TRACE START | END | BREAK counter breakpoint | RESUME client-id`.
+
+    Without a trace, the last three do nothing, because the node may have been restarted or reset since START.
+    """
+    node, injector = ctx.node, ctx.node.fault_injection
+    match args[2].upper(), args[3:]:
+        case b"START", []:
+            if injector.directory is None:
+                raise CommandError("ERR A trace needs the setting rehearse-dir. Use `hashslot up --rehearse`.")
+            tracer = RequestTracer(
+                node.core,
+                injector.directory,
+                redact_passwords,
+                lambda sha: sha in node.scripts.by_name,
+                lambda: node.rdb_saver.unsaved_changes + node.context.dirty,
+            )
+            injector.set_tracer(tracer)
+            tracer.adopt(node.blocking.list_requests())
+        case b"END", []:
+            injector.set_tracer(None)
+        case b"BREAK", [counter, encoded]:
+            try:
+                breakpoint = msgspec.json.decode(encoded, type=Breakpoint)
+            except (ValueError, RecursionError, msgspec.DecodeError):
+                raise CommandError(SYNTAX) from None
+            if injector.tracer is not None:
+                injector.tracer.set_breakpoint(breakpoint, counter)
+        case b"RESUME", [client_id]:
+            client = node.clients.get(parse_integer(client_id))
+            if injector.tracer is not None and client is not None:
+                injector.tracer.resume(client)
+        case _:
+            raise CommandError(SYNTAX)
+    return OK

@@ -1,0 +1,96 @@
+"""The format in which test servers report requests to their controlling program, and in which it sets breakpoints.
+
+All nodes append their events to one file, one line of JSON each. That orders them, and outlives a killed node.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from msgspec import Struct
+
+from hashslot.node.text import glob
+
+RequestId = tuple[int, int]
+"""The node's port, and the request's number on that node."""
+
+
+class Outcome(Enum):
+    """Whether a request has changed or published something, and whether its reply is empty: nil, 0 or no elements.
+
+    This separates the poll of a worker that finds a job from the varying number of polls that find nothing.
+    """
+
+    READ = "r"
+    READ_EMPTY = "re"
+    WROTE = "w"
+    WROTE_EMPTY = "we"
+
+    @property
+    def has_effect(self) -> bool:
+        """Whether the request has changed or published something."""
+        return self in (Outcome.WROTE, Outcome.WROTE_EMPTY)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the reply is empty."""
+        return self in (Outcome.READ_EMPTY, Outcome.WROTE_EMPTY)
+
+
+class Arrived(Struct, frozen=True, tag=True):
+    """A request is about to run. A transaction is one request, with the command "exec".
+
+    Attributes:
+        command: Its name, as in "xgroup|create". EVALSHA counts as "eval", because clients choose between them.
+        key: Its first key, or None.
+        args: Its shortened arguments; for a transaction, those of the first command.
+        text: The request as a report shows it.
+    """
+
+    id: RequestId
+    time_ns: int
+    command: str
+    key: bytes | None
+    args: list[bytes]
+    text: str
+    may_block: bool = False
+
+
+class Replied(Struct, frozen=True, tag=True):
+    """A request has its reply. `outcome` is None if it has been redirected instead of run."""
+
+    id: RequestId
+    text: str
+    outcome: Outcome | None
+
+
+class Stopped(Struct, frozen=True, tag=True):
+    """A request, or its reply, has reached the breakpoint. It waits for REHEARSE TRACE RESUME."""
+
+    id: RequestId
+    client_id: int
+
+
+TraceEvent = Arrived | Replied | Stopped
+
+
+class Breakpoint(Struct, frozen=True):
+    """The request at which the nodes stop.
+
+    Attributes:
+        command: Its command, or "" for any.
+        pattern: A glob pattern for its first key.
+        ordinal: Its position among the matching requests of all nodes, from 1.
+        outcome: None to stop before it runs. Otherwise only requests with this outcome match, and the reply stops.
+    """
+
+    command: str = ""
+    pattern: bytes = b"*"
+    ordinal: int = 1
+    outcome: Outcome | None = None
+
+    def matches(self, request: Arrived) -> bool:
+        """Return whether `request` has the breakpoint's command and key."""
+        if self.command and self.command != request.command:
+            return False
+        return self.pattern in (b"*", request.key) or (request.key is not None and glob.match(self.pattern, request.key))

@@ -1,0 +1,176 @@
+"""Reports each request of an application to the controlling program, and stops at its breakpoint (REHEARSE TRACE).
+
+A node only holds the request or its reply. The controlling program decides which fault happens meanwhile, so every fault
+of the fixtures can be placed at an exact request. Performs I/O through `RehearseDirectory`.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable
+from functools import partial
+
+import msgspec
+
+from hashslot.node.base.logs import log
+from hashslot.node.clients.blocking import BlockedRequest
+from hashslot.node.engine.admission import SCRIPT_COMMANDS
+from hashslot.node.engine.executor import Postponed
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.registry import Args, Command, Flag
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.rehearse.recent_requests import format_request, shorten_request, summarize_reply
+from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
+from hashslot.node.rehearse.reply_hook import asks_for_retry, run_with_reply_hook
+from hashslot.node.rehearse.trace import Arrived, Breakpoint, Outcome, Replied, Stopped, TraceEvent
+from hashslot.node.state.client import Client
+from hashslot.node.state.core import NodeCore
+
+_DATA_FLAGS = Flag.WRITE | Flag.READONLY | Flag.PUBSUB
+_EMPTY_REPLIES = frozenset((b"$-1\r\n", b"*-1\r\n", b"_\r\n", b":0\r\n", b"*0\r\n", b"%0\r\n", b"~0\r\n"))
+_SHOWN_COMMANDS_MAX = 4
+_SUMMARIZED_BYTES_MAX = 2048
+
+
+def is_traced(command: Command) -> bool:
+    """Return whether `command` works on an application's data, unlike a handshake, a health check or another node's."""
+    if command.flags & Flag.ADMIN or "._" in command.name:
+        return False
+    return bool(command.key_index or command.flags & _DATA_FLAGS) or command.name in ("wait", "waitaof")
+
+
+class RequestTracer:
+    """One node's part of a trace."""
+
+    def __init__(
+        self,
+        core: NodeCore,
+        directory: RehearseDirectory,
+        redact: Callable[[Args], Args],
+        has_script: Callable[[bytes], bool],
+        count_changes: Callable[[], int],
+    ) -> None:
+        """Append to the trace in `directory`. `count_changes` returns a number that grows when a key changes."""
+        self._core, self._directory, self._redact = core, directory, redact
+        self._has_script, self._count_changes = has_script, count_changes
+        self._publishers = [command for name in (b"publish", b"spublish") if (command := core.commands.find(name))]
+        self._numbers = itertools.count(1)
+        self._breakpoint: Breakpoint | None = None
+        self._counter = b""
+        """The name under which all nodes count the breakpoint's matches."""
+        self._stopped: dict[Client, Deferred | None] = {}
+        """The clients that wait at a breakpoint, each with its reply if its request has run."""
+        self._postponed: dict[Client, tuple[Args, Arrived]] = {}
+        """The requests that have been reported and have not run."""
+        self._has_ended = False
+
+    def adopt(self, blocked: Iterable[BlockedRequest]) -> None:
+        """Trace the replies of requests that were blocked before the trace began."""
+        for waiter in blocked:
+            if request := self._describe(waiter.client, waiter.command, waiter.args):
+                self._report(request)
+                waiter.deferred.before_sending(partial(self._on_reply, waiter.client, waiter.command, request, None))
+
+    def set_breakpoint(self, breakpoint: Breakpoint, counter: bytes) -> None:
+        """Replace the breakpoint. Its matches are counted from now on, under the new name `counter`."""
+        self._breakpoint, self._counter = breakpoint, counter
+
+    def resume(self, client: Client) -> None:
+        """Run the stopped request of `client`, or send its stopped reply."""
+        if reply := self._stopped.pop(client, None):
+            reply.release()
+        self._core.io.resume_clients()
+
+    def end(self) -> None:
+        """Resume all clients, and report nothing more."""
+        self._has_ended = True
+        for client in list(self._stopped):
+            self.resume(client)
+
+    def run(self, client: Client, command: Command, args: Args, run: Callable[[], Reply]) -> Reply:
+        """Report the request `args`, and return the reply of `run`, which executes it.
+
+        Raises: Postponed if it stops at the breakpoint; the CommandError of `run`.
+        """
+        if client in self._stopped and self._stopped[client] is None:
+            raise Postponed(args)
+        postponed_args, request = self._postponed.pop(client, (None, None))
+        if request is None or postponed_args != args:
+            if (request := self._describe(client, command, args)) is None:
+                return run()
+            self._report(request)
+            if self._stop_at_breakpoint(client, request, None, None):
+                self._postponed[client] = args, request
+                raise Postponed(args)
+        effects: int | None = self._count_effects()
+        reply = run_with_reply_hook(client, run, lambda unsent: self._on_reply(client, command, request, effects, unsent))
+        effects = None  # Before a deferred reply, other clients' requests run too.
+        return reply
+
+    def _describe(self, client: Client, command: Command, args: Args) -> Arrived | None:
+        """Return the event for a request, or None if it is not traced or is known not to run."""
+        parts, transaction = [(command, args)], client.transaction
+        if command.name == "exec" and transaction is not None and not transaction.aborted:
+            parts = transaction.queued or []
+        if self._has_ended or not any(is_traced(part) for part, _ in parts):
+            return None
+        if command.name.startswith("evalsha") and not self._has_script(args[1].lower()):
+            return None
+        shown = [shorten_request(self._redact(its_args)) for _, its_args in parts[:_SHOWN_COMMANDS_MAX]]
+        text = b"; ".join(map(format_request, shown)).decode()
+        if command.name == "exec":
+            text = f"MULTI; {text}; {'...; ' if len(parts) > len(shown) else ''}EXEC"
+        return Arrived(
+            id=(self._core.config.port or self._core.config.tls_port, next(self._numbers)),
+            time_ns=self._core.io.ticks_ns(),
+            command=command.name.replace("evalsha", "eval"),
+            key=next((key for part, its_args in parts if part.key_index for key in part.get_keys(its_args)), None),
+            args=shown[0],
+            text=text,
+            may_block=bool(command.key_index and command.flags & Flag.BLOCKING),
+        )
+
+    def _count_effects(self) -> int:
+        """Return a number that grows with each change of a key and each published message."""
+        return self._count_changes() + sum(command.calls for command in self._publishers)
+
+    def _on_reply(self, client: Client, command: Command, request: Arrived, effects: int | None, reply: Deferred) -> None:
+        """Report `reply`. `effects` is `_count_effects` from before the request, or None if the reply was deferred."""
+        data = client.encode_reply(reply.value)[:_SUMMARIZED_BYTES_MAX]
+        is_empty = data in _EMPTY_REPLIES
+        if effects is None:
+            may_write = command.flags & Flag.WRITE or command.name in (*SCRIPT_COMMANDS, "exec")
+            has_effect = may_write and not (request.may_block and is_empty)
+        else:
+            has_effect = self._count_effects() != effects
+        outcome = None if asks_for_retry(reply.value) else Outcome(("w" if has_effect else "r") + "e" * is_empty)
+        self._report(Replied(request.id, summarize_reply(data, 0)[0].decode(), outcome))
+        if outcome is not None and self._stop_at_breakpoint(client, request, outcome, reply):
+            reply.withhold()
+
+    def _stop_at_breakpoint(self, client: Client, request: Arrived, outcome: Outcome | None, reply: Deferred | None) -> bool:
+        """Count `request` if it matches the breakpoint. If it is the one to stop, report that and return True."""
+        breakpoint = self._breakpoint
+        if self._has_ended or breakpoint is None or client in self._stopped:
+            return False
+        if breakpoint.outcome is not outcome or not breakpoint.matches(request):
+            return False
+        try:
+            if self._directory.add_match(self._counter) != breakpoint.ordinal:
+                return False
+        except OSError as error:
+            log.warning("Cannot count a request in rehearse-dir: %s", error.strerror)
+            return False
+        if is_reported := self._report(Stopped(request.id, client.id)):
+            self._stopped[client] = reply
+        return is_reported
+
+    def _report(self, event: TraceEvent) -> bool:
+        """Append `event` to the trace, and return whether that has worked. If not, the trace ends."""
+        try:
+            if not self._has_ended:
+                self._directory.append_to_trace(msgspec.json.encode(event) + b"\n")
+        except OSError as error:
+            log.warning("Cannot write the trace in rehearse-dir: %s", error.strerror)
+            self.end()
+        return not self._has_ended
