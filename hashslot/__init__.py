@@ -16,10 +16,11 @@ TYPE_CHECKING = False  # Type checkers treat this as true. Importing `typing` wo
 
 __path__.append(f"{__path__[0]}/released")  # The modules that only hold aliases, such as `hashslot.servers`.
 
-__all__ = ["Cluster", "Node", "NodeHandle", "NotStarted", "RequestFault", "SentinelGroup", "Server"]
+__all__ = ["Cluster", "ExplorationError", "Node", "NodeHandle", "NotStarted", "RequestFault", "SentinelGroup", "Server"]
 
 _MODULES = {
     "Cluster": "testing.cluster",
+    "ExplorationError": "testing.exploration.runs",
     "NodeHandle": "local.messages",
     "NotStarted": "local.messages",
     "RequestFault": "testing.state",
@@ -31,6 +32,7 @@ _MODULES = {
 if TYPE_CHECKING:
     from hashslot.local.messages import NodeHandle, NotStarted
     from hashslot.testing.cluster import Cluster
+    from hashslot.testing.exploration.runs import ExplorationError
     from hashslot.testing.sentinel import SentinelGroup
     from hashslot.testing.servers import Server
     from hashslot.testing.state import RequestFault

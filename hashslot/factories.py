@@ -402,6 +402,7 @@ def _make_async_client_fixture(process: str, options: dict[str, Any], doc: str) 
     def client(request: pytest.FixtureRequest) -> Any:
         async_client = _get_clean_servers(request, process).get_async_client(**options)
         if inspect.iscoroutinefunction(request.node.obj):
+            request.addfinalizer(functools.partial(setattr, request.node, "obj", request.node.obj))  # It may run again.
             request.node.obj = _close_client_after(request.node.obj, async_client)
         return async_client
 

@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Container, Generator, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from hashslot import factories
+from hashslot.testing.exploration.current import RUN_GETTERS
+
+if TYPE_CHECKING:
+    from hashslot.testing.exploration.pytest_runs import ExploredTest
 
 redis_cluster_proc = factories.redis_cluster_proc()
 redis_cluster_noproc = factories.redis_cluster_noproc()
@@ -26,6 +30,10 @@ redis_sentinel = factories.redis_sentinel()
 redis_sentinel_async = factories.redis_sentinel_async()
 
 _GROUP = ("hashslot", "Redis servers and clusters for tests (hashslot)")
+_EXPLORED: dict[pytest.Item, ExploredTest] = {}
+"""The tests whose exploration is in progress."""
+_CALLED: set[pytest.Item] = set()
+"""The tests whose body is running. A report for one of them is that of a subtest."""
 
 
 # Options --------------------------------------------------------------------------------------------------------------
@@ -38,6 +46,23 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             dest = factories.get_option_name(fixture, name)
             _add_flag(parser, dest, name, help_text)
             _add_ini(parser, dest, name, help_text)
+    group = parser.getgroup(*_GROUP)
+    group.addoption("--hashslot-explore", action="store_true", help="Run each test again with each fault at each request.")
+    group.addoption("--hashslot-replay", metavar="ID", type=_check_run_id, help="Perform only this run of an exploration.")
+
+
+def _check_run_id(text: str) -> str:
+    """Return `text`.
+
+    Raises: pytest.UsageError if it is not the ID of a run.
+    """
+    from hashslot.testing.exploration.faults import RunPlan
+
+    try:
+        RunPlan.parse(text)
+    except ValueError as error:
+        raise pytest.UsageError(f"--hashslot-replay: {error}") from None
+    return text
 
 
 def add_released_options(parser: pytest.Parser, given_flags: Container[str] | None) -> set[tuple[str, str]]:
@@ -138,9 +163,67 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
         session.end_test(is_last=nextitem is None)
 
 
-@pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Add the servers' faults, roles, commands and log lines to the report of a failed test."""
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+    """Complete the test's exploration, or add the servers' faults, commands and log lines to the report of a failure."""
+    explored, summary = _EXPLORED.get(item), None
+    if explored is not None and item in _CALLED:
+        explored.record(call)
+    elif explored is not None and not explored.is_finishing:
+        try:
+            summary = explored.finish(call, factories.SESSIONS.get(item.config))
+        finally:
+            del _EXPLORED[item]
     report = (yield).get_result()
-    if report.failed and (session := factories.SESSIONS.get(item.config)):
+    if summary is not None:
+        report.hashslot_exploration = summary  # pytest-xdist passes it on.
+    elif report.failed and item not in _EXPLORED and (session := factories.SESSIONS.get(item.config)):
         report.sections.extend(session.list_report_sections(getattr(item, "fixturenames", ())))
+
+
+# Fault exploration ----------------------------------------------------------------------------------------------------
+
+
+def _get_exploration(item: pytest.Item) -> ExploredTest:
+    """Return the exploration of `item`, which begins with the first call."""
+    from hashslot.testing.exploration.pytest_runs import ExploredTest
+
+    if item not in _EXPLORED:
+        _EXPLORED[item] = ExploredTest(item)
+    return _EXPLORED[item]
+
+
+@pytest.hookimpl(hookwrapper=True, trylast=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+    """Let `explore()` find the test that is running. With --hashslot-explore, make its whole body a block."""
+    if item.config.getoption("hashslot_explore", False) and (session := factories.SESSIONS.get(item.config)):
+        _get_exploration(item).explore_whole_body(session)
+    RUN_GETTERS.append(lambda: _get_exploration(item).run)
+    _CALLED.add(item)
+    outcome = yield
+    _CALLED.remove(item)
+    RUN_GETTERS.pop()
+    if item in _EXPLORED:
+        try:
+            _EXPLORED[item].run.whole_body.close()
+        except Exception as error:
+            outcome.force_exception(error)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] | None:
+    """Show an exploration that lacks runs as incomplete. It counts as skipped, and so never as passed."""
+    return ("skipped", "I", "INCOMPLETE") if getattr(report, "hashslot_exploration", {}).get("is_incomplete") else None
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """List each explored test with its number of runs, and with what has not been checked."""
+    reports = [
+        report for kind in terminalreporter.stats.values() for report in kind if hasattr(report, "hashslot_exploration")
+    ]
+    if reports or terminalreporter.config.getoption("hashslot_explore", False):
+        terminalreporter.section("fault exploration")
+        for report in reports:
+            terminalreporter.line(f"{report.nodeid}: " + "\n    ".join(report.hashslot_exploration["lines"]))
+        if not reports:
+            terminalreporter.line("No test was explored. A test must pass, and send requests to a hashslot fixture.")

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from hashslot.cli.control_explore import EXPLORE_HELP, ExploreCommands
 from hashslot.gossip.ids import Address
 from hashslot.local import control
 from hashslot.local.launcher import Launcher, LaunchError
@@ -34,6 +35,7 @@ from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirector
 from hashslot.node.settings.setting_types import to_bytes
 from hashslot.node.state.adjustable_clock import apply_clock_command, parse_seconds_as_ms
 from hashslot.testing.cluster import Cluster
+from hashslot.testing.exploration.injection import POLL_INTERVAL_S
 from hashslot.testing.servers import ManagedServers, Server
 from hashslot.testing.state import RequestFault
 
@@ -62,6 +64,7 @@ _HELP = {
     ANSWER_SYNTAX: ANSWER_SUMMARY,
     "FIRED name": "Returns how many requests the fault with this ID has affected.",
     "CLOCK [ADVANCE seconds | SET unix-time | FREEZE | UNFREEZE]": "Moves the clock, and returns its Unix time in ms.",
+    **EXPLORE_HELP,
     "KEEP": "Makes the current data, scripts, settings, users and clock the state that RESET restores.",
     "RESET": "Restores the initial state and topology, and removes all faults.",
     "REPORT": "Returns the faults, commands and log lines since the last RESET, and the nodes' roles.",
@@ -96,6 +99,7 @@ class RehearseCommands:
         """Control `servers`. With `is_persistent`, the subcommands that would delete their data are refused."""
         self._servers = servers
         self._is_persistent = is_persistent
+        self.exploration = ExploreCommands(servers)
         self._named_faults: dict[bytes, RequestFault] = {}
 
     def run(self, args: Args) -> resp.Reply:
@@ -167,13 +171,16 @@ class RehearseCommands:
                 self._named_faults[fault.name] = servers.inject_fault(pattern, fault.times, args[4:])
             case b"CHECKPOINT", []:
                 servers.checkpoint()
-            case b"KEEP" | b"RESET", [] if self._is_persistent:
+            case (b"KEEP" | b"RESET", []) | (b"EXPLORE", _) if self._is_persistent:
                 raise CommandError("ERR A reset would delete the data in --dir. Start the cluster without --dir.")
             case b"KEEP", []:
                 if servers.is_disturbed:
                     raise CommandError("ERR The state cannot be kept after a failure. Send REHEARSE RESET first.")
                 servers.keep_changes()
+            case b"EXPLORE", [_, *_]:
+                return self.exploration.run(args[2:])
             case b"RESET", []:
+                self.exploration.cancel()
                 servers.reset()
                 self._named_faults.clear()
             case _:
@@ -251,6 +258,8 @@ class ControlPort:
 
     def serve(self, timeout_s: float) -> None:
         """Wait for up to `timeout_s`, and serve the connections and requests that have arrived."""
+        if self._commands.exploration.poll():
+            timeout_s = POLL_INTERVAL_S
         for sock in select.select([self._listener, *self._clients], [], [], timeout_s)[0]:
             if sock is self._listener:
                 with suppress(OSError):

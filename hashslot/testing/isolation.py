@@ -23,7 +23,7 @@ class SessionServers:
 
     def __init__(self, isolates: bool) -> None:
         """Start without servers. Without `isolates`, only a client fixture or a failure causes a reset."""
-        self._isolates = isolates
+        self.isolates = isolates
         self.running: dict[ManagedServers, str] = {}
         """The servers that the plugin's fixtures have started, each with the name of its fixture."""
         self._clean: list[Any] = []
@@ -36,7 +36,7 @@ class SessionServers:
         """Run `servers` for the fixture named `fixture` inside the context."""
         with servers:
             self.running[servers] = fixture
-            if self._isolates:
+            if self.isolates:
                 self._clean.append(servers)
             try:
                 yield
@@ -46,7 +46,7 @@ class SessionServers:
     def reset_all(self) -> None:
         """Reset the running servers that have not been reset for the current test."""
         for servers in self.running:
-            if self._isolates:
+            if self.isolates:
                 self._reset_once(servers)
 
     def prepare_for_client(self, servers: Any) -> None:
@@ -64,7 +64,7 @@ class SessionServers:
         """Note that all servers need a reset before the next test. Without isolation, undo failures now."""
         self._clean.clear()
         self._requested.clear()
-        if not self._isolates and not is_last:
+        if not self.isolates and not is_last:
             self.reset_disturbed()
 
     def reset_disturbed(self) -> None:
@@ -77,11 +77,11 @@ class SessionServers:
 
     def read_changes(self) -> dict[ManagedServers, SeedLayer | None]:
         """Return the state of each running server before a wider-scoped fixture is set up."""
-        return {servers: servers.read_changes() for servers in self.running} if self._isolates else {}
+        return {servers: servers.read_changes() for servers in self.running} if self.isolates else {}
 
     def keep_changes(self, before: dict[ManagedServers, SeedLayer | None], request: pytest.FixtureRequest) -> None:
         """Keep what the fixture of `request` has changed since `before`, until that fixture is torn down."""
-        for servers in self.running if self._isolates else ():
+        for servers in self.running if self.isolates else ():
             if layer := servers.keep_changes(before.get(servers)):
                 request.addfinalizer(partial(self._drop_changes, servers, layer))
 

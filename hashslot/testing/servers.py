@@ -17,14 +17,15 @@ from typing import Any
 from hashslot.client.replies import NodeReplyError, Request
 from hashslot.local.faults import InjectedFaults, Slowness
 from hashslot.local.messages import LauncherCommand, NodeHandle
+from hashslot.testing.exploration.servers import ExplorableServers
 from hashslot.testing.options import Version, check_setting_names, format_settings, format_version
 from hashslot.testing.processes import NodeName
-from hashslot.testing.state import DataLoader, ResettableServers
+from hashslot.testing.state import DataLoader
 
 _LATENCY_S_MAX = 24 * 3600
 
 
-class ManagedServers(ResettableServers):
+class ManagedServers(ExplorableServers):
     """The base class of `Cluster`, `Server` and `SentinelGroup`: faults of nodes and of the network, and recovery.
 
     As it stands, it handles nodes without replicas. Subclasses add the promotion of replicas.

@@ -15,7 +15,7 @@ RequestId = tuple[int, int]
 """The node's port, and the request's number on that node."""
 
 
-class Outcome(Enum):
+class RequestOutcome(Enum):
     """Whether a request has changed or published something, and whether its reply is empty: nil, 0 or no elements.
 
     This separates the poll of a worker that finds a job from the varying number of polls that find nothing.
@@ -25,16 +25,6 @@ class Outcome(Enum):
     READ_EMPTY = "re"
     WROTE = "w"
     WROTE_EMPTY = "we"
-
-    @property
-    def has_effect(self) -> bool:
-        """Whether the request has changed or published something."""
-        return self in (Outcome.WROTE, Outcome.WROTE_EMPTY)
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether the reply is empty."""
-        return self in (Outcome.READ_EMPTY, Outcome.WROTE_EMPTY)
 
 
 class Arrived(Struct, frozen=True, tag=True):
@@ -61,7 +51,7 @@ class Replied(Struct, frozen=True, tag=True):
 
     id: RequestId
     text: str
-    outcome: Outcome | None
+    outcome: RequestOutcome | None
 
 
 class Stopped(Struct, frozen=True, tag=True):
@@ -71,7 +61,13 @@ class Stopped(Struct, frozen=True, tag=True):
     client_id: int
 
 
-TraceEvent = Arrived | Replied | Stopped
+class ScriptLoaded(Struct, frozen=True, tag=True):
+    """A client has cached a script with SCRIPT LOAD."""
+
+    body: bytes
+
+
+TraceEvent = Arrived | Replied | Stopped | ScriptLoaded
 
 
 class Breakpoint(Struct, frozen=True):
@@ -87,7 +83,7 @@ class Breakpoint(Struct, frozen=True):
     command: str = ""
     pattern: bytes = b"*"
     ordinal: int = 1
-    outcome: Outcome | None = None
+    outcome: RequestOutcome | None = None
 
     def matches(self, request: Arrived) -> bool:
         """Return whether `request` has the breakpoint's command and key."""

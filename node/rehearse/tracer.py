@@ -17,12 +17,13 @@ from hashslot.node.clients.blocking import BlockedRequest
 from hashslot.node.engine.admission import SCRIPT_COMMANDS
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, Command, Flag
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.rehearse.recent_requests import format_request, shorten_request, summarize_reply
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.reply_hook import asks_for_retry, run_with_reply_hook
-from hashslot.node.rehearse.trace import Arrived, Breakpoint, Outcome, Replied, Stopped, TraceEvent
+from hashslot.node.rehearse.trace import Arrived, Breakpoint, Replied, RequestOutcome, ScriptLoaded, Stopped, TraceEvent
 from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
 
@@ -97,7 +98,10 @@ class RequestTracer:
         postponed_args, request = self._postponed.pop(client, (None, None))
         if request is None or postponed_args != args:
             if (request := self._describe(client, command, args)) is None:
-                return run()
+                reply = run()
+                if command.name == "script|load" and not isinstance(reply, CommandError):
+                    self._report(ScriptLoaded(args[2]))
+                return reply
             self._report(request)
             if self._stop_at_breakpoint(client, request, None, None):
                 self._postponed[client] = args, request
@@ -143,12 +147,14 @@ class RequestTracer:
             has_effect = may_write and not (request.may_block and is_empty)
         else:
             has_effect = self._count_effects() != effects
-        outcome = None if asks_for_retry(reply.value) else Outcome(("w" if has_effect else "r") + "e" * is_empty)
+        outcome = None if asks_for_retry(reply.value) else RequestOutcome(("w" if has_effect else "r") + "e" * is_empty)
         self._report(Replied(request.id, summarize_reply(data, 0)[0].decode(), outcome))
         if outcome is not None and self._stop_at_breakpoint(client, request, outcome, reply):
             reply.withhold()
 
-    def _stop_at_breakpoint(self, client: Client, request: Arrived, outcome: Outcome | None, reply: Deferred | None) -> bool:
+    def _stop_at_breakpoint(
+        self, client: Client, request: Arrived, outcome: RequestOutcome | None, reply: Deferred | None
+    ) -> bool:
         """Count `request` if it matches the breakpoint. If it is the one to stop, report that and return True."""
         breakpoint = self._breakpoint
         if self._has_ended or breakpoint is None or client in self._stopped:

@@ -7,6 +7,7 @@ The fastest round is reported, because other load on the machine only makes roun
 
 from __future__ import annotations
 
+import re
 import resource
 import subprocess
 import sys
@@ -79,12 +80,28 @@ def measure_start_ms() -> float:
         return (time.perf_counter() - began) * 1000
 
 
+def measure_exploration_ms(fixture: str) -> float:
+    """Return the time of a test that explores ten writes, with a client that has no timeout."""
+    writes = "".join(f"        client.set('key{number}', 1)\n" for number in range(10))
+    with tempfile.TemporaryDirectory() as directory:
+        (Path(directory) / "test_cost.py").write_text(
+            f"from hashslot import factories\nclient = factories.{fixture}(socket_timeout=None)\n"
+            f"def test(client, {fixture}_proc):\n    with {fixture}_proc.explore():\n{writes}"
+        )
+        command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-p", "no:asyncio", "--durations=0"]
+        output = subprocess.check_output(command, cwd=directory, text=True)
+    assert "at 10 requests passed." in output, output
+    return float(re.findall(r"([\d.]+)s call", output)[0]) * 1000
+
+
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 5
     command = [sys.executable, "-c", _IMPORT]
     print_result("import of the plugin", min(float(subprocess.check_output(command)) for _ in range(rounds)) * 1000)
     for name, (fixtures, body, count, target_ms) in _TESTS.items():
         print_result(f"CPU of a test with {name}", measure_test_cpu_ms(fixtures, body, count, min(rounds, 3)), target_ms)
+    for fixture, target_ms in (("redis_node", 3000), ("redis_cluster", 15000)):
+        print_result(f"exploring ten writes on {fixture}", measure_exploration_ms(fixture), target_ms)
     print_result("six nodes are ready", min(measure_start_ms() for _ in range(rounds)), 700)
     with Cluster() as cluster:
         client = cluster.get_client()

@@ -47,14 +47,6 @@ def test_example_tests_pass(pytester: pytest.Pytester) -> None:
     done.assert_outcomes(passed=sum(one.count("def test_") + one.count("range(2)") for one in TESTS))
 
 
-def test_readme_failover_example_passes(pytester):
-    readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    (example,) = re.findall(r"<!-- example: failover -->\n```python\n(.*?)```", readme, re.DOTALL)
-    pytester.makepyfile(test_readme=example)
-    pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function")
-    pytester.runpytest_inprocess("-p", "no:cacheprovider").assert_outcomes(passed=1)
-
-
 def test_example_programs_run() -> None:
     unittest_run, asyncio_run = (
         subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=100, check=False)

@@ -1,0 +1,133 @@
+"""REHEARSE EXPLORE on the control port: fault exploration for tests in any language."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.protocol import resp
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.state.adjustable_clock import parse_seconds_as_ms
+from hashslot.testing.exploration.explorer import Explorer
+from hashslot.testing.exploration.faults import ExploreOptions, RunPlan, build_options
+from hashslot.testing.exploration.injection import TracedBlock
+from hashslot.testing.exploration.recording import RunError
+from hashslot.testing.exploration.report import format_report
+from hashslot.testing.exploration.runs import NO_REQUESTS, Run
+from hashslot.testing.servers import ManagedServers
+
+EXPLORE_HELP = {
+    "EXPLORE START [FAULTS names] [ALSO names] [PAIRS] [TIMEOUT seconds] [IGNORE pattern] [MAXRUNS count] [REPLAY id]": (
+        "Starts to explore the faults of one test. Commas separate the names of faults."
+    ),
+    "EXPLORE NEXT": "Resets the servers for the next run of the test and returns 1, or returns 0 after the last.",
+    "EXPLORE BEGIN | END": "Encloses the requests that get faults. END heals, and returns the number of injected faults.",
+    "EXPLORE FAIL message": "Records that the test has failed in this run.",
+    "EXPLORE RESULT": "Returns the verdict, which is passed, failed or incomplete, and the report.",
+}
+
+
+class ExploreCommands:
+    """The exploration that a client of the control port has started."""
+
+    def __init__(self, servers: ManagedServers) -> None:
+        """Start without an exploration of `servers`."""
+        self._servers, self._options = servers, ExploreOptions()
+        self._explorer: Explorer | None = None
+        self._run: Run | None = None
+        self._block: TracedBlock | None = None
+
+    def run(self, args: Args) -> resp.Reply:
+        """Run `REHEARSE EXPLORE` with the arguments `args`.
+
+        Raises: CommandError, ValueError or OSError if it is invalid, is out of order or fails.
+        """
+        explorer, run = self._explorer, self._run
+        match args[0].upper(), args[1:]:
+            case b"START", options:
+                self.cancel()
+                self._options, replayed = _parse_options(options)
+                self._explorer = Explorer(replayed)
+            case b"NEXT", [] if explorer is not None:
+                return int(self._start_next_run(explorer))
+            case b"BEGIN", [] if run is not None and self._block is None:
+                block = run.create_block(self._servers.exploration_target, self._options)
+                block.begin()
+                self._block = block
+            case b"END", [] if run is not None and (open_block := self._block) is not None:
+                self._end_block()
+                if not open_block.recording.requests and not run.result.plan.injections:
+                    self._fail(NO_REQUESTS)
+                return len(open_block.recording.fired)
+            case b"FAIL", [message] if run is not None:
+                self._fail(message.decode(errors="replace"))
+            case b"RESULT", [] if explorer is not None and explorer.plan is None:
+                findings = explorer.findings
+                verdict = "failed" if findings.failures else "incomplete" if findings.gaps else "passed"
+                return [verdict, format_report(findings, lambda plan: f"REHEARSE EXPLORE START REPLAY {plan}").encode()]
+            case _:
+                raise CommandError(
+                    "ERR Send EXPLORE START; then NEXT, BEGIN, END and perhaps FAIL, until NEXT returns 0; then RESULT."
+                )
+        return resp.OK
+
+    def poll(self) -> bool:
+        """Inject a fault that is due, and return whether to call this again soon."""
+        try:
+            return self._block is not None and self._block.poll()
+        except Exception as error:  # It must not take the supervisor, and so the cluster, down.
+            self._fail(f"Cannot inject the fault: {error}")
+            return False
+
+    def cancel(self) -> None:
+        """Abandon the exploration, and heal its faults."""
+        self._explorer = self._run = None
+        self._end_block()
+
+    def _start_next_run(self, explorer: Explorer) -> bool:
+        """End the current run, and reset the servers. Return whether there is another run."""
+        self._end_block()
+        run, self._run = self._run, None
+        if run is not None:
+            explorer.add_result(run.result)
+        self._servers.reset()
+        self._run = None if explorer.plan is None else Run(explorer.plan)
+        return self._run is not None
+
+    def _end_block(self) -> None:
+        """End the open block, if there is one."""
+        block, self._block = self._block, None
+        if block is not None:
+            block.end()
+
+    def _fail(self, message: str) -> None:
+        """Record the first failure of the current run."""
+        if self._run is not None and self._run.result.error is None:
+            self._run.result.error = RunError("", message.strip())
+
+
+def _parse_options(args: Args) -> tuple[ExploreOptions, RunPlan | None]:
+    """Return the options of EXPLORE START, and the run to replay.
+
+    Raises: CommandError or ValueError if they are invalid.
+    """
+    given: dict[str, Any] = {"ignore": []}
+    rest, replayed = iter(args), None
+    for name in map(bytes.upper, rest):
+        match name, b"" if name == b"PAIRS" else next(rest, None):
+            case b"PAIRS", _:
+                given["pairs"] = True
+            case b"FAULTS" | b"ALSO", bytes(value):
+                given[name.decode().lower()] = value.decode(errors="replace")
+            case b"TIMEOUT", bytes(value):
+                given["timeout"] = parse_seconds_as_ms(value) / 1000
+            case b"IGNORE", bytes(value):
+                given["ignore"].append(value)
+            case b"MAXRUNS", bytes(value):
+                given["max_runs"] = parse_integer(value)
+            case b"REPLAY", bytes(value):
+                replayed = RunPlan.parse(value.decode(errors="replace"))
+            case _:
+                raise CommandError("ERR unknown option or missing value for EXPLORE START. Try REHEARSE HELP.")
+    return build_options(**given), replayed

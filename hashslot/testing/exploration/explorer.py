@@ -1,0 +1,219 @@
+"""Decides which runs an exploration needs, and what their results amount to. No I/O.
+
+Two runs without faults come first. They show which keys are random, and whether the test is repeatable at all.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Generator, Hashable, Iterator
+from dataclasses import dataclass, field
+from math import inf
+
+from hashslot.testing.exploration.faults import LASTING_FAULTS, REPLY_FAULTS, WRITE_FAULTS, Fault, Injection, RunPlan
+from hashslot.testing.exploration.points import KeyGeneralizer, RequestSequence
+from hashslot.testing.exploration.recording import Recording, Request, RunResult
+
+Runs = Generator[RunPlan, RunResult, None]
+"""Yields the plan of each run, and receives its result."""
+
+
+@dataclass(slots=True)
+class Findings:
+    """The result of an exploration.
+
+    Attributes:
+        passed: The number of runs in which all faults have happened, and the test has passed.
+        requests: The number of requests at which faults were tried.
+        failures: The failed runs, grouped by request and error.
+        gaps: Reasons why the exploration is incomplete.
+        notes: Deliberate omissions.
+        missed_polls: The number of runs that did not reach their request, because it is a poll.
+    """
+
+    passed: int = 0
+    requests: int = 0
+    failures: dict[Hashable, list[RunResult]] = field(default_factory=dict)
+    gaps: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    missed_polls: int = 0
+
+
+class Explorer:
+    """Plans the runs of one test."""
+
+    def __init__(self, replayed: RunPlan | None = None) -> None:
+        """Explore the test, or run only the plan `replayed`."""
+        self.findings = Findings()
+        self._runs = self._explore() if replayed is None else self._replay(replayed)
+        self.plan: RunPlan | None = next(self._runs)
+        """The plan of the next run, or None at the end."""
+
+    def add_result(self, result: RunResult) -> None:
+        """Take the result of `plan`, and choose the next."""
+        try:
+            self.plan = self._runs.send(result)
+        except StopIteration:
+            self.plan = None
+
+    def _replay(self, plan: RunPlan) -> Runs:
+        """Run only `plan`."""
+        result = yield plan
+        self.findings.requests = len(plan.injections)
+        _judge(self.findings, result, plan, is_poll=False)
+
+    def _explore(self) -> Runs:
+        """Run the test twice without faults, and then explore each of its blocks."""
+        findings, results = self.findings, []
+        for _ in range(2):
+            results.append((yield RunPlan()))
+            if results[-1].error is not None:
+                findings.failures[None] = results[-1:]
+                return
+        first, second = results
+        if first.blocks.keys() != second.blocks.keys():
+            findings.gaps.append("Two runs without faults entered different blocks.")
+        for name, recording in second.blocks.items():
+            if recording.has_own_faults:
+                findings.gaps.append("The block injects faults itself, so it was not explored. Move them out of the block.")
+            elif name in first.blocks:
+                yield from _BlockExplorer(findings, name, first.blocks[name], recording).explore()
+        if not (findings.passed or findings.failures or findings.gaps):
+            findings.gaps.append("No fault has happened. Check the options `faults` and `ignore`.")
+
+
+def _judge(findings: Findings, result: RunResult, place: Hashable, *, is_poll: bool) -> bool:
+    """Add `result`, whose faults were planned for `place`, to `findings`. Return whether it has passed."""
+    if result.error is not None:
+        kind = place if result.recording.fired else None, result.error.kind, result.error.location
+        findings.failures.setdefault(kind, []).append(result)
+    elif result.is_skipped:
+        findings.gaps.append(f"The test skipped itself in the run {result.plan}.")
+    elif result.has_fired:
+        findings.passed += 1
+        return True
+    elif is_poll:
+        findings.missed_polls += 1
+    else:
+        cause = "the client did not time out" if result.recording.waited_s else "its request was not sent"
+        findings.gaps.append(f"The fault {result.plan} did not fire: {cause}.")
+    return False
+
+
+class _BlockExplorer:
+    """Plans the runs for one block."""
+
+    def __init__(self, findings: Findings, name: str, first: Recording, second: Recording) -> None:
+        """Explore the block `name`, from its recordings in the two runs without faults."""
+        self._findings, self._name, self._options, self._impossible = findings, name, second.options, second.impossible
+        self._first, self._second = self._get_remainder(first), self._get_remainder(second)
+        self._patterns = KeyGeneralizer(self._first.keys)
+        self._runs_left = self._options.max_runs
+        """Negative by the number of runs that the limit has prevented."""
+        self._tries_unknown_timeouts = True
+        self._survived: list[tuple[RunResult, Hashable, bool]] = []
+        """The runs that a second fault can extend, each with its place and whether that is a poll."""
+
+    def explore(self) -> Runs:
+        """Run each fault at each request, and then the pairs."""
+        self._compare_runs()
+        for fault in self._options.named:
+            if fault in self._impossible:
+                self._note(f"{fault.value} was not tried: {self._impossible[fault]}.")
+        yield from self._explore_sequence(self._second, (), self._name, False)
+        for result, place, is_poll in self._survived:
+            yield from self._explore_sequence(self._get_remainder(result.recording), result.plan.injections, place, is_poll)
+        if self._runs_left < 0:
+            self._findings.gaps.append(
+                f"The limit of {self._options.max_runs} runs left out {-self._runs_left} more. "
+                "Raise `max_runs`, or explore a smaller block."
+            )
+
+    def _get_remainder(self, recording: Recording) -> RequestSequence:
+        """Return the requests of `recording` that follow its last fault."""
+        start = recording.fired[-1].next_index if recording.fired else 0
+        return RequestSequence(recording.requests[start:], self._options.ignored)
+
+    def _compare_runs(self) -> None:
+        """Report the differences between the two runs without faults."""
+        if text := _describe_difference(self._first.count_commands(), self._second.count_commands()):
+            self._findings.gaps.append(
+                f"Two runs without faults sent different requests: {text}. Create caches and other state in the test "
+                "or its fixtures, or pass the keys of background work as `ignore`."
+            )
+        if text := _describe_difference(self._first.count_commands(polls=True), self._second.count_commands(polls=True)):
+            self._note(f"The number of polls varies between runs: {text}.")
+
+    def _explore_sequence(
+        self, sequence: RequestSequence, earlier: tuple[Injection, ...], earlier_place: Hashable, follows_poll: bool
+    ) -> Runs:
+        """Run each fault at each sampled request of `sequence`, after the faults `earlier`."""
+        sampled, tried = sequence.sample(self._patterns), set()
+        if not earlier and (omitted := len(sequence.explored) - len(sampled)):
+            self._note(f"Loops were sampled, which left out {omitted} of {len(sequence.explored)} requests.")
+        for request, loop in sampled:
+            for fault in self._list_faults(request):
+                self._runs_left -= 1
+                if self._runs_left < 0:
+                    continue
+                tried.add(request)
+                result, is_poll = yield from self._run_fault(sequence, earlier, request, fault)
+                if result.recording.waited_s and result.error is None and self._get_timeout(request) is None:
+                    self._tries_unknown_timeouts = False
+                    self._note(
+                        f"late-reply was not tried for a client that did not disconnect within "
+                        f"{result.recording.waited_s:g} s. If it has a timeout, pass that as `timeout`."
+                    )
+                    continue
+                has_passed = _judge(self._findings, result, (earlier_place, loop), is_poll=is_poll or follows_poll)
+                if has_passed and self._options.pairs and not earlier and fault not in LASTING_FAULTS:
+                    self._survived.append((result, (earlier_place, loop), is_poll))
+        self._findings.requests += 0 if earlier else len(tried)
+
+    def _run_fault(
+        self, sequence: RequestSequence, earlier: tuple[Injection, ...], request: Request, fault: Fault
+    ) -> Generator[RunPlan, RunResult, tuple[RunResult, bool]]:
+        """Run `fault` at `request`. Return the result, and whether timing decides if a run reaches that request.
+
+        A key that was the same in two runs can still change, as one with the current minute does. If the run has the same
+        commands without that key, it is repeated with the request identified by its command alone.
+        """
+        at, is_poll = sequence.locate(request, self._patterns.choose(request.arrived.key), fault in REPLY_FAULTS)
+        result = yield RunPlan(self._name, (*earlier, Injection(fault, at)))
+        if not (result.has_fired or result.error or result.recording.waited_s) and at.pattern != b"*":
+            actual = self._get_remainder(result.recording)
+            if actual.count_commands() == sequence.count_commands() and not actual.keys <= sequence.keys:
+                at, _ = sequence.locate(request, b"*", fault in REPLY_FAULTS)
+                result = yield RunPlan(self._name, (*earlier, Injection(fault, at)))
+        return result, is_poll
+
+    def _list_faults(self, request: Request) -> Iterator[Fault]:
+        """Yield the selected faults that apply to `request`."""
+        for fault in self._options.faults:
+            if fault in self._impossible or (fault in WRITE_FAULTS and not request.has_effect):
+                continue
+            if fault is Fault.SLOT_MOVE and request.arrived.key is None:
+                continue
+            if fault is not Fault.LATE_REPLY or self._may_time_out(request):
+                yield fault
+
+    def _may_time_out(self, request: Request) -> bool:
+        """Return whether the client may give up waiting for the reply to `request`. A subscriber does not wait."""
+        timeout_s = self._get_timeout(request)
+        has_timeout = self._tries_unknown_timeouts if timeout_s is None else timeout_s < inf
+        return has_timeout and not request.arrived.command.endswith("subscribe")
+
+    def _get_timeout(self, request: Request) -> float | None:
+        """Return the timeout of the client of `request`, as `Call.timeout_s` defines it."""
+        return self._options.timeout_s or (request.call.timeout_s if request.call else None)
+
+    def _note(self, text: str) -> None:
+        """Add `text` to the notes, once."""
+        if text not in self._findings.notes:
+            self._findings.notes.append(text)
+
+
+def _describe_difference(first: Counter[str], second: Counter[str]) -> str:
+    """Return the commands whose counts differ, with both counts, or "" if there are none."""
+    names = sorted(name for name in first | second if first[name] != second[name])
+    return ", ".join(f"{first[name]} and {second[name]} {name.upper().replace('|', ' ')}" for name in names)

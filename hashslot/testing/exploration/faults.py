@@ -1,0 +1,134 @@
+"""The faults of an exploration, its options, and the plan of one run with its textual ID. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import Enum
+from urllib.parse import quote, unquote, unquote_to_bytes
+
+from hashslot.node.rehearse.trace import Breakpoint, RequestOutcome
+
+RUNS_MAX = 500
+_TIMEOUT_S_MAX = 3600
+_INJECTION_ID = re.compile(r"([a-z-]+)/([^/]+)/([^/]*)/([1-9]\d{0,8})([rw]e?)?")
+
+
+class Fault(Enum):
+    """A fault that happens at one request, under the name that users give it."""
+
+    CLOSED = "closed"
+    LOST_REPLY = "lost-reply"
+    LATE_REPLY = "late-reply"
+    CRASH_BEFORE = "crash-before"
+    CRASH_AFTER = "crash-after"
+    SLOT_MOVE = "slot-move"
+    LOST_WRITE = "lost-write"
+    STALE_REPLICA = "stale-replica"
+    OOM = "oom"
+    OUTAGE = "outage"
+
+
+DEFAULT_FAULTS = (Fault.CLOSED, Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_BEFORE, Fault.CRASH_AFTER, Fault.SLOT_MOVE)
+"""These lose no acknowledged write, and are over when the client notices them."""
+REPLY_FAULTS = frozenset((Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_AFTER))
+"""These happen after the request has run. The others begin before it."""
+WRITE_FAULTS = frozenset((Fault.LOST_REPLY, Fault.CRASH_AFTER, Fault.LOST_WRITE, Fault.STALE_REPLICA, Fault.OOM))
+"""At a request without effect, these do nothing or equal another fault."""
+LASTING_FAULTS = frozenset((Fault.STALE_REPLICA, Fault.OOM, Fault.OUTAGE))
+"""These last until the end of the block."""
+
+
+def parse_faults(names: str | Iterable[str]) -> list[Fault]:
+    """Return the faults with `names`. In one string, commas separate them.
+
+    Raises: ValueError if a name is unknown.
+    """
+    faults = []
+    for name in names.split(",") if isinstance(names, str) else names:
+        try:
+            faults.append(Fault(str(name).strip().lower().replace("_", "-")))
+        except ValueError:
+            raise ValueError(f"Unknown fault {name!r}. Choose from {', '.join(fault.value for fault in Fault)}.") from None
+    return faults
+
+
+@dataclass(frozen=True, slots=True)
+class ExploreOptions:
+    """The checked arguments of `explore`. `named` holds those of `faults` that the user has asked for by name."""
+
+    faults: tuple[Fault, ...] = DEFAULT_FAULTS
+    named: tuple[Fault, ...] = ()
+    pairs: bool = False
+    timeout_s: float | None = None
+    ignored: tuple[bytes, ...] = ()
+    max_runs: int = RUNS_MAX
+
+
+def build_options(
+    faults: str | Iterable[str] | None = None,
+    also: str | Iterable[str] = (),
+    pairs: bool = False,
+    timeout: float | None = None,
+    ignore: str | bytes | Iterable[str | bytes] = (),
+    max_runs: int | None = None,
+) -> ExploreOptions:
+    """Return the options for these arguments of `explore`.
+
+    Raises: ValueError if one is invalid.
+    """
+    named = (*parse_faults(faults or ()), *parse_faults(also))
+    chosen = tuple(fault for fault in Fault if fault in named or (faults is None and fault in DEFAULT_FAULTS))
+    if not chosen:
+        raise ValueError("No fault is selected. Leave `faults` out for the default ones.")
+    if timeout is not None and not 0 < timeout <= _TIMEOUT_S_MAX:
+        raise ValueError(f"The timeout must be above 0 and at most {_TIMEOUT_S_MAX} seconds.")
+    if max_runs is not None and max_runs < 1:
+        raise ValueError("The limit on runs must be 1 or more.")
+    patterns = [ignore] if isinstance(ignore, str | bytes) else ignore
+    ignored = tuple(pattern.encode() if isinstance(pattern, str) else pattern for pattern in patterns)
+    return ExploreOptions(chosen, named, pairs, timeout, ignored, max_runs or RUNS_MAX)
+
+
+@dataclass(frozen=True, slots=True)
+class Injection:
+    """A fault, and the request at which it happens, counted from the start of the block or from the previous fault."""
+
+    fault: Fault
+    breakpoint: Breakpoint
+
+    def __str__(self) -> str:
+        """Return its ID, such as `lost-reply/decrby/balance/1w`."""
+        at = self.breakpoint
+        position = f"{at.ordinal}{at.outcome.value if at.outcome else ''}"
+        return "/".join((self.fault.value, quote(at.command), quote(at.pattern, safe=":*{}"), position))
+
+
+@dataclass(frozen=True, slots=True)
+class RunPlan:
+    """The faults of one run. `block` is the number of the test's block, or the fixture's name for a whole body."""
+
+    block: str = "1"
+    injections: tuple[Injection, ...] = ()
+
+    def __str__(self) -> str:
+        """Return the ID that replays this run."""
+        return "+".join(map(str, self.injections)) + ("" if self.block == "1" else f"@{self.block}")
+
+    @classmethod
+    def parse(cls, text: str) -> RunPlan:
+        """Return the plan with the ID `text`.
+
+        Raises: ValueError if it is invalid.
+        """
+        parts, _, block = text.strip().partition("@")
+        injections = []
+        for part in parts.split("+"):
+            found = _INJECTION_ID.fullmatch(part)
+            if found is None or ((fault := parse_faults(found[1])[0]) in REPLY_FAULTS) != bool(found[5]):
+                raise ValueError(f"{text!r} is not the ID of a run. Copy one from a report, such as closed/get/stock/1.")
+            outcome = RequestOutcome(found[5]) if found[5] else None
+            at = Breakpoint(unquote(found[2]), unquote_to_bytes(found[3]), int(found[4]), outcome)
+            injections.append(Injection(fault, at))
+        return cls(block or "1", tuple(injections))

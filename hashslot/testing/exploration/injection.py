@@ -1,0 +1,278 @@
+"""Traces one block on test servers, and injects the faults of its run. Performs I/O: commands to the nodes, and files.
+
+The nodes hold the request at a breakpoint, and its client learns of a crash only when the successor serves. So the result of
+a run does not depend on how long a failover takes on this machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
+
+import msgspec
+
+from hashslot.local.messages import NodeHandle, NotStarted
+from hashslot.node.net.clock import ticks_ns
+from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
+from hashslot.node.rehearse.trace import Breakpoint
+from hashslot.testing.exploration.call_sites import CallLog
+from hashslot.testing.exploration.faults import LASTING_FAULTS, ExploreOptions, Fault, Injection
+from hashslot.testing.exploration.recording import FiredFault, Recording, Request, TraceReader
+
+if TYPE_CHECKING:
+    from hashslot.testing.cluster import Cluster
+    from hashslot.testing.servers import ManagedServers
+
+POLL_INTERVAL_S = 0.001
+_CLIENT_POLL_INTERVAL_S = 0.02
+_UNKNOWN_TIMEOUT_S = 1.0
+"""How long a reply is withheld to find out whether a client has a timeout."""
+_TIMEOUT_MARGIN_S = 2.0
+_LASTING_S_MAX = 30.0
+"""A lasting fault ends after this time, because a client may retry or wait for ever."""
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """Test servers, with the internal operations that a trace needs. `list_nodes` returns the running data nodes."""
+
+    servers: ManagedServers
+    directory: RehearseDirectory
+    execute: Callable[..., list[list[Any]]]
+    list_nodes: Callable[[], list[NodeHandle]]
+    find_primary: Callable[[bytes], NodeHandle]
+    find_replicas: Callable[[NodeHandle], list[NodeHandle]]
+    primary_count: int
+
+
+class _Stop(NamedTuple):
+    """A request that waits at a breakpoint."""
+
+    request: Request
+    node: NodeHandle
+    client_id: int
+
+
+class TracedBlock:
+    """One block of one run. Between `begin` and `end`, call `poll` every `POLL_INTERVAL_S` while it returns True."""
+
+    def __init__(self, target: Target, options: ExploreOptions, injections: Sequence[Injection]) -> None:
+        """Prepare to inject `injections`, one after the other."""
+        self._target, self._servers, self._injections = target, target.servers, injections
+        self.recording = Recording(options)
+        self._steps = self._inject_all()
+        self._cleanup, self._repairs = ExitStack(), ExitStack()
+        self._breakpoint_count = 0
+        self._is_ending = False
+
+    def begin(self) -> None:
+        """Start the trace.
+
+        Raises: ValueError if these servers are being traced already, or cannot have a planned fault.
+        """
+        path, calls = self._target.directory.trace_path, CallLog()
+        if path.exists():
+            raise ValueError("These servers are being explored already. Blocks cannot be nested.")
+        self.recording.impossible = self._list_impossible_faults()
+        for injection in self._injections:
+            if reason := self.recording.impossible.get(injection.fault):
+                raise ValueError(f"Cannot inject {injection.fault.value}: {reason}.")
+        self._earlier_faults = self._count_faults()
+        with ExitStack() as cleanup:
+            cleanup.callback(path.unlink, missing_ok=True)
+            self._reader = TraceReader(cleanup.enter_context(path.open("w+b", buffering=0)), calls, self.recording.requests)
+            cleanup.enter_context(calls.observe())
+            cleanup.callback(self._end_trace)
+            first = [self._build_break(injection.breakpoint) for injection in self._injections[:1]]
+            self._target.execute(self._target.list_nodes(), ["REHEARSE", "TRACE", "START"], *first)
+            self._cleanup = cleanup.pop_all()
+
+    def poll(self) -> bool:
+        """Inject the fault whose request has arrived, if any. Return whether anything is left to do."""
+        try:
+            return next(self._steps, False) is None
+        except BaseException:
+            self._end_trace()  # No client may stay at a breakpoint.
+            raise
+
+    def end(self) -> None:
+        """End the trace, and heal the faults."""
+        self._is_ending = True
+        with self._repairs, self._cleanup:
+            self.poll()
+        self.recording.has_own_faults = not self._injections and self._count_faults() != self._earlier_faults
+
+    def _count_faults(self) -> int:
+        """Return a number that changes with each injected fault and each restart."""
+        return self._servers.starts + sum(not str(event).startswith("clock") for event in self._servers.history)
+
+    def _end_trace(self) -> None:
+        """Stop tracing on all nodes that still answer, and read the last events."""
+        for node in self._target.list_nodes():
+            with suppress(OSError, NotStarted):
+                self._send(node, "REHEARSE", "TRACE", "END")
+        self._reader.read()
+
+    def _list_impossible_faults(self) -> dict[Fault, str]:
+        """Return `Recording.impossible`."""
+        nodes, impossible = self._target.list_nodes(), {}
+        if self._target.primary_count == 1:
+            impossible[Fault.SLOT_MOVE] = "there is only one primary"
+        if len(nodes) <= self._target.primary_count:
+            impossible[Fault.STALE_REPLICA] = "there are no replicas"
+        elif self._send(nodes[0], "CONFIG", "GET", "sync-eligible")[1:] == [b"yes"]:
+            impossible[Fault.LOST_WRITE] = "synchronous replication loses no acknowledged write"
+        return impossible
+
+    def _send(self, node: NodeHandle, *request: object) -> Any:
+        """Send `request` to `node`, and return its reply."""
+        return self._target.execute([node], request)[0][0]
+
+    # Breakpoints ------------------------------------------------------------------------------------------------------
+
+    def _build_break(self, at: Breakpoint) -> list[object]:
+        """Return the request that sets the breakpoint `at`, with a new counter."""
+        self._breakpoint_count += 1
+        counter = b"breakpoint-%d" % self._breakpoint_count
+        self._target.directory.remove_matches(counter)
+        return ["REHEARSE", "TRACE", "BREAK", counter, msgspec.json.encode(at)]
+
+    def _set_breakpoint(self, at: Breakpoint) -> None:
+        """Make all nodes stop at `at`, counted from now."""
+        self._target.execute(self._target.list_nodes(), self._build_break(at))
+
+    def _await_stop(self) -> Generator[None, None, _Stop | None]:
+        """Wait for a request to reach the breakpoint. Return None if the block ends first."""
+        self._reader.read()
+        while not (self._reader.stops or self._is_ending):
+            yield
+            self._reader.read()
+        if not self._reader.stops:
+            return None
+        request, client_id = self._reader.stops.pop(0)
+        return _Stop(request, self._servers.node(request.arrived.id[0]), client_id)
+
+    def _sleep(self, seconds: float) -> Iterator[None]:
+        """Wait for `seconds` of real time, or until the block ends."""
+        deadline_ns = ticks_ns() + seconds * 1e9
+        while not self._is_ending and ticks_ns() < deadline_ns:
+            yield
+
+    def _resume(self, stop: _Stop | None) -> None:
+        """Let the client at `stop` go on, unless its node has been killed."""
+        if stop is not None and self._servers.node(stop.node).pid:
+            self._send(stop.node, "REHEARSE", "TRACE", "RESUME", stop.client_id)
+
+    # Faults -----------------------------------------------------------------------------------------------------------
+
+    def _inject_all(self) -> Iterator[None]:
+        """Inject each fault when its request has arrived."""
+        for number, injection in enumerate(self._injections, 1):
+            if (stop := (yield from self._await_stop())) is None:
+                return
+            fault, waiting = injection.fault, cast("_Stop | None", stop)
+            if fault is Fault.LOST_WRITE:
+                waiting = yield from self._acknowledge_write(stop)
+            for following in self._injections[number : number + 1]:
+                self._set_breakpoint(following.breakpoint)
+            self._reader.read()
+            fired = FiredFault(fault, stop.request, len(self.recording.requests))
+            if fault is not Fault.LATE_REPLY:
+                self._inject(fault, stop)
+            elif not (yield from self._await_timeout(stop)):
+                self._end_trace()
+                return
+            self.recording.fired.append(fired)
+            self._resume(waiting)
+            if fault in LASTING_FAULTS:
+                yield from self._sleep(_LASTING_S_MAX)
+                self._repairs.close()
+
+    def _inject(self, fault: Fault, stop: _Stop) -> None:
+        """Inject `fault`, while its request waits at `stop`."""
+        servers, node = self._servers, stop.node
+        match fault:
+            case Fault.CLOSED | Fault.LOST_REPLY:
+                self._send(node, "CLIENT", "KILL", "ID", stop.client_id)
+            case Fault.CRASH_BEFORE | Fault.CRASH_AFTER:
+                self._crash(stop)
+            case Fault.LOST_WRITE:
+                if self._is_primary(node):
+                    self._send(node, "REHEARSE", "ROLLBACK")
+                self._crash(stop)
+            case Fault.SLOT_MOVE:
+                self._move_slot(stop.request.arrived.key or b"")
+            case Fault.STALE_REPLICA:
+                self._repairs.callback(servers.heal)
+                for replica in self._target.find_replicas(node):
+                    servers.lag(replica)
+            case Fault.OOM:
+                settings = self._send(node, "CONFIG", "GET", "maxmemory", "maxmemory-policy")
+                self._repairs.callback(self._send, node, "CONFIG", "SET", *settings)
+                self._send(node, "CONFIG", "SET", "maxmemory-policy", "noeviction", "maxmemory", 1)
+            case Fault.OUTAGE:
+                self._repairs.callback(servers.heal)
+                servers.kill(node, failover=False)
+
+    def _crash(self, stop: _Stop) -> None:
+        """Kill the node of `stop` once a replica serves in its place.
+
+        Without a replica, imitate a restart that takes no time: the node keeps its data, and loses its scripts and clients.
+        A script that has just been loaded stays. Clients reload a script only once for each call, and this one has done
+        so only because tests start with an empty cache.
+        """
+        node, loads = stop.node, [["SCRIPT", "LOAD", body] for body in self._reader.list_unused_scripts(stop.request)]
+        if replicas := self._target.find_replicas(node):
+            self._target.execute(replicas, *loads)
+            self._repairs.callback(self._servers.heal)
+            self._servers.partition(node)
+            self._servers.kill(node, failover=False, save=False)
+        else:
+            closing = [["CLIENT", "KILL", "TYPE", kind] for kind in ("normal", "pubsub")]
+            self._target.execute([node], ["SCRIPT", "FLUSH"], *loads, *closing)
+
+    def _is_primary(self, node: NodeHandle) -> bool:
+        """Return whether `node` is a primary."""
+        return bool(self._send(node, "ROLE")[0] == b"master")
+
+    def _move_slot(self, key: bytes) -> None:
+        """Move the slot of `key` to another primary."""
+        cluster = cast("Cluster", self._servers)
+        source = self._target.find_primary(key)
+        others = (node for node in self._target.list_nodes() if node != source and cluster.describe_state(node) == "up")
+        cluster.move_slot(key, next(filter(self._is_primary, others), source))
+        if len(self._injections) == 1:  # With the slot back in place, the next reset need not restart the nodes.
+            self._repairs.callback(cluster.move_slot, key, source)
+
+    def _acknowledge_write(self, stop: _Stop) -> Generator[None, None, _Stop | None]:
+        """Run the write at `stop` after a checkpoint. Return the stop of the next request, or None at the block's end."""
+        self._send(stop.node, "REHEARSE", "CHECKPOINT")
+        waiting: _Stop | None = stop
+        while waiting is not None and not any(later.has_effect for later in self.recording.requests[stop.request.index :]):
+            self._set_breakpoint(Breakpoint())
+            self._resume(waiting)
+            waiting = yield from self._await_stop()
+        return waiting
+
+    def _await_timeout(self, stop: _Stop) -> Generator[None, None, bool]:
+        """Wait while the reply at `stop` is withheld, and return whether its client has given up.
+
+        Most clients disconnect then. Of the others, only a timeout that the test has stated tells.
+        """
+        stated_s, call = self.recording.options.timeout_s, stop.request.call
+        if stated_s is not None:
+            limit_s = 1.5 * stated_s + 0.1
+        elif call is not None and call.timeout_s is not None and call.timeout_s < inf:
+            limit_s = call.timeout_s + _TIMEOUT_MARGIN_S
+        else:
+            limit_s = _UNKNOWN_TIMEOUT_S
+        deadline_ns = ticks_ns() + limit_s * 1e9
+        while not self._is_ending and self._send(stop.node, "CLIENT", "LIST", "ID", stop.client_id):
+            if ticks_ns() > deadline_ns:
+                self.recording.waited_s = limit_s if stated_s is None else 0
+                return stated_s is not None
+            yield from self._sleep(_CLIENT_POLL_INTERVAL_S)
+        return True

@@ -1,0 +1,122 @@
+"""The requests of a block, as the nodes report them, and the result of a run. Performs I/O: reads the trace."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, field
+from typing import BinaryIO
+
+import msgspec
+
+from hashslot.node.rehearse.trace import Arrived, Replied, RequestId, RequestOutcome, ScriptLoaded, Stopped, TraceEvent
+from hashslot.testing.exploration.call_sites import Call, CallLog
+from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
+
+_DECODER: msgspec.json.Decoder[TraceEvent] = msgspec.json.Decoder(TraceEvent)
+
+
+@dataclass(slots=True, eq=False)
+class Request:
+    """A request with its position in the block. Unless it has run, it has no `outcome`."""
+
+    index: int
+    arrived: Arrived
+    call: Call | None = None
+    reply: str = ""
+    outcome: RequestOutcome | None = None
+
+    @property
+    def has_effect(self) -> bool:
+        """Whether it has changed or published something."""
+        return self.outcome in (RequestOutcome.WROTE, RequestOutcome.WROTE_EMPTY)
+
+
+@dataclass(frozen=True, slots=True)
+class FiredFault:
+    """A fault that has happened at `request`. The next breakpoint counts the requests from `next_index` on."""
+
+    fault: Fault
+    request: Request
+    next_index: int
+
+
+@dataclass(slots=True)
+class Recording:
+    """One block of one run.
+
+    Attributes:
+        impossible: The faults that these servers cannot have, each with the reason.
+        waited_s: How long a reply was withheld from a client that then did not time out, or 0.
+        has_own_faults: Whether the test itself has injected a fault inside the block.
+    """
+
+    options: ExploreOptions
+    impossible: dict[Fault, str] = field(default_factory=dict)
+    requests: list[Request] = field(default_factory=list)
+    fired: list[FiredFault] = field(default_factory=list)
+    waited_s: float = 0
+    has_own_faults: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RunError:
+    """The exception that has ended a run: its type's name, its message, and the application's file and line."""
+
+    kind: str
+    message: str
+    location: str = ""
+
+
+@dataclass(slots=True)
+class RunResult:
+    """One run of a test, with its blocks by name."""
+
+    plan: RunPlan
+    blocks: dict[str, Recording] = field(default_factory=dict)
+    error: RunError | None = None
+    is_skipped: bool = False
+
+    @property
+    def recording(self) -> Recording:
+        """The block with the faults. It is empty if the run has not reached it."""
+        return self.blocks.get(self.plan.block) or Recording(ExploreOptions())
+
+    @property
+    def has_fired(self) -> bool:
+        """Whether all planned faults have happened."""
+        return len(self.recording.fired) == len(self.plan.injections)
+
+
+class TraceReader:
+    """Collects the requests of a trace that is being written."""
+
+    def __init__(self, file: BinaryIO, calls: CallLog, requests: list[Request]) -> None:
+        """Read the unbuffered `file`, and append its requests to `requests`."""
+        self._file, self._calls, self._requests = file, calls, requests
+        self._by_id: dict[RequestId, Request] = {}
+        self._partial_line = b""
+        self._scripts: dict[bytes, tuple[int, bytes]] = {}
+        """By SHA-1, the number of requests before each script was last loaded, and its body."""
+        self.stops: list[tuple[Request, int]] = []
+        """The requests that have reached a breakpoint, with the IDs of their clients."""
+
+    def read(self) -> None:
+        """Take in the new events."""
+        *lines, self._partial_line = (self._partial_line + self._file.read()).split(b"\n")
+        for event in map(_DECODER.decode, lines):
+            match event:
+                case Arrived():
+                    self._by_id[event.id] = Request(len(self._requests), event, self._calls.find(event))
+                    self._requests.append(self._by_id[event.id])
+                case Replied() if request := self._by_id.get(event.id):
+                    request.reply, request.outcome = event.text, event.outcome
+                case Stopped() if request := self._by_id.get(event.id):
+                    self.stops.append((request, event.client_id))
+                case ScriptLoaded():
+                    sha = hashlib.sha1(event.body, usedforsecurity=False).hexdigest().encode()
+                    self._scripts[sha] = len(self._requests), event.body
+
+    def list_unused_scripts(self, before: Request) -> list[bytes]:
+        """Return the scripts that the block has loaded, and has not called since then and `before` this request."""
+        last_calls = {sha.lower(): used.index for used in self._requests[: before.index] for sha in used.arrived.args[1:2]}
+        return [body for sha, (index, body) in self._scripts.items() if last_calls.get(sha, -1) < index]

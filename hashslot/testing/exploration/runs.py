@@ -1,0 +1,164 @@
+"""One run of a test with its blocks, and the loop over runs for unittest and scripts. Performs I/O: a thread, stderr."""
+
+from __future__ import annotations
+
+import itertools
+import shlex
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from types import TracebackType
+from typing import TextIO
+from unittest import SkipTest
+
+from hashslot.testing.exploration.call_sites import format_location, is_application_file
+from hashslot.testing.exploration.current import RUN_GETTERS
+from hashslot.testing.exploration.explorer import Explorer
+from hashslot.testing.exploration.faults import ExploreOptions, RunPlan
+from hashslot.testing.exploration.injection import POLL_INTERVAL_S, Target, TracedBlock
+from hashslot.testing.exploration.recording import RunError, RunResult
+from hashslot.testing.exploration.report import format_report
+
+AllowedErrors = type[BaseException] | tuple[type[BaseException], ...]
+
+NO_REQUESTS = "The block sent no request to these servers, so there is nothing to explore. Check the client's address."
+_MESSAGE_LINES_MAX = 4
+_MESSAGE_CHARS_MAX = 500
+
+
+class ExplorationError(Exception):
+    """An exploration is used wrongly, or a fault could not be injected. This is no finding about the code under test."""
+
+
+class Run:
+    """One run of a test. As a context manager, it records a failure instead of raising it, unless `raises` is true."""
+
+    def __init__(self, plan: RunPlan, *, raises: bool = False) -> None:
+        """Prepare a run with the faults of `plan`."""
+        self.result, self._raises = RunResult(plan), raises
+        self.has_own_blocks = False
+        """Whether the test has called `explore`."""
+        self.whole_body = ExitStack()
+        """The blocks around the whole test. They give way to a block of its own."""
+
+    def __enter__(self) -> None:
+        """Make this the run to which `explore` adds its blocks."""
+        RUN_GETTERS.append(lambda: self)
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
+        """Record the test's failure, and return whether the loop goes on."""
+        RUN_GETTERS.pop()
+        if self._raises or not isinstance(error, Exception) or isinstance(error, ExplorationError | SkipTest):
+            return False
+        self.result.error = describe_error(error)
+        return True
+
+    def create_block(self, target: Target, options: ExploreOptions, name: str = "") -> TracedBlock:
+        """Add a block to this run. By default, its name is its number."""
+        plan, name = self.result.plan, name or str(len(self.result.blocks) + 1)
+        block = TracedBlock(target, options, plan.injections if name == plan.block else ())
+        self.result.blocks[name] = block.recording
+        return block
+
+
+@contextmanager
+def explore_block(target: Target, options: ExploreOptions, allow: AllowedErrors) -> Iterator[None]:
+    """Make the context a block of the current run. See `ExplorableServers.explore`."""
+    __tracebackhide__ = True
+    if not RUN_GETTERS:
+        raise ExplorationError(
+            "explore() must run the test again. Call it in the body of a pytest test, "
+            "or below `for run in servers.explore_runs():` and `with run:`."
+        )
+    run = RUN_GETTERS[-1]()
+    if not run.has_own_blocks:
+        run.whole_body.close()
+        run.result.blocks.clear()
+        run.has_own_blocks = True
+    block = run.create_block(target, options)
+    try:
+        with inject_in_background(block):
+            yield
+    except allow as error:
+        if isinstance(error, ExplorationError) or not block.recording.fired:
+            raise
+    if not block.recording.requests and not run.result.plan.injections:
+        raise ExplorationError(NO_REQUESTS)
+
+
+@contextmanager
+def inject_in_background(block: TracedBlock) -> Iterator[None]:
+    """Run `block` for the context. Another thread injects its faults, because this one waits for the request's reply."""
+    __tracebackhide__ = True
+    is_ending, errors = threading.Event(), list[Exception]()
+
+    def poll() -> None:
+        """Poll until the faults have been injected, or the context ends."""
+        try:
+            while block.poll() and not is_ending.wait(POLL_INTERVAL_S):
+                pass
+        except Exception as error:
+            errors.append(error)
+
+    try:
+        block.begin()
+    except (OSError, ValueError) as error:
+        raise ExplorationError(str(error)) from error
+    thread = threading.Thread(target=poll, name="hashslot-explore", daemon=True)
+    try:
+        thread.start()
+        yield
+    finally:
+        is_ending.set()
+        thread.join()
+        try:
+            block.end()
+        except Exception as error:
+            errors.append(error)
+        if errors:
+            raise ExplorationError(f"Cannot inject or heal the fault: {errors[0]}") from errors[0]
+
+
+def describe_error(error: BaseException) -> RunError:
+    """Return the first paragraph of the message of `error`, with the innermost line of the application."""
+    locations = [
+        format_location(frame.f_code.co_filename, line)
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if is_application_file(frame.f_code.co_filename) and not str(frame.f_globals.get("__name__")).startswith("hashslot.")
+    ]
+    lines = itertools.takewhile(str.strip, str(error).strip()[:_MESSAGE_CHARS_MAX].splitlines()[:_MESSAGE_LINES_MAX])
+    return RunError(type(error).__name__, "\n".join(lines), locations[-1] if locations else "")
+
+
+def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
+    """Yield the runs of an exploration, each after a `reset`. See `ExplorableServers.explore_runs`."""
+    __tracebackhide__ = True
+    explorer, number = Explorer(RunPlan.parse(replay) if replay else None), 0
+    while explorer.plan is not None:
+        number += 1
+        show_progress(sys.stderr, number)
+        reset()
+        run = Run(explorer.plan, raises=number == 1)
+        yield run
+        if number == 1 and not run.has_own_blocks:
+            raise ExplorationError(
+                "The loop has no block. Its body needs `with run:`, and in that `with servers.explore():`."
+            )
+        explorer.add_result(run.result)
+    show_progress(sys.stderr, None)
+    report = format_report(explorer.findings, lambda plan: f"HASHSLOT_REPLAY={shlex.quote(str(plan))}")
+    if explorer.findings.failures:
+        raise AssertionError(report)
+    if explorer.findings.gaps:
+        raise SkipTest(report)
+    print(report, file=sys.stderr)
+
+
+def show_progress(output: TextIO, number: int | None) -> None:
+    """Show the `number` of the current run after the cursor, if `output` is a terminal. None erases it."""
+    if output.isatty():
+        text = f"{f' run {number}' if number else '':10}"
+        output.write(text + "\b" * len(text))
+        output.flush()

@@ -1,0 +1,68 @@
+"""Runs the examples of docs/exploring.md and of the README, and compares their reports."""
+
+import os
+import re
+import shlex
+import subprocess
+
+import pytest
+
+from tests.support.processes.nodejs import SCRIPTS_DIR
+from tests.support.processes.up import COMMAND
+from tests.support.tools import ROOT, require_tool
+
+pytestmark = pytest.mark.real
+pytest_plugins = ["pytester"]
+
+PAGE = (ROOT / "docs" / "exploring.md").read_text(encoding="utf-8")
+
+
+def list_blocks(name, page=PAGE):
+    """Return the code block that is marked as the file `name`, and those after it."""
+    return re.findall(r"^```\w+\n(.*?)^```$", page.partition(f"<!-- file: {name} -->")[2], re.DOTALL | re.MULTILINE)
+
+
+@pytest.fixture(autouse=True)
+def use_short_assertion_messages(monkeypatch):
+    monkeypatch.delenv("CI", raising=False)
+
+
+def test_each_example_fails_with_its_report_and_passes_with_its_fix(run):
+    run.makeconftest(list_blocks("conftest.py")[0])
+    reports = []
+    for name in ("test_counter", "test_lock", "test_queue"):
+        code, report, fix, *_ = list_blocks(f"{name}.py")
+        run.makepyfile(**{name: code, f"{name}_fixed": code + fix})
+        reports.append(report)
+    result = run.runpytest_subprocess()
+    result.assert_outcomes(passed=3, failed=3)
+    assert [report for report in reports if report not in result.stdout.str()] == []
+
+
+def test_readme_example_gives_its_report_and_can_be_replayed(run):
+    code, report, *_ = list_blocks("test_shop.py", (ROOT / "README.md").read_text(encoding="utf-8"))
+    run.makepyfile(test_shop=code)
+    assert report in run.runpytest_subprocess().stdout.str()
+    replayed = run.runpytest_inprocess(*shlex.split(report.partition("Replay:  pytest")[2]))
+    replayed.stdout.fnmatch_lines(["E *assert b'40' == b'70'", "*DECRBY balance 30 -> 40"])
+
+
+def test_script_passes(capsys):
+    exec(list_blocks("script.py")[0], {})
+    assert capsys.readouterr().err == "5 runs with faults at 1 request passed.\n"
+
+
+def test_nodejs_example_passes_and_fails_with_a_counter(tmp_path):
+    require_tool("node", "nodejs")
+    script = list_blocks("explore.test.mjs")[0]
+    (tmp_path / "safe.mjs").write_text(script)
+    unsafe = script.replace("sadd", "rpush").replace("scard", "llen").replace('"START"', '"START", "FAULTS", "lost-reply"')
+    (tmp_path / "unsafe.mjs").write_text(unsafe)
+    (tmp_path / "node_modules").symlink_to(SCRIPTS_DIR / "node_modules")
+    shell = f"""trap "{shlex.join(COMMAND)} down --all" EXIT
+        {shlex.join(COMMAND)} up --rehearse --detach --json --port 0 > cluster.json && node safe.mjs && ! node unsafe.mjs"""
+    environment = {**os.environ, "HASHSLOT_RUN_DIR": str(tmp_path / "run"), "PYTHONPATH": str(ROOT)}
+    done = subprocess.run(["bash", "-c", shell], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "5 runs with faults at 1 request passed." in done.stdout and "late-reply was not tried" in done.stdout
+    assert "REHEARSE EXPLORE START REPLAY lost-reply/rpush/visits/1w" in done.stdout

@@ -1,0 +1,232 @@
+"""What an exploration finds, and what it says about runs that are missing."""
+
+import itertools
+import re
+import secrets
+import socket
+import subprocess
+import sys
+import threading
+from unittest import SkipTest
+
+import pytest
+import redis
+from hypothesis import given
+from hypothesis import strategies as st
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from hashslot import Cluster, ExplorationError, SentinelGroup
+from hashslot.node.rehearse.trace import Breakpoint, RequestOutcome
+from hashslot.node.text import glob
+from hashslot.testing.exploration.faults import Fault, Injection, RunPlan
+from hashslot.testing.exploration.points import KeyGeneralizer
+
+pytestmark = pytest.mark.real
+
+
+@pytest.fixture
+def explore(capsys):
+    """Explores `block(client)`, followed by an assertion of `check(client)`, and returns the report."""
+
+    def get_report(servers, block, check=lambda client: True, client_options=(), **options):
+        try:
+            for run in servers.explore_runs():
+                with run, servers.get_client(**{"socket_timeout": None, **dict(client_options)}) as client:
+                    with servers.explore(**options):
+                        block(client)
+                    assert check(client)
+        except (AssertionError, SkipTest) as error:
+            return str(error)
+        return capsys.readouterr().err.strip()
+
+    return get_report
+
+
+def is_counted_once(client):
+    return client.get("n") == b"1"
+
+
+@pytest.mark.parametrize(
+    ("block", "request_text"),
+    [
+        (lambda client: client.pipeline().incr("n").get("n").execute(), "MULTI; INCRBY n 1; GET n; EXEC"),
+        (lambda client: client.pipeline(transaction=False).incr("n").execute(), "INCRBY n 1 -> 1"),
+        (lambda client: client.register_script("redis.call('incr', KEYS[1])")(["n"]), "EVALSHA"),
+    ],
+)
+def test_repeated_write_is_found_with_its_line(server, explore, block, request_text):
+    report = explore(server, block, is_counted_once)
+    assert report.startswith("2 of 4 runs with faults at 1 request failed.")
+    assert f"Request: {request_text}" in report and f"test_runs.py:{block.__code__.co_firstlineno}\nThen:" in report
+
+
+def test_crash_loses_cached_scripts_except_one_that_is_about_to_run_first(servers, explore):
+    def call_twice(client):
+        sha = client.script_load("return 1")
+        client.evalsha(sha, 1, "a")
+        client.evalsha(sha, 1, "a")
+
+    report = explore(servers, call_twice, faults="crash-before")
+    assert report.startswith("1 of 2 runs") and "NoScriptError" in report and "crash-before/eval/a/2" in report
+
+
+def test_published_message_counts_as_an_effect_and_a_failed_setnx_does_not(server, explore):
+    script = "redis.call('publish', 'news', 1)"
+    report = explore(
+        server, lambda c: (c.publish("news", 1), c.eval(script, 0), c.set("a", 1, xx=True)), faults="lost-reply"
+    )
+    assert report == "2 runs with faults at 2 requests passed."
+
+
+def test_exception_fails_unless_it_is_allowed_and_follows_a_fault(server, explore):
+    options = {"client_options": {"retry": Retry(NoBackoff(), 0)}, "faults": ["closed", "outage"]}
+    assert "ConnectionError" in explore(server, lambda client: client.incr("n"), **options)
+    report = explore(
+        server, lambda client: client.incr("n"), lambda client: client.ping(), allow=redis.RedisError, **options
+    )
+    assert report == "2 runs with faults at 1 request passed."
+    with pytest.raises(redis.ResponseError):
+        explore(server, lambda client: client.incr("n", "x"), allow=redis.RedisError)
+
+
+def test_lost_write_loses_only_its_own_request(servers, explore):
+    seen = []
+    explore(
+        servers,
+        lambda c: [c.rpush("a", n) for n in "12"],
+        lambda c: not seen.append(c.lrange("a", 0, -1)),
+        faults="lost-write",
+    )
+    assert seen == [[b"1", b"2"], [b"1", b"2"], [b"2"], [b"1"]]
+
+
+def test_oom_refuses_only_what_needs_memory_and_ends_with_the_block(server, explore):
+    report = explore(server, lambda c: (c.set("a", 1), c.delete("a")), lambda c: c.set("b", 1), faults="oom")
+    assert report.startswith("1 of 2 runs") and "OutOfMemoryError" in report
+
+
+def test_stale_replica_is_found(cluster, server, explore):
+    def write_and_wait(client):
+        with redis.Redis(*cluster.node("a").address) as primary:
+            assert primary.set("a", 1) and primary.wait(1, 1000) == 1
+
+    assert "The replicas received neither" in explore(cluster, write_and_wait, faults="stale-replica")
+    report = explore(server, lambda client: client.incr("n"), faults="stale-replica")
+    assert report.startswith("Incomplete") and "there are no replicas" in report
+
+
+def test_pair_finds_what_single_faults_miss(server, explore):
+    arguments = server, lambda client: client.incr("n"), lambda client: int(client.get("n")) <= 2
+    assert explore(*arguments).endswith("passed.")
+    report = explore(*arguments, pairs=True)
+    assert report.startswith("4 of 20 runs") and "lost-reply/incrby/n/1w+lost-reply/incrby/n/1w" in report
+
+
+def test_random_keys_in_a_pipeline_over_several_nodes(cluster, explore):
+    def fill(client):
+        pipeline = client.pipeline()
+        for _ in range(20):
+            pipeline.set(f"job:{secrets.token_urlsafe()}:state", secrets.token_hex())
+        pipeline.execute()
+
+    starts = cluster.starts
+    report = explore(cluster, fill, lambda c: c.dbsize(target_nodes="primaries") == 20, faults="lost-reply,slot-move")
+    assert report == "6 runs with faults at 3 requests passed.\nLoops were sampled, which left out 17 of 20 requests."
+    assert cluster.starts == starts
+
+
+def test_key_that_changes_only_in_later_runs_is_found_again(server, explore):
+    runs = itertools.count()
+    assert explore(server, lambda c: c.set(f"minute:{next(runs) // 3}", 1)) == "4 runs with faults at 1 request passed."
+
+
+def test_poll_that_finds_the_job_is_found_among_any_number_of_others(server, explore):
+    counts = itertools.cycle([7, 5, 0, 2])
+
+    def work(client):
+        for _ in range(next(counts)):
+            client.rpop("q")
+        client.lpush("q", "job")
+        assert client.rpop("q")
+
+    report = explore(server, work)
+    assert re.findall(r"REPLAY=(.*)", report) == ["lost-reply/rpop/q/1w"]
+    assert "Not counted: " in report and "did not fire" not in report
+
+
+def test_worker_that_was_blocked_before_the_block_loses_its_reply(server):
+    replies = []
+    for run in server.explore_runs():
+        with run, server.get_client() as client, socket.create_connection(server.node().address, 30) as worker:
+            worker.sendall(b"*1\r\n$4\r\nPING\r\n*3\r\n$5\r\nBRPOP\r\n$1\r\nq\r\n$1\r\n0\r\n")
+            worker.recv(100)
+            with server.explore(faults="lost-reply"):
+                client.lpush("q", "job")
+                replies.append(b"job" in worker.recv(100))
+    assert replies == [True, True, False, True]
+
+
+def test_timeout_of_another_process_is_found(server, explore):
+    program = f"""import socket
+for timeout in (0.5, 30):
+    with socket.create_connection({server.node().address}, timeout) as link:
+        link.sendall(b'INCR n\\r\\n')
+        try: link.recv(9); break
+        except TimeoutError: pass"""
+    report = explore(
+        server, lambda _: subprocess.run([sys.executable, "-Sc", program], check=True), is_counted_once, faults="late-reply"
+    )
+    assert "after the client's timeout" in report and "From:" not in report
+
+
+def test_missing_runs_make_it_incomplete(server, explore):
+    def write_for(runs):
+        numbers = itertools.count()
+        return lambda client: (client.set("a", 1), next(numbers) < runs and client.sadd("b", 1))
+
+    for report, reason in (
+        (explore(server, write_for(1)), "sent different requests: 1 and 0 SADD"),
+        (explore(server, write_for(2)), "closed/sadd/b/1 did not fire"),
+        (explore(server, write_for(99), max_runs=4), "The limit of 4 runs left out 4 more"),
+    ):
+        assert report.startswith("Incomplete: 4 runs") and reason in report
+    assert explore(server, write_for(1), ignore="b*") == "4 runs with faults at 1 request passed."
+
+
+def test_misuse_is_an_error_and_leaves_nothing_behind(server, explore):
+    method, threads = redis.Redis.execute_command, threading.active_count()
+    with pytest.raises(ExplorationError, match="no request"):
+        explore(server, lambda client: client.ping())
+    with pytest.raises(ExplorationError, match="nested"):
+        explore(server, lambda client: server.explore().__enter__(), allow=Exception)
+    with pytest.raises(ExplorationError, match="with run"):
+        list(server.explore_runs())
+    with pytest.raises(ValueError, match="Choose from closed, "):
+        server.explore(also="lost")
+    assert redis.Redis.execute_command is method and threading.active_count() <= threads
+
+
+def test_crash_of_a_synchronous_primary_with_tls(explore):
+    with Cluster(sync=True, tls=True, password="secret") as cluster:
+        report = explore(cluster, lambda client: client.incr("n"), is_counted_once, faults="crash-after,lost-write")
+    assert "Then:    INCRBY n 1 -> 2" in report and "lost-write was not tried: synchronous" in report
+
+
+def test_crash_behind_sentinel():
+    with SentinelGroup(sentinels=1, replicas=1) as group:
+        for run in group.explore_runs(replay="crash-after/incrby/n/1w"):
+            before = group.primary
+            with run, group.get_client().master_for("mymaster") as client, group.explore(allow=redis.ConnectionError):
+                client.incr("n")
+        assert group.primary.port != before.port and group.describe_state(before) == "up"
+
+
+@given(st.binary(), st.lists(st.binary(), max_size=3))
+def test_pattern_matches_its_key_and_survives_the_id(key, others):
+    for known in (others, [key]):
+        pattern = KeyGeneralizer(known).choose(key)
+        plan = RunPlan(
+            "2", (Injection(Fault.LOST_REPLY, Breakpoint("xgroup|create", pattern, 3, RequestOutcome.WROTE_EMPTY)),) * 2
+        )
+        assert (not key or glob.match(pattern, key)) and RunPlan.parse(str(plan)) == plan
