@@ -218,6 +218,17 @@ def test_unverified_news_is_applied_only_after_the_member_confirms_it() -> None:
     )
 
 
+def test_only_the_first_data_of_a_replica_is_news() -> None:
+    state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, B))
+    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
+    peer, caller = OutboundPeer(cluster, D), InboundPeer(cluster, D)
+    empty = header(D, 2, flags=NodeFlag.REPLICA, primary=B, slots=slots_to_bitmap(SLOTS[B]), offset=0)
+    peer.send(ping(empty, kind=PONG))
+    assert effects_of_type(caller.send(ping(replace(empty, offset=14), kind=PONG)), SendMessage)
+    peer.send(ping(replace(empty, offset=14), kind=PONG))
+    assert not effects_of_type(caller.send(ping(replace(empty, offset=28), kind=PONG)), SendMessage)
+
+
 def test_vote_is_granted_once_the_candidate_confirms_the_epoch() -> None:
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, B))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
