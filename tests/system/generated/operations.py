@@ -9,7 +9,10 @@ import signal
 from contextlib import closing
 from random import Random
 
+import msgspec
+
 from hashslot.cluster.slots import key_slot
+from hashslot.node.rehearse.trace import Breakpoint, RequestOutcome
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.system.generated.administration import Operator
@@ -233,20 +236,29 @@ class Operations(Operator):
         return self._close_links()
 
     def delay_input(self) -> bool:
-        """Make one node slow and one lag for a moment, while all record their requests."""
+        """Make one node slow and one lag for a moment, while all record their requests and stop at one of them."""
         world, random, members = self.world, self.random, self.world.list_members()
         if not world.features.rehearse:
             return False
         slow, lagging = random.choice(members), random.choice(members)
         world.note(f"{slow.name} is slow, and {lagging.name} lags")
+        world.trace_path.write_bytes(b"")
+        stop, counter = Breakpoint(outcome=random.choice((None, *RequestOutcome))), random.getrandbits(32)
         for host in members:
             world.call(host, "REHEARSE", "RECORD")
+            world.call(host, "REHEARSE", "TRACE", "START")
+            world.call(host, "REHEARSE", "TRACE", "BREAK", counter, msgspec.json.encode(stop))
         world.call(slow, "REHEARSE", "SLOW", random.choice((1, 20)), *random.choice(((), ("PEERS",))))
         world.call(lagging, "REHEARSE", "LAG", 1)
         world.actors.sleep(random.choice((0.1, 0.4)))
         world.call(lagging, "REHEARSE", "LAG", 0)
         world.actors.sleep(0.5)
         world.call(slow, "REHEARSE", "SLOW", 0)
+        for host in members:
+            world.call(host, "REHEARSE", "TRACE", "END")
+        if (stops := world.trace_path.read_bytes().count(b'{"type":"Stopped"')) > 1:
+            raise Finding("several requests stopped at one breakpoint", "")
+        world.note(f"{stops} request stopped at the breakpoint")
         if not sum(len(world.call(host, "REHEARSE", "RECENT")) for host in members):
             raise Finding("no request was recorded", "")
         return True

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from tests.support.certificates import CertificateSet
 from tests.support.engines.fake_time import START_MS
 from tests.support.simulated.actors import Finding
@@ -53,6 +54,7 @@ class World:
         self.settings = self._choose_settings()
         """The settings of each node that starts from now on."""
         self._directory, self._certificates = directory, certificates
+        self.trace_path = RehearseDirectory(directory).trace_path
         self._tls = ssl.create_default_context(cafile=certificates.authority) if features.tls else None
         if self._tls is not None:
             self._tls.check_hostname = False
@@ -127,7 +129,7 @@ class World:
         else:
             options += ["--port", str(host.port)]
         if self.features.rehearse:
-            options += ["--enable-rehearse-command", "yes"]
+            options += ["--enable-rehearse-command", "yes", "--rehearse-dir", str(self._directory)]
         if self.features.hostnames:
             options += ["--cluster-announce-hostname", host.name]
         for user, rules in _USERS.items() if self.features.acl else ():
