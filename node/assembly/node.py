@@ -411,6 +411,7 @@ class Node:
             for subsystem in (self.pubsub, self.tracking):
                 subsystem.on_slots_lost(lambda slot: cluster.slot_owner(slot) is primary)
         self.slot_stats.reset_lost_slots(cluster.slotmap.bits(primary.id))
+        self.migrations.cleaner.on_slots_changed(cluster.slotmap.bits(primary.id))
         self.blocking.on_slots_changed()
         self.catalog_keeper.on_slots_changed()
         self.maint_notifications.poll()

@@ -267,6 +267,7 @@ class SlotMigrations:
             self._attach_source_client(client, job)
             self.tasks.on_job_started(job)
         database.hidden.update(job.slots)
+        self.cleaner.forget_settled_slots()
         if tracking and not core.flags.mask & SlowPathFlags.LOADING:
             core.io.apply_effects(cluster.operations.mirror_import(job.grant, core.io.monotonic_ms()))
 
@@ -419,6 +420,7 @@ class SlotMigrations:
         """
         if self.partial_values:
             self.partial_values.discard_deleted(self._core.databases[0])
+        self.cleaner.forget_settled_slots()
         if not self.jobs:
             return
         now_ms = self.clock_ms()

@@ -3,6 +3,9 @@
 The slots are hidden at once, and each event-loop iteration then deletes a slice of their keys. Deletions are propagated
 to replicas as batches of UNLINK. If a slot returns before it is empty, its remaining keys are deleted at once, before
 any client can see them.
+
+A replica remembers the slots that it has seen its shard lose, and finishes their deletion if it is promoted. It leaves
+the keys of other foreign slots alone: it may have missed that its primary took them, and then has the only copy.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from itertools import islice
 
-from hashslot.cluster.slotmap import slots_to_bits
+from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
 from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.clients.transactions import TransactionManager
 from hashslot.node.replication.propagator import Propagator
@@ -41,6 +44,10 @@ class SlotCleaner:
         self._tracking, self._search = tracking, search
         self._slots: dict[int, None] = {}
         self._callbacks: list[tuple[set[int], Callable[[], None]]] = []
+        self._shard_bits = 0
+        """The bitmask of the shard's slots at the last call of `on_slots_changed`."""
+        self._left_to_primary: set[int] = set()
+        """On a replica, the lost slots whose keys its primary has yet to delete."""
 
     def __bool__(self) -> bool:
         """Return whether any slot still has keys to delete."""
@@ -78,6 +85,31 @@ class SlotCleaner:
                 self._delete_keys(slot, 1 << 62)
         self._run_due_callbacks()
 
+    def on_slots_changed(self, shard_bits: int) -> None:
+        """Note the slots that a replica's shard has lost, or empty them after a promotion. It now owns `shard_bits`."""
+        cluster = self._core.cluster
+        assert cluster is not None
+        lost_bits, self._shard_bits = self._shard_bits & ~shard_bits, shard_bits
+        if cluster.myself.is_replica:
+            self._left_to_primary.update(bits_to_slots(lost_bits))
+        self.forget_settled_slots()
+        if cluster.myself.is_primary and self._left_to_primary:
+            slots, self._left_to_primary = sorted(self._left_to_primary), set()
+            if not self._core.flags.mask & SlowPathFlags.LOADING:  # Loading ends with a cleanup of its own.
+                others = {each.id for each in cluster.members.values() if cluster.get_shard_name(each) != cluster.shard_name}
+                self.clean_slots(slot for slot in slots if cluster.slotmap.owner_of(slot) in others)
+
+    def forget_settled_slots(self) -> None:
+        """Forget the lost slots that this replica's primary has emptied, is importing, or owns again."""
+        core = self._core
+        if not self._left_to_primary or core.cluster is None or core.flags.mask & SlowPathFlags.LOADING:
+            return
+        database = core.databases[0]
+        foreign = self._left_to_primary.difference(
+            database.hidden, core.cluster.slotmap.importing, bits_to_slots(self._shard_bits)
+        )
+        self._left_to_primary = {slot for slot in foreign if database.slots[slot]}
+
     def _delete_slice(self) -> int | None:
         """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied. A `Job`.
 
@@ -86,6 +118,7 @@ class SlotCleaner:
         if self._core.flags.mask & _REPLICA:
             # Only its primary may change a replica's data, and the primary cleans the same slots.
             self._core.databases[0].hidden.difference_update(self._slots)
+            self._left_to_primary.update(self._slots)
             self._slots.clear()
         budget = _KEYS_PER_SLICE
         while self._slots and budget > 0:

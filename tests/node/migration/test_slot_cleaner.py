@@ -1,0 +1,64 @@
+"""A failover that interrupts the deletion of a migrated slot's keys leaves none of them behind, and deletes no others."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.slots import key_slot
+from hashslot.gossip.ids import NodeId
+from hashslot.node.migration import slot_cleaner
+from tests.support.fakes.machines import ME, B, D
+from tests.support.simulated.shards import Shards
+
+SLOT = key_slot(b"b")
+KEYS = 500
+
+
+def count_keys(world: Shards, node_id: NodeId) -> int:
+    return len(world.nodes[node_id].node.databases[0].slots[SLOT])
+
+
+def take_over(world: Shards, node_id: NodeId) -> None:
+    world.until(lambda: world.nodes[node_id].node.cluster.myself.is_replica)
+    world.query(node_id, "CLUSTER", "FAILOVER", "TAKEOVER")
+
+
+@pytest.fixture
+def world(monkeypatch: pytest.MonkeyPatch) -> Shards:
+    """A cluster in which ME has migrated `SLOT` to B, as its replica D knows, and has deleted none of the keys yet."""
+    monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 0)
+    world = Shards()
+    world.advance(3000)
+    world.query(ME, "MSET", *(part for number in range(KEYS) for part in (f"{{b}}{number}", 1)))
+    world.query(ME, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", B)
+    world.advance(500)
+    assert world.nodes[D].node.cluster.slotmap.owner_of(SLOT) == B and count_keys(world, D) == KEYS
+    monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 1)
+    return world
+
+
+@pytest.mark.parametrize("successors", [[D], [D, ME]], ids=["failover", "and back"])
+def test_promoted_replica_deletes_the_rest_of_a_migrated_slot(world: Shards, successors: list[NodeId]) -> None:
+    for node_id in successors:
+        take_over(world, node_id)
+        assert count_keys(world, node_id) and not world.query(node_id, "KEYS", "*")
+    world.advance(1500)
+    assert [count_keys(world, node_id) for node_id in (ME, D, B)] == [0, 0, KEYS]
+
+
+def test_promoted_replica_keeps_the_keys_of_a_slot_that_is_returning_key_by_key(world: Shards) -> None:
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", B)
+    world.nodes[ME].run("ASKING")
+    world.nodes[ME].run("SET", "{b}new", 1)
+    world.advance(20)
+    take_over(world, D)
+    world.advance(1000)
+    assert world.query(D, "KEYS", "*") == [b"{b}new"]
+
+
+def test_promoted_replica_keeps_the_keys_of_a_slot_that_has_returned_atomically(world: Shards) -> None:
+    world.query(B, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", ME)
+    world.until(lambda: world.nodes[B].node.cluster.slotmap.owner_of(SLOT) == ME)
+    take_over(world, D)
+    world.advance(1000)
+    assert len(world.query(D, "KEYS", "*")) == KEYS
