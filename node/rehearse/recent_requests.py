@@ -22,6 +22,7 @@ _BATCHES_MAX = 32
 _PIPELINE_MAX = 20
 """The number of requests that are kept from the end of a pipeline on the slow path."""
 _ERROR_BYTES_MAX = 200
+_ELEMENTS_MAX = 8
 _SETUP_COMMANDS = (b"auth", b"hello", b"command", b"readonly", b"cluster slots", b"cluster shards")
 """Client libraries send these by themselves. They are listed only if they fail."""
 _OPTIONAL_COMMANDS = (b"client setinfo", b"client maint_notifications")
@@ -81,7 +82,7 @@ class RecentRequests:
             for offset, args in enumerate(requests):
                 reply, is_error = b"...", False
                 if position is not None:
-                    reply, is_error, position = summarize_reply(replies, position)
+                    reply, is_error, position = summarize_reply(replies, position, shows_elements=self._returns_data(args))
                 names = args[0].lower(), b" ".join(args[:2]).lower()
                 if names[1] in _OPTIONAL_COMMANDS or (not is_error and any(name in _SETUP_COMMANDS for name in names)):
                     continue
@@ -89,6 +90,13 @@ class RecentRequests:
                 if redacted != args and is_error:
                     reply = reply.partition(b" ")[0]  # The text may quote an argument.
                 yield time_ns + offset, format_request(redacted), reply
+
+    def _returns_data(self, args: Args) -> bool:
+        """Return whether the request `args` has keys or is EXEC, so that the elements of its reply are no passwords."""
+        with suppress(CommandError):
+            command = self._commands.find(self._commands.restore_original_name(args)[0])
+            return command is not None and (bool(command.key_index) or command.name == "exec")
+        return False
 
     def _redact_renamed(self, args: Args) -> Args:
         """Return `args` without passwords, also if `rename-command` has given the command another name."""
@@ -117,12 +125,19 @@ def _format_text(text: bytes) -> bytes:
     return shown + b"..." if len(text) > _ARGUMENT_BYTES_MAX else shown
 
 
-def summarize_reply(data: bytes, position: int) -> tuple[bytes, bool, int | None]:
+def summarize_reply(data: bytes, position: int, *, shows_elements: bool = False) -> tuple[bytes, bool, int | None]:
     """Describe the RESP reply at `position` in `data`, which may be cut off.
 
     Returns the text, whether the reply is an error, and the position of the next reply, or None if that is not in `data`.
-    Of an aggregate, only the size and the first error are shown, because the elements may be passwords.
+    Of an aggregate, only the size and the first error are shown, because the elements may be passwords. With
+    `shows_elements`, the first elements of the outermost one are shown instead, unless it contains an error.
     """
+    if shows_elements:
+        summary, is_error, after = summarize_reply(data, position)
+        is_aggregate = (
+            not is_error and data[position : position + 1] in b"*~%" and summary.endswith((b"element)", b"elements)"))
+        )
+        return _list_elements(data, position) if is_aggregate else summary, is_error, after
     summary, is_error, missing = b"", False, 1
     while missing:
         end = data.find(b"\r\n", position)
@@ -147,3 +162,15 @@ def summarize_reply(data: bytes, position: int) -> tuple[bytes, bool, int | None
         else:
             summary = summary or (b"(nil)" if kind in b"$*_" else _format_text(text))
     return summary, is_error, position
+
+
+def _list_elements(data: bytes, start: int) -> bytes:
+    """Describe the first elements of the aggregate at `start` in `data`, which may be cut off after its header."""
+    end = data.index(b"\r\n", start)
+    count = int(data[start + 1 : end]) * (2 if data.startswith(b"%", start) else 1)
+    shown: list[bytes] = []
+    position: int | None = end + 2
+    while position is not None and len(shown) < min(count, _ELEMENTS_MAX):
+        element, _, position = summarize_reply(data, position)
+        shown.append(element)
+    return b"[%b]" % b", ".join([*shown, b"%d more" % (count - len(shown))] if count > len(shown) else shown)

@@ -65,6 +65,8 @@ def test_replies_are_summarized_on_the_fast_path(server):
         client.config_resetstat()
         client.pipeline(transaction=False).set("big", b"\xff" * 100_000).get("none").rpush("list", *range(30)).execute()
         client.get("big")
+        client.mget("none", "big")
+        client.lrange("list", 0, -1)
         client.pipeline().incr("n").incr("list").execute(raise_on_error=False)
         assert not NATIVE or server._execute(server.nodes, ["INFO", "slowpath"])[0][0].count(b"set:") == 0
         with pytest.raises(redis.TimeoutError):
@@ -74,6 +76,8 @@ def test_replies_are_summarized_on_the_fast_path(server):
         "GET none -> (nil)",
         "RPUSH list 0 1 2 3 4 5 6 7 8 9 ... -> 30",
         "GET big -> (100000 bytes)",
+        "MGET none big -> [(nil), (100000 bytes)]",
+        'LRANGE list 0 -1 -> ["0", "1", "2", "3", "4", "5", "6", "7", 22 more]',
         "MULTI -> OK",
         "INCRBY n 1 -> QUEUED",
         "INCRBY list 1 -> QUEUED",
@@ -89,7 +93,7 @@ def test_report_shows_no_password():
             "ACL SETUSER app >hunter5", "ACL SETUSER app <hunter6", "MIGRATE 127.0.0.1 1 none 0 1 AUTH2 app hunter7",
             "CONFIG SET requirepass hunter8", "ACL GENPASS 16",
         ]  # fmt: skip
-        commands += ["MULTI", "CFG SET masterauth hunter9", "EXEC"]
+        commands += ["MULTI", "CFG SET masterauth hunter9", "CFG GET masterauth", "EXEC"]
         with closing(BlockingConnection(*server.node().address, "hunter2")) as connection:
             connection.execute_all([command.split() for command in commands])
         assert len(list_commands(server)) == len(commands) and "hunter" not in server.report()
