@@ -45,14 +45,16 @@ _SOCKET_TIMEOUT_S = 5.0
 """How long a client that stalls in a TLS handshake or does not read can hold up the others."""
 _INFO = f"# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nrole:master\r\nloading:0\r\n".encode()
 """What clients check before they send commands."""
-_OWN_FLAGS = {b"PARTITION": [b"KEEPCLIENTS"], b"FAILOVER": [b"FORCE"]}
+_OWN_FLAGS = {b"PARTITION": [b"KEEPCLIENTS", b"VANISH"], b"FAILOVER": [b"FORCE"]}
 """The flags that only one subcommand has. Elsewhere they are keys."""
 
 _HELP = {
     "NODES": "Lists the nodes with their addresses and states. Elsewhere, a node is its port, host:port, ID or a key.",
     "KILL node [NOFAILOVER] [NOSAVE]": "Kills the node, and promotes a replica if it is a primary.",
     "PAUSE node [NOFAILOVER]": "Suspends the node, so that requests get no reply.",
-    "PARTITION node [node ...] [NOFAILOVER] [KEEPCLIENTS]": "Partitions the nodes from all others, and from their clients.",
+    "PARTITION node [node ...] [NOFAILOVER] [KEEPCLIENTS | VANISH]": (
+        "Partitions the nodes from all others, and from their clients. With VANISH, attempts to connect time out."
+    ),
     "LAG node": "Keeps later writes from a replica, or from all replicas of a primary, so that its reads are stale.",
     "SLOW [node] seconds": "Delays all that the node receives.",
     "FAILOVER node [FORCE]": "Promotes a replica in the node's shard. With FORCE, a synchronous shard may lose writes.",
@@ -128,7 +130,7 @@ class RehearseCommands:
             case b"PAUSE", [] | [_] if save:
                 servers.pause(which, failover=failover)
             case b"PARTITION", _ if save:
-                servers.partition(*names, failover=failover, clients=b"KEEPCLIENTS" not in flags)
+                servers.partition(*names, failover=failover, clients=b"KEEPCLIENTS" not in flags, vanish=b"VANISH" in flags)
             case b"LAG", [] | [_] if not flags:
                 servers.lag(which)
             case b"SLOW", [_] | [_, _] if not flags:

@@ -20,6 +20,7 @@ class InjectedFaults:
 
     Attributes:
         without_clients: The partitioned nodes that do not serve their clients.
+        vanished: Those of them to which clients cannot even connect.
         lagging: The replicas that apply nothing from their primaries.
         slow: The delay of each slow node.
     """
@@ -29,6 +30,7 @@ class InjectedFaults:
         self._partitions: list[frozenset[str]] = []
         """Groups of nodes that reach each other, but no other node."""
         self.without_clients: set[str] = set()
+        self.vanished: set[str] = set()
         self._cut_links: set[frozenset[str]] = set()
         """Pairs of nodes that are partitioned from each other."""
         self.lagging: set[str] = set()
@@ -43,6 +45,7 @@ class InjectedFaults:
         """Undo `partition` for `nodes`. The rest of their groups stay partitioned."""
         self._partitions = [rest for group in self._partitions if (rest := group.difference(nodes))]
         self.without_clients.difference_update(nodes)
+        self.vanished.difference_update(nodes)
 
     def cut_link(self, node: str, other: str) -> None:
         """Partition `node` from only `other`."""
@@ -62,7 +65,7 @@ class InjectedFaults:
 
         `members` are all nodes of the cluster.
         """
-        scope = "CLIENTS" if clients or node in self.without_clients else "BUS"
+        scope = "HOST" if node in self.vanished else "CLIENTS" if clients or node in self.without_clients else "BUS"
         return "REHEARSE", "CUT", scope, *(other for other in members if not self.can_reach(node, other))
 
     def build_delays(self, node: str, *, lags: bool = False) -> list[tuple[str, ...]]:

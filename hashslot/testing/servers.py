@@ -103,7 +103,7 @@ class ManagedServers(ExplorableServers):
                 self._paused.add(node.number)
             self._on_nodes_lost(nodes, failover)
 
-    def partition(self, *which: NodeName, failover: bool = True, clients: bool = True) -> None:
+    def partition(self, *which: NodeName, failover: bool = True, clients: bool = True, vanish: bool = False) -> None:
         """Partition nodes from all other nodes until `heal` is called.
 
         The partitioned nodes can still reach each other. In a cluster with `sync=True` or automatic failover, that holds
@@ -114,12 +114,23 @@ class ManagedServers(ExplorableServers):
             failover: Whether to promote a replica for each partitioned primary.
             clients: Whether the nodes lose their clients too, which then get no reply. If False, a primary goes on serving
                 them, in a cluster for `cluster-node-timeout`. After a failover, `heal` discards those writes.
+            vanish: Whether attempts to connect over TCP time out too, as if the hosts had vanished. Windows refuses them.
+
+        Raises: ValueError if `vanish` is combined with `clients=False`.
         """
+        if vanish and not clients:
+            raise ValueError("A node cannot both vanish and keep its clients. Remove one of the two options.")
         nodes = self._select_running_nodes(which)
-        self._record("partition", nodes, failover, "" if clients else "but not its clients")
+        self._record(
+            "partition",
+            nodes,
+            failover,
+            "so that connecting times out" if vanish else "" if clients else "but not its clients",
+        )
         self._isolate(nodes, keeps_clients=not clients, failover=failover)
         self._on_nodes_lost(nodes, failover)
-        self._apply_partitions([] if clients else nodes)
+        self._network.vanished.update(node.id for node in nodes if vanish)
+        self._apply_partitions(nodes if vanish or not clients else [])
 
     cut_off = partition
 
@@ -422,8 +433,10 @@ class ManagedServers(ExplorableServers):
             self._announce_unreachable()
             self._promote_replicas(killed, complete=True)
             self._recover(killed, isolated)
-        for primary, replica in self._list_replications() if is_delayed else ():
-            self._catch_up(primary, [replica])
+        if is_delayed:
+            self._execute(self.nodes, ["PING"])  # The requests that a latency has held back run first.
+            for primary, replica in self._list_replications():
+                self._catch_up(primary, [replica])
 
     def _recover(self, killed: list[NodeHandle], isolated: list[NodeHandle]) -> None:
         """Start the `killed` nodes, bring back the paused or partitioned ones in `isolated`, and wait until all serve."""

@@ -210,7 +210,7 @@ class ClusterBus:
             events.RoleChanged: self._on_role_changed,
             events.SlotsLost: self._on_slots_lost,
             events.DataDropped: self._on_data_dropped,
-            events.StateChanged: lambda effect: node.blocking.recheck_routing(),  # Other clients are routed by `served`.
+            events.StateChanged: self._on_state_changed,
             events.DeliverPublish: self._deliver,
             events.PauseWrites: self._pause_writes,
             events.ResumeWrites: lambda effect: node.pause.pause_for_failover(0),
@@ -517,6 +517,14 @@ class ClusterBus:
         """Have this replica reconnect if its link to the primary is silent, after time to read what is on its way."""
         if (replica_side := self._node.replication.replica_side) is not None:
             self._loop.call_later(_SILENT_LINK_GRACE_S, replica_side.disconnect_if_silent, effect.since_ms)
+
+    def _on_state_changed(self, effect: events.StateChanged) -> None:
+        """Unblock the clients that this node can no longer serve. Other clients are routed by `served`.
+
+        An injected partition from the clients takes the cluster down without a node timeout, so this waits for its end.
+        """
+        if not self._node.pause.admitted_client_id:
+            self._node.blocking.recheck_routing()
 
     def _on_slots_lost(self, effect: events.SlotsLost) -> None:
         """Delete the keys of slots that this node has lost, and redirect the clients blocked on them."""

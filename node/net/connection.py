@@ -18,6 +18,7 @@ from hashslot.node.engine.executor import Postponed
 from hashslot.node.memory.clients import CLIENT_LIMIT_MIN, evict_if_request_too_large
 from hashslot.node.net import clock
 from hashslot.node.net.delayed_input import DelayedInput
+from hashslot.node.net.interrupted_transport import OrphanedTransport, PartitionedTransport
 from hashslot.node.net.sockets import get_native_input_bytes, init_client_socket, set_nagle, shut_down_socket
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
@@ -55,6 +56,7 @@ class Connection(asyncio.Protocol):
         "_node",
         "_ordered_replies",
         "_parser",
+        "_partition",
         "_pending_bytes",
         "_pending_requests",
         "_reveals_writes",
@@ -97,6 +99,8 @@ class Connection(asyncio.Protocol):
         """
         self._delayed_input: DelayedInput | None = None
         """Set once a test has made this node slow."""
+        self._partition: PartitionedTransport | None = None
+        """Set, and used as `transport`, while a test has partitioned the client from this node."""
         self._congested = False
         self.transport: asyncio.Transport
         """Public, for code that takes over the connection."""
@@ -134,9 +138,22 @@ class Connection(asyncio.Protocol):
             transport.close()
             return False
         self._server.connections[self.client.id] = self
+        if self._node.pause.admitted_client_id:
+            self.apply_network_faults()
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Remove the client from the node, once the requests that an injected fault holds back have run."""
+        is_held = self._delayed_input or (
+            self._pending_requests and (self._partition or self._node.fault_injection.has_delayed_request(self.client))
+        )
+        self._partition = None
+        if is_held and not (self.client.closing or self.client.is_replica):
+            self._outlive_socket()
+        else:
+            self._remove_client()
+
+    def _remove_client(self) -> None:
         """Remove the client from the node, and drop its queued requests and replies."""
         client, node = self.client, self._node
         self._server.connections.pop(client.id, None)
@@ -174,16 +191,6 @@ class Connection(asyncio.Protocol):
         else:
             self._on_input(data)
 
-    def release_delayed_input(self) -> None:
-        """Handle the input that a latency has held back, if this client no longer has one."""
-        if self._delayed_input and not self._node.fault_injection.get_input_delay_ms(self.client):
-            self._delayed_input.release()
-
-    def _on_delayed_input(self, data: bytes) -> None:
-        """Handle a chunk of input whose delay has passed, unless the connection is closing."""
-        if not self.client.closing:
-            self._on_input(data)
-
     def _on_input(self, data: bytes) -> None:
         """Parse a chunk of input, and run the requests that it completes."""
         began_ns = clock.ticks_ns()
@@ -217,6 +224,59 @@ class Connection(asyncio.Protocol):
         else:
             self._enforce_query_limit()
 
+    # Injected network faults ------------------------------------------------------------------------------------------
+
+    def apply_network_faults(self) -> None:
+        """Hold back or deliver this client's input and output, after a test has changed the latency or the partition."""
+        injector, loop = self._node.fault_injection, self._server.loop
+        if self._delayed_input and not injector.get_input_delay_ms(self.client):
+            loop.call_soon(self._release_delayed_input)
+        if self._partition is not None:
+            loop.call_soon(self._reconnect_if_healed)  # After `resume`, so that a disconnect cannot drop its requests.
+        elif injector.is_partitioned_from_client(self.client) and not isinstance(self.transport, OrphanedTransport):
+            self._partition = PartitionedTransport(self.transport)
+            self.transport = cast(asyncio.Transport, self._partition)
+            self.client.recheck_fast_path()
+
+    def _release_delayed_input(self) -> None:
+        """Handle all input that a latency has held back."""
+        if self._delayed_input:
+            self._on_delayed_input(self._delayed_input.take())
+
+    def _on_delayed_input(self, data: bytes) -> None:
+        """Handle a chunk of input whose delay has passed, unless the connection is closing."""
+        if not self.client.closing:
+            self._on_input(data)
+            self._close_orphan_if_done()
+
+    def _reconnect_if_healed(self) -> None:
+        """Deliver the output that a partition has held back, if it has ended."""
+        partition = self._partition
+        if partition is not None and not self._node.fault_injection.is_partitioned_from_client(self.client):
+            self.transport, self._partition = partition.inner, None
+            self._delay_output_if_needed()
+            partition.reconnect()
+
+    def _outlive_socket(self) -> None:
+        """Keep the client, whose socket has been closed, for the requests that it has sent."""
+        self.transport = OrphanedTransport(lambda: self._server.loop.call_soon(self._remove_orphan))
+        self._node.fault_injection.add_orphan(self.client)
+        self.client.fd, self.client.native_transport, self._delay_natively = -1, None, None
+        self._close_orphan_if_done()
+
+    def _remove_orphan(self) -> None:
+        """Remove the client that has outlived its socket."""
+        self._node.fault_injection.remove_orphan(self.client)
+        self._remove_client()
+
+    def _close_orphan_if_done(self) -> None:
+        """Remove a client that has outlived its socket if its requests have run, or one of them has blocked."""
+        if isinstance(self.transport, OrphanedTransport):
+            blocking = self._node.blocking
+            if blocking.is_blocked(self.client) or not (self._delayed_input or self._pending_requests):
+                blocking.remove_client(self.client)
+                self.abort()
+
     # Native engine callbacks ------------------------------------------------------------------------------------------
 
     @property
@@ -237,6 +297,7 @@ class Connection(asyncio.Protocol):
             or client.reply_skip
             or has_backlog
             or parser_is_busy
+            or self._partition
         )
 
     def serve(self, requests: list[Args]) -> bool:
@@ -269,7 +330,10 @@ class Connection(asyncio.Protocol):
         if self._held_replies.is_synchronous:
             is_listener = client.is_monitor or bool(client.slow_path_flags & _SUBSCRIBED and client.resp == 2)
             if (replacement := replace_uncommitted(output, has_untyped_pushes=is_listener)) is not None:
-                return replacement
+                if self._partition is None:
+                    return replacement
+                self._partition.write(add_label(replacement, Reveals.NOTHING), is_first=True)
+                return b""
         log.warning("Closing client %s without replying: its writes may have been lost in a failover", client.address)
         self.abort()
         return b""
@@ -468,6 +532,7 @@ class Connection(asyncio.Protocol):
         self._pending_bytes = 0
         parser = self._parser
         self._serve_slow_path(requests or (parser.feed(b"") if parser.has_more else []))
+        self._close_orphan_if_done()
 
     # Replies ------------------------------------------------------------------------------------------------------
 
@@ -616,7 +681,7 @@ class Connection(asyncio.Protocol):
         client = self.client
         client.query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)
         client.output_bytes = self._count_unsent_bytes()
-        if self._congested or self._held_output is not None:
+        if self._congested or self._held_output is not None or self._partition:
             self.enforce_output_limit()
         if client.is_replica and not client.unix:
             set_nagle(self.transport.get_extra_info("socket"), self._node.config.repl_disable_tcp_nodelay)
@@ -640,7 +705,7 @@ class Connection(asyncio.Protocol):
     def abort(self) -> None:
         """Close at once; unsent output is dropped."""
         self.client.closing = True
-        if not self.transport.is_closing():
+        if not (self.transport.is_closing() or self._partition):
             shut_down_socket(self.client.fd)
         if self._delayed_output:
             self._delayed_output.clear()

@@ -18,6 +18,9 @@ from hashslot.node.settings.config import Config
 ListenerFactory = Callable[[socket.socket, bool], Awaitable[Listener]]
 """Starts accepting clients on a bound socket. The second argument selects TLS."""
 
+_BACKLOG_FILLERS = 4
+"""More connections than a kernel queues for a backlog of 1."""
+
 PROTECTED_MODE_ERROR = (
     "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the "
     "default user. In this mode connections are only accepted from the loopback interface. If you want to connect from "
@@ -48,6 +51,8 @@ class _TcpPort:
         self._bound_address: tuple[tuple[str, ...], int] = ((), 0)
         """The addresses and port currently bound."""
         self._rebind_tasks: set[asyncio.Task[None]] = set()
+        self._silent: list[socket.socket] = []
+        """The listening sockets while a test makes this host vanish."""
 
     async def open(self) -> None:
         """Listen on the configured addresses, and rebind whenever CONFIG SET changes them.
@@ -74,15 +79,35 @@ class _TcpPort:
         """Close this port's listening sockets. Existing client connections stay open."""
         for listener in self._tcp:
             listener.close()
-        self._tcp = []
+        self._tcp, self._silent = [], []
+
+    def set_vanished(self, has_vanished: bool) -> None:
+        """Make attempts to connect time out, or accept clients again.
+
+        A kernel drops the SYN packets for a socket whose backlog is full. Unlike a firewall rule, that needs no privileges.
+        """
+        if has_vanished and not self._silent:
+            self.close()
+            self._silent = self._bind_sockets()
+            self._tcp = [*self._silent, *(filler for sock in self._silent for filler in _fill_backlog(sock))]
+        elif self._silent and not has_vanished:
+            sockets = [sock.dup() for sock in self._silent]  # They stay open, so that no client is refused.
+            for sock in sockets:
+                sock.listen(self._config.tcp_backlog)
+            self._replace_listeners(sockets)
 
     def _bind_sockets(self) -> list[socket.socket]:
         """Return listening sockets for the current settings. Connections queue in their backlog until they are accepted."""
         config, number, name = self._config, self._port_number, "TLS" if self._encrypted else "TCP"
         sockets = bind_sockets(config.bind, number, name) if number and config.bind else []
-        for sock in sockets:
-            set_client_options(sock, config)
-            sock.listen(config.tcp_backlog)
+        try:
+            for sock in sockets:
+                set_client_options(sock, config)
+                sock.listen(config.tcp_backlog)
+        except OSError as error:  # Two processes can bind a port at the same time, but only one can listen.
+            for sock in sockets:
+                sock.close()
+            raise ListenError(f"Failed listening on port {number} ({name}): {error.strerror}") from error
         self._bound_address = (config.bind, number)
         return sockets
 
@@ -112,12 +137,16 @@ class _TcpPort:
         except ListenError as error:
             log.warning("%s", error)
             return failure
+        self._replace_listeners(sockets)
+        return None
+
+    def _replace_listeners(self, sockets: Sequence[socket.socket]) -> None:
+        """Close the current listeners, and start accepting clients on the listening `sockets`."""
         self._close_tcp()
         self._tcp = list(sockets)
         task = asyncio.ensure_future(self._start_listeners(sockets))
         self._rebind_tasks.add(task)
         task.add_done_callback(self._rebind_tasks.discard)
-        return None
 
 
 class ClientListeners:
@@ -159,6 +188,11 @@ class ClientListeners:
             self._unix.close()
             self._unix_path.unlink(missing_ok=True)
 
+    def set_vanished(self, has_vanished: bool) -> None:
+        """Make attempts to connect to the TCP and TLS ports time out, or accept clients again."""
+        for port in self._ports:
+            port.set_vanished(has_vanished)
+
     async def _open_unix(self) -> Listener:
         """Listen on `unixsocket`, applying `unixsocketperm` and `unixsocketgroup`.
 
@@ -179,6 +213,17 @@ class ClientListeners:
             listener.close()
             raise ListenError(f"Cannot set the group or permissions of the Unix socket {path}: {error}") from error
         return listener
+
+
+def _fill_backlog(listener: socket.socket) -> list[socket.socket]:
+    """Shorten the backlog of `listener`, and return the connections that fill it."""
+    listener.listen(1)
+    ip, port = listener.getsockname()[:2]
+    fillers = [socket.socket(listener.family) for _ in range(_BACKLOG_FILLERS)]
+    for filler in fillers:
+        filler.setblocking(False)
+        filler.connect_ex(({"0.0.0.0": "127.0.0.1", "::": "::1"}.get(ip, ip), port))
+    return fillers
 
 
 def _validate_source_address(address: str) -> str | None:

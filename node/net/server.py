@@ -388,7 +388,8 @@ class NodeServer:
     def apply_network_faults(self) -> None:
         """Update all connections after a test has changed the partition, the latency or the lag."""
         for connection in self.connections.values():
-            connection.release_delayed_input()
+            connection.apply_network_faults()
+        self._listeners.set_vanished(self.node.fault_injection.has_vanished)
         self.transports.apply_partition()
         if self.bus is not None:
             self.bus.apply_network_faults()

@@ -144,6 +144,7 @@ class FaultInjector:
         """The faults that have a name, including those that are used up."""
         self._delayed: dict[int, bool] = {}
         """For each client ID with a delayed request, whether the delay has elapsed."""
+        self._orphans: set[Client] = set()
         self._reply_fault: InjectedFault | None = None
         """The fault that would lose the reply to the request that has just been admitted."""
         self._losing_replies: set[Client] = set()
@@ -151,6 +152,8 @@ class FaultInjector:
         self.tracer: RequestTracer | None = None
         self.unreachable: frozenset[NodeId] = frozenset()
         """The members on the other side of the simulated partition."""
+        self.has_vanished = False
+        """Whether attempts to connect to this node get no answer."""
         self.latency_ms = 0
         """How long input from other nodes is delayed."""
         self._delays_clients = False
@@ -220,11 +223,13 @@ class FaultInjector:
         self._update_slow_path_flag()
 
     def clear_faults(self) -> None:
-        """Remove all queued faults, the latency and the lag. Requests that a queued fault has delayed stay delayed."""
+        """Remove all queued faults, the latency and the lag. Only connected clients keep their delayed requests."""
         if self.latency_ms or self.is_lagging:
             self.set_lagging(False)
             self.set_latency(0, delays_clients=False)
         self.set_tracer(None)
+        for client in list(self._orphans):
+            client.close()
         self._faults.clear()
         self.named_faults.clear()
         self._delayed = {number: over for number, over in self._delayed.items() if number in self._core.clients}
@@ -344,8 +349,20 @@ class FaultInjector:
         port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), view, viewer)
         return f"{(client_endpoint(view, viewer) or b'').decode()}:{port}"
 
+    def has_delayed_request(self, client: Client) -> bool:
+        """Return whether a fault has delayed a request of `client`, which has yet to run."""
+        return client.id in self._delayed
+
+    def add_orphan(self, client: Client) -> None:
+        """Note that `client` has disconnected while a fault holds back its requests."""
+        self._orphans.add(client)
+
+    def remove_orphan(self, client: Client) -> None:
+        """Undo `add_orphan`."""
+        self._orphans.remove(client)
+
     def _on_delay_elapsed(self, client: Client) -> None:
-        """Let the client's delayed request run, or discard the delay if the client has disconnected."""
+        """Let the client's delayed request run, or discard the delay if this node has closed its connection."""
         if client.id in self._core.clients:
             self._delayed[client.id] = True
         else:
@@ -376,14 +393,21 @@ class FaultInjector:
         """How long the input from this node's primary is delayed; infinite while it lags."""
         return math.inf if self.is_lagging else self.latency_ms
 
-    def set_partition(self, members: frozenset[NodeId], admitted: Client | None) -> None:
+    def set_partition(self, members: frozenset[NodeId], admitted: Client | None, *, vanishes: bool = False) -> None:
         """Simulate a network partition between this node and the nodes in `members`. An empty set ends the partition.
 
-        If `admitted` is given, the commands of all other clients are paused; with None, all clients are served.
+        If `admitted` is given, the commands of all other clients are paused, and their output is held back; with None, all
+        clients are served. If the node `vanishes`, new clients cannot connect either.
         """
-        self.unreachable = members
+        self.unreachable, self.has_vanished = members, vanishes
         self._core.pause.pause_all_except(admitted)
         self._core.io.apply_network_faults()
+        if admitted is None and self._core.clustered:
+            self._core.io.call_later(0, self._blocking.recheck_routing)
+
+    def is_partitioned_from_client(self, client: Client) -> bool:
+        """Return whether `client` is on the other side of the simulated partition."""
+        return self._core.pause.admitted_client_id not in (0, client.id) and not (client.is_internal or client.is_replica)
 
     def is_partitioned_from(self, ip: str, port: int) -> bool:
         """Return whether the member at this client or bus address is on the other side of the simulated partition."""

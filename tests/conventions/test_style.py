@@ -28,6 +28,10 @@ EMPTY_BODIES = {
     "hashslot.node.memory.native_memory:forget": "A native access record is part of its key.",
     "hashslot.node.memory.native_memory:swap": "A native access record is part of its key.",
     "hashslot.node.memory.native_memory:recheck_documents": "The native allocator counts each change by itself.",
+    "hashslot.node.net.interrupted_transport:pause_reading": "The socket has been closed.",
+    "hashslot.node.net.interrupted_transport:set_protocol": "The socket has been closed.",
+    "hashslot.node.net.interrupted_transport:set_write_buffer_limits": "The socket has been closed.",
+    "hashslot.node.net.interrupted_transport:write": "The socket has been closed.",
 }
 """Functions that do nothing, each with the reason."""
 

@@ -132,16 +132,16 @@ def _rehearse_recent(ctx: Context, args: Args) -> Reply:
 
 
 def _rehearse_cut(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE CUT CLIENTS | BUS [node-id ...]`: simulate a network partition between this and the listed nodes.
+    """Handle `REHEARSE CUT BUS | CLIENTS | HOST [node-id ...]`: simulate a partition between this and the listed nodes.
 
-    With BUS, clients are still served. With CLIENTS, this node also stops serving all clients except the caller. Each
-    call replaces the previous partition.
+    With BUS, clients are still served. With CLIENTS, this node also stops serving all clients except the caller. With
+    HOST, attempts to connect time out as well. Each call replaces the previous partition.
     """
     scope = args[2].upper()
-    if scope not in (b"CLIENTS", b"BUS"):
+    if scope not in (b"BUS", b"CLIENTS", b"HOST"):
         raise CommandError(SYNTAX)
     members = frozenset(NodeId(node_id.decode("latin-1")) for node_id in args[3:])
-    ctx.node.fault_injection.set_partition(members, ctx.client if scope == b"CLIENTS" else None)
+    ctx.node.fault_injection.set_partition(members, None if scope == b"BUS" else ctx.client, vanishes=scope == b"HOST")
     return OK
 
 
@@ -212,6 +212,7 @@ _HELP = {
     "KEEP": "Makes the current keys and functions the data that RESET restores.",
     "RESET": "Restores the data, scripts, settings, users and clock, clears faults, and closes clients that hold state.",
     "CUT BUS | CLIENTS [node-id ...]": "Partitions this node from these nodes, and with CLIENTS from all other clients.",
+    "CUT HOST [node-id ...]": "Like CUT CLIENTS, and attempts to connect time out.",
     "SLOW ms [PEERS]": "Delays all that this node receives, or with PEERS only what other nodes send. 0 ends it.",
     "LAG 1 | 0": "Holds back all that this replica's primary sends, or delivers it.",
 }

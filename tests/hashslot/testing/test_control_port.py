@@ -90,6 +90,10 @@ def test_standalone_server_with_password_and_tls(hashslot):
     with pytest.raises(redis.ConnectionError):
         client.get("a")
     rehearse("HEAL")
+    rehearse("PARTITION VANISH")
+    with pytest.raises(TimeoutError):
+        socket.create_connection((up["host"], up["port"]), 0.1)
+    rehearse("HEAL")
     assert client.get("a") == b"1"
 
 

@@ -1,0 +1,98 @@
+"""Stands in for a client's transport while an injected fault separates the client from this node. Performs I/O.
+
+A real network neither delivers output across a partition, nor lets a disconnect overtake the requests that were sent before
+it. The sockets of a test server do both, because its faults are only simulated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+
+class PartitionedTransport:
+    """Holds back all output, and the closing of the connection, until `reconnect`. Anything else goes to `inner`."""
+
+    def __init__(self, inner: asyncio.Transport) -> None:
+        """Wrap the client's transport `inner`."""
+        self.inner = inner
+        self._output: list[bytes] = []
+        self._output_bytes = 0
+        self._is_closing = False
+
+    def __getattr__(self, name: str) -> Any:
+        """Return the wrapped transport's attribute."""
+        return getattr(self.inner, name)
+
+    def write(self, data: bytes, *, is_first: bool = False) -> None:
+        """Keep `data`, unless the connection is closing. With `is_first`, it goes before the other output."""
+        if is_first or not self._is_closing:
+            self._output.insert(0 if is_first else len(self._output), data)
+            self._output_bytes += len(data)
+
+    def get_write_buffer_size(self) -> int:
+        """Return the number of bytes that have not been sent."""
+        return self._output_bytes + self.inner.get_write_buffer_size()
+
+    def is_closing(self) -> bool:
+        """Return whether either side has closed the connection."""
+        return self._is_closing or self.inner.is_closing()
+
+    def close(self) -> None:
+        """Stop reading, and close the connection after the partition."""
+        if not self.is_closing():
+            self.inner.pause_reading()
+        self._is_closing = True
+
+    def abort(self) -> None:
+        """Drop the output, and close the connection after the partition."""
+        self._output, self._output_bytes = [], 0
+        self.close()
+
+    def reconnect(self) -> None:
+        """Deliver what has been held back."""
+        for data in self._output:
+            if not self.inner.is_closing():
+                self.inner.write(data)
+        if self._is_closing:
+            self.inner.close()
+
+
+class OrphanedTransport(asyncio.Transport):
+    """Discards the replies to a client that has disconnected before its requests could run."""
+
+    def __init__(self, on_closed: Callable[[], object]) -> None:
+        """Call `on_closed` once, when the node closes the connection too."""
+        super().__init__()
+        self._on_closed: Callable[[], object] | None = on_closed
+
+    def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
+        """Discard `data`."""
+
+    def get_write_buffer_size(self) -> int:
+        """Return 0, because nothing is kept."""
+        return 0
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Ignore the limits."""
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        """Ignore `protocol`, because there will be no more input."""
+
+    def pause_reading(self) -> None:
+        """Do nothing, because all input has been read."""
+
+    resume_reading = pause_reading
+
+    def is_closing(self) -> bool:
+        """Return whether the node has closed the connection."""
+        return self._on_closed is None
+
+    def close(self) -> None:
+        """End the connection."""
+        on_closed, self._on_closed = self._on_closed, None
+        if on_closed is not None:
+            on_closed()
+
+    abort = close
