@@ -125,7 +125,7 @@ def on_verified_header(gossip: GossipCore, member: Member, link: BusLink, header
 
 
 def has_unverified_changes(member: Member, header: BusHeader) -> bool:
-    """Return whether `header`, from an inbound link, has news about the slots, epochs, role, flags or first data of `member`.
+    """Return whether `header`, from an inbound link, has news of the slots, epochs, role, flags or first data of `member`.
 
     It is compared with the member's last trusted header (from a link that this node opened). True if there is none yet.
     """
