@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -46,12 +46,15 @@ class _AcknowledgedWrites:
     Attributes:
         offset: Where they end in its replication stream.
         replica_ids: The nodes that followed this stream. Another node's offset may count different writes.
+        in_sync_epochs: The last sync epoch in which each of them was in the in-sync set. Although INFO omits a replica
+            once its link has closed, the primary waits for it until the next epoch.
         are_saved: Whether the primary's RDB file has them.
         are_outdated: Whether the primary has been replaced, so that its shard may have later writes.
     """
 
-    offset: int
-    replica_ids: frozenset[str]
+    offset: int = 0
+    replica_ids: set[str] = field(default_factory=set)
+    in_sync_epochs: dict[str, str] = field(default_factory=dict)
     are_saved: bool = False
     are_outdated: bool = False
 
@@ -373,6 +376,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._wait_until(lambda: self._owns_slots(successor), "the replica has not been promoted")
         self._wait_for_agreement()
         self._wait_for_replicas()
+        self._wait_for_in_sync_sets()
         self.checkpoint()
 
     def _replace_primary(self, primary: NodeHandle, candidates: list[NodeHandle], force: bool) -> None:
@@ -393,7 +397,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         stayed = [node for node in nodes if node not in isolated]
         self._apply_partitions(stayed)
         if self._has_elections and stayed:
-            self._demote_replaced_primaries(isolated, stayed[0])
+            self._demote_replaced_primaries(isolated, stayed)
         # Their clients stay blocked until these nodes have learned the current slot owners.
         self._apply_partitions(isolated, clients=True)
         self._announce_unreachable()
@@ -410,18 +414,22 @@ class Cluster(ClusterEndpoint, ManagedServers):
             else:
                 self._acknowledged.pop(node.id, None)
 
-    def _demote_replaced_primaries(self, isolated: list[NodeHandle], informed: NodeHandle) -> None:
-        """Reconnect `isolated` to the other nodes only, and wait until they know of the failovers that `informed` has seen.
+    def _demote_replaced_primaries(self, isolated: list[NodeHandle], stayed: list[NodeHandle]) -> None:
+        """Reconnect `isolated` only to the nodes that `stayed`, and wait until they know of the failovers.
 
         Together, replaced primaries can be a majority in their outdated view. They would confirm each other, and take the
         slots back from the promoted replicas, whose writes would be lost.
         """
-        view = self._fetch_view(informed)
         for node in isolated:
             self._execute([node], [*self._build_cut(node, clients=True), *(other.id for other in isolated if other != node)])
-        self._execute([node for node in self._reachable_nodes if node not in isolated], ["REHEARSE", "TELL"])
-        replaced = [node for node in isolated if not view[node.id].slots]
-        self._wait_until(lambda: not any(map(self._owns_slots, replaced)), "a replaced primary still claims its slots")
+        self._execute(stayed, ["REHEARSE", "TELL"])
+
+        def are_claims_accepted() -> bool:
+            """Return whether all claims to slots are known. A restarted node's view may be the outdated one at first."""
+            claimants = list(filter(self._owns_slots, isolated))
+            return not claimants or all(view[node.id].slots for view in map(self._fetch_view, stayed) for node in claimants)
+
+        self._wait_until(are_claims_accepted, "a replaced primary still claims its slots")
 
     def _wait_for_replicas(self) -> None:
         """Wait until the reachable replicas are in sync, and the reachable nodes serve clients."""
@@ -453,10 +461,14 @@ class Cluster(ClusterEndpoint, ManagedServers):
         if state == "fenced":  # It has neither served nor replicated since its restart.
             return
         super()._secure_writes(primary, info, replicas)
-        earlier = self._acknowledged.get(primary.id)
-        if state != "off" and not (earlier and earlier.are_outdated):
-            replica_ids = frozenset([*info["sync_replica_ids"].split(), *(replica.id for replica in replicas)])
-            self._acknowledged[primary.id] = _AcknowledgedWrites(self._get_acknowledged_offset(info), replica_ids)
+        if state != "off":
+            writes, in_sync = (
+                self._acknowledged.setdefault(primary.id, _AcknowledgedWrites()),
+                info["sync_replica_ids"].split(),
+            )
+            writes.offset, writes.are_saved = self._get_acknowledged_offset(info), False
+            writes.replica_ids.update(in_sync, (replica.id for replica in replicas))
+            writes.in_sync_epochs |= dict.fromkeys(in_sync, info["sync_epoch"])
 
     def _get_acknowledged_offset(self, info: Mapping[str, str]) -> int:
         """Return up to which offset a primary with the INFO replication `info` can acknowledge writes on its own."""
@@ -490,7 +502,8 @@ class Cluster(ClusterEndpoint, ManagedServers):
         if not self._network.is_partitioned(primary.id) or primary.id in self._network.without_clients:
             return False
         voters = [self._network.can_reach(primary.id, node.id) for node in self._fetch_view(primary).values() if node.slots]
-        is_in_set = replica.id in self._fetch_info(primary, "replication")["sync_replica_ids"]
+        epoch = self._fetch_info(primary, "replication")["sync_epoch"]
+        is_in_set = self._acknowledged[primary.id].in_sync_epochs.get(replica.id) == epoch
         return not is_in_set or 2 * sum(voters) > len(voters)
 
     def _list_fenced(self) -> list[NodeHandle]:

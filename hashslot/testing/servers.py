@@ -437,6 +437,11 @@ class ManagedServers(ExplorableServers):
             self._execute(self.nodes, ["PING"])  # The requests that a latency has held back run first.
             for primary, replica in self._list_replications():
                 self._catch_up(primary, [replica])
+            self._wait_for_in_sync_sets()
+
+    def _wait_for_in_sync_sets(self) -> None:
+        """Wait until synchronous replicas are in their in-sync sets. Only a cluster has any."""
+        return
 
     def _recover(self, killed: list[NodeHandle], isolated: list[NodeHandle]) -> None:
         """Start the `killed` nodes, bring back the paused or partitioned ones in `isolated`, and wait until all serve."""

@@ -251,6 +251,16 @@ def test_lagging_replica_that_is_still_in_the_in_sync_set_is_promoted(sync_clust
     assert increment(sync_cluster) == 2
 
 
+def test_synchronous_primary_that_keeps_its_clients_is_replaced_and_acknowledges_nothing(sync_cluster):
+    old = sync_cluster.node("a")
+    assert increment_without_replica(sync_cluster) == 1
+    sync_cluster.heal()
+    sync_cluster.partition(old, clients=False)
+    with redis.Redis(*old.address, socket_timeout=0.1, **ONCE) as hasty, pytest.raises(redis.TimeoutError):
+        hasty.incr("a")
+    assert sync_cluster.node("a") != old and increment(sync_cluster) == 2
+
+
 def test_synchronous_primary_that_has_not_saved_waits_for_a_node_with_its_writes(sync_cluster):
     cluster, primary, (replica,) = sync_cluster, sync_cluster.node("a"), sync_cluster.replicas_of("a")
     assert increment(cluster) == 1
@@ -281,6 +291,10 @@ def test_only_synchronous_shard_never_has_two_primaries_that_acknowledge_writes(
         check_shard_waits(cluster)
         cluster.heal()
         assert increment(cluster) == 3
+        cluster.kill(1)
+        cluster.pause(0)
+        cluster.heal()  # The only node that was not paused restarts with an outdated view.
+        assert increment(cluster) == 4
 
 
 def test_synchronous_primary_without_replicas_restarts():
