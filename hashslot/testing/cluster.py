@@ -498,7 +498,14 @@ class Cluster(ClusterEndpoint, ManagedServers):
         return has_writes and not writes.are_outdated and not self._can_commit_without(primary, replica)
 
     def _can_commit_without(self, primary: NodeHandle, replica: NodeHandle) -> bool:
-        """Return whether `primary` is partitioned with its clients, and can acknowledge writes that `replica` lacks."""
+        """Return whether `primary` could acknowledge writes that `replica` lacks, even after being replaced by it.
+
+        The only primary of a cluster is a majority by itself, so it could unless it is fenced, or will be after a restart.
+        """
+        if self._primary_count == 1:
+            if self.node(primary).pid:
+                return primary not in self._list_fenced()
+            return self._fetch_info(replica, "persistence")["aof_enabled"] == "1"
         if not self._network.is_partitioned(primary.id) or primary.id in self._network.without_clients:
             return False
         voters = [self._network.can_reach(primary.id, node.id) for node in self._fetch_view(primary).values() if node.slots]
@@ -577,6 +584,6 @@ class Cluster(ClusterEndpoint, ManagedServers):
 def _explain_waiting(primary: NodeHandle) -> str:
     """Return why the synchronous shard of `primary` gets no new primary, with the remedies."""
     return (
-        f"the shard of node {primary.number} waits, because no reachable node is known to have all its acknowledged writes. "
-        "Call heal() to bring such a node back, or failover(..., force=True) to give them up."
+        f"the shard of node {primary.number} waits, because no reachable node is sure to keep all acknowledged writes. "
+        "Call heal() to bring the others back, or failover(..., force=True) to accept the loss."
     )

@@ -295,6 +295,12 @@ def test_only_synchronous_shard_never_has_two_primaries_that_acknowledge_writes(
         cluster.pause(0)
         cluster.heal()  # The only node that was not paused restarts with an outdated view.
         assert increment(cluster) == 4
+        cluster.partition(0)
+        check_shard_waits(cluster)
+        cluster.heal()
+        cluster._execute(cluster.nodes, ["CONFIG", "SET", "appendonly", "yes"])
+        cluster.kill(0)
+        check_shard_waits(cluster)
 
 
 def test_synchronous_primary_without_replicas_restarts():
