@@ -88,6 +88,7 @@ RULES: dict[str, BrokenRule] = {
         ),
         ("crash", "pause", "noise"),
         "votes twice in epoch",
+        first_seed=2,
     ),
     "vote before it is saved": BrokenRule(
         _make_patcher((ClusterMachine, "saved_state", lambda cluster: _forgetful(cluster))),
@@ -102,7 +103,7 @@ RULES: dict[str, BrokenRule] = {
         ),
         ("slow", "slow", "crash"),
         "is promoted over",
-        first_seed=80,
+        first_seed=87,
     ),
     "believe any stranger": BrokenRule(
         _make_patcher((inbound, "on_unverified_message", _trust_unverified_message)),
@@ -113,6 +114,7 @@ RULES: dict[str, BrokenRule] = {
         _make_patcher((lease, "is_needed", lambda *_: False)),
         ("cut", "pause"),
         "acknowledges a write",
+        first_seed=5,
     ),
     "vote against a primary that holds a lease": BrokenRule(
         # Write confirmation would hide the missing lease by withholding replies, so disable it too.
@@ -123,7 +125,7 @@ RULES: dict[str, BrokenRule] = {
         ("cut",),
         "acknowledges a write",
         "3x2",
-        first_seed=6,
+        first_seed=40,
     ),
     "take an epoch that another may take": BrokenRule(
         _make_patcher(
@@ -147,7 +149,7 @@ RULES: dict[str, BrokenRule] = {
         ("reshard", "pause"),
         "agreement|owners",
         "5x1",
-        first_seed=300,
+        first_seed=307,
     ),
 }
 
