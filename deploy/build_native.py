@@ -122,6 +122,7 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
     build_dir.mkdir(parents=True, exist_ok=True)
     command += ["-I", str(write_generated_headers(build_dir))]
     headers = [*SOURCES.rglob("*.h"), *build_dir.glob("generated/*.h")]
+    precompiled = precompile_python_header(command, build_dir)
 
     def compile_file(source: Path, warnings: Sequence[str] = WARNINGS) -> tuple[Path, bool]:
         """Compile the C file `source` with the `warnings` flags, unless its object file is up to date.
@@ -131,7 +132,8 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         result = build_dir / f"{source.parent.name}-{source.stem}.o"
         changed = needs_rebuild(result, [source, *headers])
         if changed:
-            _run([*command, *warnings, "-c", str(source), "-o", str(result)])
+            configures_python = b"#define" in source.read_bytes().partition(b"#include")[0]
+            _run([*command, *warnings, *([] if configures_python else precompiled), "-c", str(source), "-o", str(result)])
         return result, changed
 
     def compile_translated(source: Path) -> tuple[Path, bool]:
@@ -149,6 +151,22 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
     shutil.copy(linked, target.with_suffix(".new"))
     target.with_suffix(".new").replace(target)
     return sum(changed for _, changed in results)
+
+
+def precompile_python_header(command: Sequence[str], directory: Path) -> list[str]:
+    """Precompile Python.h in `directory` with the compiler `command`, and return the options that use the result.
+
+    Parsing it is most of the work for a small file. Returns no options unless the compiler is GCC, which falls back to
+    the header's text if it cannot use the result.
+    """
+    header, result = directory / "precompiled.h", directory / "precompiled.h.gch"
+    header.write_text("#include <Python.h>\n", encoding="utf-8")
+    with suppress(OSError, subprocess.CalledProcessError):
+        subprocess.run([*command, "-c", str(header), "-o", str(result)], cwd=ROOT, capture_output=True, check=True)
+        with result.open("rb") as file:
+            if file.read(4) == b"gpch":
+                return ["-include", str(header)]
+    return []
 
 
 def write_generated_headers(directory: Path) -> Path:
