@@ -14,16 +14,16 @@ WHOLE_DIRECTORIES = (
 )
 """Directories that one worker runs as a whole, because of what their files share."""
 
+CPU_BOUND = ("tests/system/generated/", "tests/system/resources/test_complexity.py", "tests/system/simulation/")
+"""Long tests that hardly ever wait. The first worker prefers them, to use the CPU while the others wait for processes."""
+
 LONGEST_FIRST = (
     "tests/deploy/containers/",
-    "tests/system/simulation/test_fault_runs.py",
-    "tests/system/generated/",
-    "tests/system/resources/test_complexity.py",
-    "tests/system/faults/",
     "tests/system/applications/",
     "tests/hashslot/",
+    "tests/system/faults/",
     "tests/system/interop/",
-    "tests/system/simulation/",
+    *CPU_BOUND,
     "tests/system/",
     "tests/cluster/admin/",
     "tests/conventions/",
@@ -49,6 +49,10 @@ class UnitScheduling(LoadFileScheduling):
         return is_last and path is not None and not Path(path).exists()
 
     def _assign_work_unit(self, node: WorkerController) -> None:
+        if node.gateway.id == "gw0" and (
+            unit := next((each for each in self.workqueue if each.startswith(CPU_BOUND)), None)
+        ):
+            self.workqueue.move_to_end(unit, last=False)
         if not self._is_held_back(node):
             super()._assign_work_unit(node)
 
