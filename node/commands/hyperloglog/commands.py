@@ -15,6 +15,8 @@ add_all = prefer_native("add_all", hll.add_all)
 
 group = CommandGroup("hyperloglog")
 
+SELF_TEST_ELEMENTS = 1000
+
 _NOT_A_HYPERLOGLOG = "WRONGTYPE Key is not a valid HyperLogLog string value."
 _CORRUPTED = "INVALIDOBJ Corrupted HLL object detected"
 
@@ -225,7 +227,7 @@ def pfselftest(ctx: Context, args: Args) -> Reply:
     """
     sparse, dense = hll.create_empty(), hll.create_empty()
     hll.to_dense(dense)
-    for number in range(1, 1001):
+    for number in range(1, SELF_TEST_ELEMENTS + 1):
         element = b"%d" % number
         hll.add(sparse, element, 1 << 20)
         hll.add(dense, element, 0)

@@ -1,7 +1,7 @@
 """The process whose instructions are counted: python -m tests.support.processes.command_work DIRECTORY SIZE ...
 
 For each size, it creates a node with that many keys and one value of each type with that many elements, and sends it
-the requests from `typical_requests.py`. It prints the cost and the reply of each as JSON.
+the requests from `typical_requests.py`. It prints their replies as JSON, and saves their costs in the same order.
 
 valgrind slows even the set-up down ten times, so `write_setup` prepares it in DIRECTORY before this process starts.
 """
@@ -11,11 +11,13 @@ from __future__ import annotations
 import gc
 import json
 import marshal
+import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
+from hashslot.node.commands.hyperloglog import commands as hyperloglog
 from hashslot.node.protocol import resp
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
 from tests.support.generators.typical_requests import build_requests
@@ -28,6 +30,7 @@ _WARM_UP_SIZE = 100
 def setup_requests(size: int) -> Iterator[list[bytes]]:
     """Yield the requests that create the data."""
     numbers = [b"%d" % number for number in range(size)]
+    yield [b"CONFIG", b"SET", b"slowlog-log-slower-than", b"1000000000"]  # An entry would add to a random request.
     yield [b"SET", b"number", b"1"]
     yield [b"SET", b"fresh", b"x"]
     for name in b"string", b"bitmap":
@@ -68,22 +71,23 @@ def setup_requests(size: int) -> Iterator[list[bytes]]:
     yield [b"XREADGROUP", b"GROUP", b"g", b"c", b"COUNT", b"%d" % (size // 2), b"STREAMS", b"stream", b">"]
 
 
-def _restore_series_in_bulk(requests: Iterator[list[bytes]]) -> Iterator[list[bytes]]:
-    """Yield `requests`, with one RESTORE in place of those that fill the time series, which takes a tenth of the time."""
-    builder = PopulatedNode([])
+def _restore_in_bulk(requests: Iterable[list[bytes]], key: bytes, commands: tuple[bytes, ...]) -> list[list[bytes]]:
+    """Return `requests`, with one RESTORE in place of the `commands` that fill `key`, which take several times as long."""
+    builder, others = PopulatedNode([]), []
     for request in requests:
-        if request[0].startswith(b"TS."):
+        if request[0] in commands:
             builder.execute(resp.encode_request(request))
         else:
-            yield request
-    payload = builder.execute(resp.encode_request([b"DUMP", b"ts"])).partition(b"\r\n")[2].removesuffix(b"\r\n")
-    yield [b"RESTORE", b"ts", b"0", payload]
+            others.append(request)
+    payload = builder.execute(resp.encode_request([b"DUMP", key])).partition(b"\r\n")[2].removesuffix(b"\r\n")
+    return [[b"RESTORE", key, b"0", payload], *others]
 
 
 def write_setup(directory: Path, sizes: list[int]) -> None:
     """Write the encoded requests that create the data of each of `sizes` to `directory`, for `main`."""
     for size in _WARM_UP_SIZE, *sizes:
-        requests = map(resp.encode_request, _restore_series_in_bulk(setup_requests(size)))
+        setup = _restore_in_bulk(setup_requests(size), b"ts", (b"TS.CREATE", b"TS.MADD"))
+        requests = map(resp.encode_request, _restore_in_bulk(setup, b"stream", (b"XADD",)))
         chunks = list(iter(lambda requests=requests: b"".join(islice(requests, 100)), b""))
         (directory / f"setup-{size}").write_bytes(marshal.dumps(chunks))
 
@@ -119,22 +123,22 @@ def main(directory: Path, sizes: list[int]) -> None:
         return PopulatedNode(marshal.loads((directory / f"setup-{size}").read_bytes()))
 
     gc.disable()
+    hyperloglog.SELF_TEST_ELEMENTS = 10  # Its fixed cost would hide any growth, and exceed that of all other requests.
     by_name = build_requests()
     first = populate(_WARM_UP_SIZE)
     for request in by_name.values():  # One-time initialization must not be counted.
         first.send(resp.encode_request(request))
         first.take_reply()
     nodes = [populate(size) for size in sizes]
-    counter = InstructionCounter(directory)
-    found = {}
-    for name, request in by_name.items():
-        chunk = resp.encode_request(request)
-        costs, replies = [], []
+    chunks = {name: resp.encode_request(request) for name, request in by_name.items()}
+    counter = InstructionCounter()
+    replies: dict[str, list[str]] = {name: [] for name in chunks}
+    for name, chunk in chunks.items():
         for node in nodes:
-            costs.append(counter.count(lambda node=node, chunk=chunk: node.send(chunk)))  # type: ignore[misc]
-            replies.append(node.take_reply()[:200].decode("latin-1"))
-        found[name] = costs, replies
-    print(json.dumps(found))
+            counter.count(lambda node=node, chunk=chunk: node.send(chunk))  # type: ignore[misc]
+            replies[name].append(node.take_reply()[:200].decode("latin-1"))
+    print(json.dumps(replies), flush=True)
+    os._exit(0)  # Freeing the data under valgrind would take seconds.
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ _TOTAL = re.compile(rb"^(?:summary|totals): (\d+)", re.MULTILINE)
 
 
 def valgrind_command(program: list[str], directory: Path) -> list[str]:
-    """Return the command line that runs `program` under callgrind. Pass the same `directory` to its `InstructionCounter`."""
+    """Return the command line that runs `program` under callgrind. Pass the same `directory` to `take_counts`."""
     tool = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no"]
     return [*tool, f"--callgrind-out-file={directory}/counted", *program]
 
@@ -30,8 +30,7 @@ def valgrind_command(program: list[str], directory: Path) -> list[str]:
 class InstructionCounter:
     """Counts instructions in this process. Creating one slows the process down about fifty times."""
 
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
+    def __init__(self) -> None:
         with tempfile.TemporaryDirectory() as built:
             source, library = Path(built, "count.c"), Path(built, "count.so")
             source.write_text(_SOURCE)
@@ -39,14 +38,20 @@ class InstructionCounter:
             self._valgrind = ctypes.PyDLL(str(library))
         self._valgrind.begin()
 
-    def count(self, action: Callable[[], object]) -> int:
-        """Return the number of instructions that `action` takes."""
+    def count(self, action: Callable[[], object]) -> None:
+        """Run `action`, and save the number of instructions that it takes for `take_counts`."""
         zero, dump = self._valgrind.zero, self._valgrind.dump
         zero()
         action()
         dump()
-        [written] = self._directory.glob("counted.*")
-        found = _TOTAL.search(written.read_bytes())
+
+
+def take_counts(directory: Path) -> list[int]:
+    """Return the counts that a process has saved in `directory`, in their order, and delete them."""
+    counts = []
+    for path in sorted(directory.glob("counted.*"), key=lambda path: int(path.suffix[1:])):
+        found = _TOTAL.search(path.read_bytes())
         assert found is not None
-        written.unlink()
-        return int(found.group(1))
+        counts.append(int(found.group(1)))
+        path.unlink()
+    return counts

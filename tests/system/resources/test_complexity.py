@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.processes.command_work import write_setup
-from tests.support.processes.instruction_counts import valgrind_command
+from tests.support.processes.instruction_counts import take_counts, valgrind_command
 from tests.support.tools import ROOT
 
 SIZES = [int(size) for size in os.environ.get("HASHSLOT_GROWTH_SIZES", "5000 100000").split()]
@@ -49,8 +49,9 @@ def test_command_cost_does_not_grow_with_the_data(engine: str, directory: Path) 
     output = subprocess.run(
         valgrind_command(program, directory), cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE, text=True
     ).stdout
-    found: dict[str, tuple[list[int], list[str]]] = json.loads(output)
-    assert len(found) > 200
+    counts = iter(take_counts(directory))
+    found = {name: ([next(counts) for _ in SIZES], replies) for name, replies in json.loads(output).items()}
+    assert len(found) > 200 and not list(counts)
     failed = {name: replies for name, (_, replies) in found.items() if replies[-1][:1] in ("", "-")}
     assert not failed
     grown = {
