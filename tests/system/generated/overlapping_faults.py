@@ -16,7 +16,7 @@ from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.support.simulated.platform import SimulatedPlatform
 from tests.system.generated.connection import ConnectionLost, ErrorReply
-from tests.system.generated.promises import FaultRecord, KeyMigration
+from tests.system.generated.promises import FaultRecord, KeyMigration, SlowDisk
 from tests.system.generated.recorded_clients import KEYS, REPLY_TIMEOUT_S
 from tests.system.generated.world import PASSWORD, World
 
@@ -110,8 +110,9 @@ class OverlappingFaults:
             disk, self._involved = self._platform.disks[host.name], hosts
             disk.extra_delay_s = random.choice((0.05, 0.3, 1.5))
             self._world.note(f"the disk jobs of {host.name} take {disk.extra_delay_s} s")
+            self._record.slow_disks.append(slow := SlowDisk(host.name, disk.extra_delay_s, self._world.now_s))
             self._wait_during_fault(random)
-            disk.extra_delay_s = 0
+            disk.extra_delay_s, slow.end_s = 0, self._world.now_s
         return bool(hosts)
 
     def slow_down_data_links(self, random: Random) -> bool:

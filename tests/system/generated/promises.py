@@ -39,6 +39,16 @@ class KeyMigration:
 
 
 @dataclass
+class SlowDisk:
+    """A period in which each disk job of `host` takes `delay_s` longer."""
+
+    host: str
+    delay_s: float
+    start_s: float
+    end_s: float = math.inf
+
+
+@dataclass
 class FaultRecord:
     """The faults of the cluster. An event is a time and the name of a host."""
 
@@ -50,6 +60,7 @@ class FaultRecord:
     """Kills, pauses and power losses, each of which keeps a process from making its next fsync."""
     power_losses: list[tuple[float, str]] = field(default_factory=list)
     promotions: list[tuple[float, str]] = field(default_factory=list)
+    slow_disks: list[SlowDisk] = field(default_factory=list)
     key_migrations: dict[str, KeyMigration] = field(default_factory=dict)
 
 
@@ -121,9 +132,26 @@ class Promises:
         if self._has_failed_over(shard, start_s, before_s):
             return True
         return self.features.appendfsync != "always" and any(
-            halted == host and record.shards[host] == shard and start_s <= halt_s <= min(loss_s, end_s + UNSYNCED_S)
+            self._may_be_unsynced(host, end_s, halt_s)
             for (halt_s, halted), (loss_s, host) in itertools.product(record.halts, record.power_losses)
-            if loss_s < before_s
+            if halted == host and record.shards[host] == shard and start_s <= halt_s <= loss_s < before_s
+        )
+
+    def _may_be_unsynced(self, host: str, written_s: float, at_s: float) -> bool:
+        """Return whether a write may still await its fsync at `at_s`. If that is late, `host` must acknowledge no more."""
+        due_s = written_s + UNSYNCED_S
+        if at_s <= due_s:
+            return True
+        is_late = any(
+            slow.host == host
+            and slow.start_s < due_s
+            and written_s < slow.end_s + slow.delay_s
+            and at_s <= due_s + slow.delay_s
+            for slow in self.record.slow_disks
+        )
+        return is_late and not any(
+            each.node == host and each.is_write and each.outcome is Outcome.OK and due_s < each.end_s <= at_s
+            for each in self.history.operations
         )
 
     def _was_key_migration_interrupted(self, key: str) -> bool:

@@ -9,7 +9,7 @@ import pytest
 from hashslot.verify.checker import check_history
 from hashslot.verify.history import Action, Operation, Outcome
 from tests.system.generated.plan import Features
-from tests.system.generated.promises import FaultRecord, History, KeyMigration, Promises, end_at_last_reads
+from tests.system.generated.promises import FaultRecord, History, KeyMigration, Promises, SlowDisk, end_at_last_reads
 
 ALWAYS, EVERYSEC = Features(appendfsync="always"), Features(appendfsync="everysec")
 SYNC = Features(appendfsync="always", sync=True)
@@ -43,6 +43,25 @@ def lose_power(at_s: float, *hosts: str) -> dict[str, Any]:
 )
 def test_lost_write_needs_a_fault_that_explains_it(features: Features, faults: dict[str, Any], is_allowed: bool) -> None:
     assert Promises(features, FaultRecord(SHARDS, **faults), History()).allows(*check_history(LOSS)) == is_allowed
+
+
+@pytest.mark.parametrize(
+    ("slow", "last_write_s", "is_allowed"),
+    [
+        (SlowDisk("a", 1.5, 11), 12, True),
+        (SlowDisk("a", 1.5, 11), 12.5, False),
+        (SlowDisk("a", 0.3, 11), 12, False),
+        (SlowDisk("a", 1.5, 12.5), 12, False),
+        (SlowDisk("a", 1.5, 1, 2), 12, False),
+        (SlowDisk("b", 1.5, 11), 12, False),
+    ],
+)
+def test_slow_disk_may_lose_only_the_last_two_seconds_of_writes(
+    slow: SlowDisk, last_write_s: float, is_allowed: bool
+) -> None:
+    history = History([Operation(Action.APPEND, "other", Outcome.OK, last_write_s, last_write_s, 2, node="a")])
+    record = FaultRecord(SHARDS, slow_disks=[slow], **lose_power(13, "a"))
+    assert Promises(EVERYSEC, record, history).allows(*check_history(LOSS)) == is_allowed
 
 
 def test_write_on_all_disks_must_survive_a_failover() -> None:
