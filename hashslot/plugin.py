@@ -166,16 +166,20 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
     """Complete the test's exploration, or add the servers' faults, commands and log lines to the report of a failure."""
-    explored, summary = _EXPLORED.get(item), None
+    explored, summary, is_repeat = _EXPLORED.get(item), None, False
     if explored is not None and item in _CALLED:
         explored.record(call)
+        if is_repeat := explored.is_finishing:  # The exploration reports the subtests of later runs.
+            call.excinfo = None
     elif explored is not None and not explored.is_finishing:
         try:
             summary = explored.finish(call, factories.SESSIONS.get(item.config))
         finally:
             del _EXPLORED[item]
     report = (yield).get_result()
-    if summary is not None:
+    if is_repeat:
+        report.hashslot_is_repeat = True
+    elif summary is not None:
         report.hashslot_exploration = summary  # pytest-xdist passes it on.
     elif report.failed and item not in _EXPLORED and (session := factories.SESSIONS.get(item.config)):
         report.sections.extend(session.list_report_sections(getattr(item, "fixturenames", ())))
@@ -212,7 +216,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] | None:
-    """Show an exploration that lacks runs as incomplete. It counts as skipped, and so never as passed."""
+    """Show an exploration that lacks runs as incomplete. It counts as skipped. Hide the subtests of later runs."""
+    if hasattr(report, "hashslot_is_repeat"):
+        return "", "", ""
     return ("skipped", "I", "INCOMPLETE") if getattr(report, "hashslot_exploration", {}).get("is_incomplete") else None
 
 

@@ -29,7 +29,8 @@ from hashslot.node.state.core import NodeCore
 
 _DATA_FLAGS = Flag.WRITE | Flag.READONLY | Flag.PUBSUB
 _EMPTY_REPLIES = frozenset((b"$-1\r\n", b"*-1\r\n", b"_\r\n", b":0\r\n", b"*0\r\n", b"%0\r\n", b"~0\r\n"))
-_SHOWN_COMMANDS_MAX = 4
+_SHOWN_COMMANDS_MAX = 12
+_QUEUED_BYTES_MAX = 60
 _SUMMARIZED_BYTES_MAX = 2048
 
 
@@ -38,6 +39,12 @@ def is_traced(command: Command) -> bool:
     if command.flags & Flag.ADMIN or "._" in command.name:
         return False
     return bool(command.key_index or command.flags & _DATA_FLAGS) or command.name in ("wait", "waitaof")
+
+
+def _format_queued(args: Args) -> bytes:
+    """Return one command of a transaction. Of a long one, only the name and the first argument are shown."""
+    text = format_request(args)
+    return text if len(text) <= _QUEUED_BYTES_MAX or len(args) <= 2 else format_request(args[:2]) + b" ..."
 
 
 class RequestTracer:
@@ -121,7 +128,7 @@ class RequestTracer:
         if command.name.startswith("evalsha") and not self._has_script(args[1].lower()):
             return None
         shown = [shorten_request(self._redact(its_args)) for _, its_args in parts[:_SHOWN_COMMANDS_MAX]]
-        text = b"; ".join(map(format_request, shown)).decode()
+        text = b"; ".join(map(_format_queued if command.name == "exec" else format_request, shown)).decode()
         if command.name == "exec":
             text = f"MULTI; {text}; {'...; ' if len(parts) > len(shown) else ''}EXEC"
         return Arrived(

@@ -75,7 +75,9 @@ class Explorer:
             findings.gaps.append("Two runs without faults entered different blocks.")
         for name, recording in second.blocks.items():
             if recording.has_own_faults:
-                findings.gaps.append("The block injects faults itself, so it was not explored. Move them out of the block.")
+                findings.gaps.append(
+                    "The block injects faults or resets the servers, so it was not explored. Do that before it."
+                )
             elif name in first.blocks:
                 yield from _BlockExplorer(findings, name, first.blocks[name], recording).explore()
         if not (findings.passed or findings.failures or findings.gaps):
@@ -140,6 +142,11 @@ class _BlockExplorer:
             self._findings.gaps.append(
                 f"Two runs without faults sent different requests: {text}. Create caches and other state in the test "
                 "or its fixtures, or pass the keys of background work as `ignore`."
+            )
+        elif text := _describe_difference(self._first.count_writes(), self._second.count_writes()):
+            self._findings.gaps.append(
+                f"Two runs without faults made different changes: {text}. Each run must start with the same data. "
+                "If the servers do not come from a hashslot fixture, call their reset() first."
             )
         if text := _describe_difference(self._first.count_commands(polls=True), self._second.count_commands(polls=True)):
             self._note(f"The number of polls varies between runs: {text}.")

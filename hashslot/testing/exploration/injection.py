@@ -67,6 +67,8 @@ class TracedBlock:
         self._cleanup, self._repairs = ExitStack(), ExitStack()
         self._breakpoint_count = 0
         self._is_ending = False
+        self._has_lost_trace = False
+        """Whether a node has stopped tracing before the end, as it does at a reset."""
 
     def begin(self) -> None:
         """Start the trace.
@@ -103,7 +105,8 @@ class TracedBlock:
         self._is_ending = True
         with self._repairs, self._cleanup:
             self.poll()
-        self.recording.has_own_faults = not self._injections and self._count_faults() != self._earlier_faults
+        if not self._injections:
+            self.recording.has_own_faults = self._has_lost_trace or self._count_faults() != self._earlier_faults
 
     def _count_faults(self) -> int:
         """Return a number that changes with each injected fault and each restart."""
@@ -113,7 +116,7 @@ class TracedBlock:
         """Stop tracing on all nodes that still answer, and read the last events."""
         for node in self._target.list_nodes():
             with suppress(OSError, NotStarted):
-                self._send(node, "REHEARSE", "TRACE", "END")
+                self._has_lost_trace |= not self._send(node, "REHEARSE", "TRACE", "END")
         self._reader.read()
 
     def _list_impossible_faults(self) -> dict[Fault, str]:
@@ -224,7 +227,11 @@ class TracedBlock:
         A script that has just been loaded stays. Clients reload a script only once for each call, and this one has done
         so only because tests start with an empty cache.
         """
-        node, loads = stop.node, [["SCRIPT", "LOAD", body] for body in self._reader.list_unused_scripts(stop.request)]
+        failed = [fired.request for fired in self.recording.fired if fired.fault is not Fault.LOST_WRITE]
+        node, loads = (
+            stop.node,
+            [["SCRIPT", "LOAD", body] for body in self._reader.list_unused_scripts(stop.request, failed)],
+        )
         if replicas := self._target.find_replicas(node):
             self._target.execute(replicas, *loads)
             self._repairs.callback(self._servers.heal)

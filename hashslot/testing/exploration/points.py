@@ -53,17 +53,24 @@ class RequestSequence:
         """Count the requests that every run must have or, with `polls`, the others."""
         return Counter(request.arrived.command for request in self.explored if (request in self.polls) == polls)
 
+    def count_writes(self) -> Counter[str]:
+        """Count the requests that every run must have, and that have an effect."""
+        return Counter(
+            request.arrived.command for request in self.explored if request.has_effect and request not in self.polls
+        )
+
     def sample(self, patterns: KeyGeneralizer) -> list[tuple[Request, Hashable]]:
         """Return the requests to explore in order, each with the identity of its loop.
 
         Of a loop, these are the first, the middle and the last. A loop is one stack of the application or, if that is
-        unknown, one command on keys that differ only in numbers and random parts.
+        unknown, one command on keys that differ only in numbers and random parts. Different scripts are never repeats.
         """
         loops: dict[Hashable, list[Request]] = {}
         for request in self.explored:
             call, arrived = request.call, request.arrived
             origin = call.stack_id if call and call.site else _NUMBERED_TOKEN.sub(b"*", patterns.choose(arrived.key))
-            loops.setdefault((arrived.command, origin, request.outcome), []).append(request)
+            script = arrived.args[1] if arrived.command.startswith(("eval", "fcall")) else None
+            loops.setdefault((arrived.command, script, origin, request.outcome), []).append(request)
         chosen = {repeats[index]: loop for loop, repeats in loops.items() for index in (0, len(repeats) // 2, -1)}
         return sorted(chosen.items(), key=lambda item: item[0].index)
 

@@ -62,10 +62,13 @@ class ExploredTest:
         if call.excinfo is not None or self.run.result.error is not None:
             return None
         if not (self.run.has_own_blocks or self._replay):
+            if any(block.has_own_faults for block in blocks):
+                return {
+                    "lines": ["Not explored, because the test injects faults or resets the servers."],
+                    "is_incomplete": False,
+                }
             if not any(block.requests for block in blocks):
                 return None
-            if any(block.has_own_faults for block in blocks):
-                return {"lines": ["Not explored, because the test injects faults itself."], "is_incomplete": False}
         ending = pytest.CallInfo.from_call(partial(self._explore, session), "call", _INTERRUPTS)
         call.excinfo, call.stop, call.duration = ending.excinfo, ending.stop, call.duration + ending.duration
         if call.excinfo is not None and not call.excinfo.errisinstance((pytest.fail.Exception, pytest.skip.Exception)):
@@ -89,21 +92,24 @@ class ExploredTest:
             raise pytest.skip.Exception(format_report(findings, self._format_replay), _use_item_location=True)
 
     def _perform_runs(self) -> None:
-        """End the first run, and perform the others. The test is left set up, because pytest tears it down next."""
+        """End the first run, and perform the others.
+
+        pytest tears the test down next, and a fixture may then check what the body has done. So one more run without
+        faults comes last, and is left set up.
+        """
         item: Any = self._item
         sections, properties, number = list(item._report_sections), list(item.user_properties), 1
         try:
-            while True:
+            while self._explorer.plan is not None:
                 self._run_phase("teardown", nextitem=item.parent)  # Fixtures of wider scopes stay.
                 self._explorer.add_result(self.run.result)
                 self.run, number = Run(self._explorer.plan or RunPlan()), number + 1
                 _renew_item(item)
-                is_set_up = self._run_phase("setup")
-                if self._explorer.plan is None:
-                    return
                 show_progress(sys.stdout, number)
-                if is_set_up:
+                if self._run_phase("setup"):
                     self._run_phase("call")
+            if self.run.result.error is not None and not self._explorer.findings.failures:
+                self._explorer.findings.failures[None] = [self.run.result]
         finally:
             show_progress(sys.stdout, None)
             item._report_sections[:], item.user_properties[:] = sections, properties

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Container
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
@@ -47,7 +48,7 @@ class Recording:
     Attributes:
         impossible: The faults that these servers cannot have, each with the reason.
         waited_s: How long a reply was withheld from a client that then did not time out, or 0.
-        has_own_faults: Whether the test itself has injected a fault inside the block.
+        has_own_faults: Whether the test itself has injected a fault, or reset the servers, inside the block.
     """
 
     options: ExploreOptions
@@ -116,7 +117,11 @@ class TraceReader:
                     sha = hashlib.sha1(event.body, usedforsecurity=False).hexdigest().encode()
                     self._scripts[sha] = len(self._requests), event.body
 
-    def list_unused_scripts(self, before: Request) -> list[bytes]:
-        """Return the scripts that the block has loaded, and has not called since then and `before` this request."""
-        last_calls = {sha.lower(): used.index for used in self._requests[: before.index] for sha in used.arrived.args[1:2]}
+    def list_unused_scripts(self, before: Request, failed: Container[Request]) -> list[bytes]:
+        """Return the scripts that the block has loaded, and has not called since then and `before` this request.
+
+        The calls in `failed` do not count, because their clients are still retrying them.
+        """
+        calls = (request for request in self._requests[: before.index] if request not in failed)
+        last_calls = {sha.lower(): call.index for call in calls for sha in call.arrived.args[1:2]}
         return [body for sha, (index, body) in self._scripts.items() if last_calls.get(sha, -1) < index]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 import shlex
 import sys
 import threading
@@ -26,6 +27,8 @@ AllowedErrors = type[BaseException] | tuple[type[BaseException], ...]
 NO_REQUESTS = "The block sent no request to these servers, so there is nothing to explore. Check the client's address."
 _MESSAGE_LINES_MAX = 4
 _MESSAGE_CHARS_MAX = 500
+_OBJECT_EXPLANATION = re.compile(r"\n \+ +where \w+ = <.*")
+"""A line in which pytest explains a method by the repr of its object, which for a client fills the screen."""
 
 
 class ExplorationError(Exception):
@@ -41,7 +44,7 @@ class Run:
         self.has_own_blocks = False
         """Whether the test has called `explore`."""
         self.whole_body = ExitStack()
-        """The blocks around the whole test. They give way to a block of its own."""
+        """The blocks around the whole test."""
 
     def __enter__(self) -> None:
         """Make this the run to which `explore` adds its blocks."""
@@ -51,9 +54,17 @@ class Run:
         """Record the test's failure, and return whether the loop goes on."""
         RUN_GETTERS.pop()
         if self._raises or not isinstance(error, Exception) or isinstance(error, ExplorationError | SkipTest):
+            if error is not None and self.result.plan.injections and not self._raises:
+                print(f"Stopped in the run {_format_replay(self.result.plan)}", file=sys.stderr)
             return False
         self.result.error = describe_error(error)
         return True
+
+    def discard_whole_body(self) -> None:
+        """End and forget the blocks around the whole test, because it has a block or a loop of its own."""
+        if not self.has_own_blocks:
+            self.whole_body.close()
+            self.result.blocks.clear()
 
     def create_block(self, target: Target, options: ExploreOptions, name: str = "") -> TracedBlock:
         """Add a block to this run. By default, its name is its number."""
@@ -73,10 +84,8 @@ def explore_block(target: Target, options: ExploreOptions, allow: AllowedErrors)
             "or below `for run in servers.explore_runs():` and `with run:`."
         )
     run = RUN_GETTERS[-1]()
-    if not run.has_own_blocks:
-        run.whole_body.close()
-        run.result.blocks.clear()
-        run.has_own_blocks = True
+    run.discard_whole_body()
+    run.has_own_blocks = True
     block = run.create_block(target, options)
     try:
         with inject_in_background(block):
@@ -128,7 +137,8 @@ def describe_error(error: BaseException) -> RunError:
         for frame, line in traceback.walk_tb(error.__traceback__)
         if is_application_file(frame.f_code.co_filename) and not str(frame.f_globals.get("__name__")).startswith("hashslot.")
     ]
-    lines = itertools.takewhile(str.strip, str(error).strip()[:_MESSAGE_CHARS_MAX].splitlines()[:_MESSAGE_LINES_MAX])
+    message = _OBJECT_EXPLANATION.sub("", str(error).strip())
+    lines = itertools.takewhile(str.strip, message[:_MESSAGE_CHARS_MAX].splitlines()[:_MESSAGE_LINES_MAX])
     return RunError(type(error).__name__, "\n".join(lines), locations[-1] if locations else "")
 
 
@@ -136,6 +146,8 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
     """Yield the runs of an exploration, each after a `reset`. See `ExplorableServers.explore_runs`."""
     __tracebackhide__ = True
     explorer, number = Explorer(RunPlan.parse(replay) if replay else None), 0
+    if RUN_GETTERS:
+        RUN_GETTERS[-1]().discard_whole_body()
     while explorer.plan is not None:
         number += 1
         show_progress(sys.stderr, number)
@@ -148,12 +160,17 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
             )
         explorer.add_result(run.result)
     show_progress(sys.stderr, None)
-    report = format_report(explorer.findings, lambda plan: f"HASHSLOT_REPLAY={shlex.quote(str(plan))}")
+    report = format_report(explorer.findings, _format_replay)
     if explorer.findings.failures:
         raise AssertionError(report)
     if explorer.findings.gaps:
         raise SkipTest(report)
     print(report, file=sys.stderr)
+
+
+def _format_replay(plan: RunPlan) -> str:
+    """Return the variable that makes a loop perform only the run `plan`."""
+    return f"HASHSLOT_REPLAY={shlex.quote(str(plan))}"
 
 
 def show_progress(output: TextIO, number: int | None) -> None:

@@ -18,6 +18,7 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE TRACE START | END | BREAK counter breakpoint | RESUME client-id`.
 
     Without a trace, the last three do nothing, because the node may have been restarted or reset since START.
+    END returns whether there was one.
     """
     node, injector = ctx.node, ctx.node.fault_injection
     match args[2].upper(), args[3:]:
@@ -34,7 +35,9 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
             injector.set_tracer(tracer)
             tracer.adopt(node.blocking.list_requests())
         case b"END", []:
+            was_tracing = injector.tracer is not None
             injector.set_tracer(None)
+            return int(was_tracing)
         case b"BREAK", [counter, encoded]:
             try:
                 breakpoint = msgspec.json.decode(encoded, type=Breakpoint)

@@ -53,12 +53,22 @@ def test_each_run_has_new_function_fixtures_and_the_test_has_one_result(run):
             def test_unittest(self):
                 with self.server.explore():
                     self.client.incr("n")
-                self.assertEqual(self.client.get("n"), b"1")
+                with self.subTest():
+                    self.assertEqual(self.client.get("n"), b"1")
 
         @pytest.mark.xfail(strict=True)
         def test_known_bug(client, redis_node_proc):
             with redis_node_proc.explore():
                 assert client.incr("n") == 1
+
+        @pytest.fixture
+        def verified(client):
+            yield
+            assert client.exists("a")
+
+        def test_checked_in_teardown(client, redis_node_proc, verified):
+            with redis_node_proc.explore(faults="closed"):
+                client.set("a", 1)
 
         def test_limit(client, redis_node_proc):
             with redis_node_proc.explore(max_runs=1):
@@ -66,7 +76,7 @@ def test_each_run_has_new_function_fixtures_and_the_test_has_one_result(run):
         """
     )
     result = run.runpytest_subprocess("-n1", "--hashslot-follow-time")
-    result.assert_outcomes(passed=1, failed=2, xfailed=1, skipped=1)
+    result.assert_outcomes(passed=2, failed=2, xfailed=1, skipped=1)
     result.stdout.fnmatch_lines_random(
         [
             "From:    test_all.py:7",
@@ -92,6 +102,11 @@ def test_flag_explores_whole_bodies(run):
             redis_node_proc.answer("n", "LOST")
             assert client.incr("n") == 2
 
+        def test_own_loop(client, redis_node_proc):
+            for run in redis_node_proc.explore_runs():
+                with run, redis_node_proc.explore():
+                    client.get("n")
+
         def test_own_block(client, redis_node_proc):
             assert client.incr("n") == 1
             with redis_node_proc.explore():
@@ -99,7 +114,7 @@ def test_flag_explores_whole_bodies(run):
         """
     )
     result = run.runpytest_inprocess("--hashslot-explore")
-    result.assert_outcomes(passed=3, failed=1)
+    result.assert_outcomes(passed=4, failed=1)
     replay = "test_old.py::test_unsafe --hashslot-explore --hashslot-replay=lost-reply/incrby/n/1w@redis_node_proc"
     result.stdout.fnmatch_lines_random([f"Replay:  pytest {replay}", "*own_fault: Not explored*", "*own_block: 2 runs *"])
     run.runpytest_inprocess(*replay.split()).stdout.fnmatch_lines(["E *assert 2 == 1"])

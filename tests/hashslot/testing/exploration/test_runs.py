@@ -71,6 +71,48 @@ def test_crash_loses_cached_scripts_except_one_that_is_about_to_run_first(server
     assert report.startswith("1 of 2 runs") and "NoScriptError" in report and "crash-before/eval/a/2" in report
 
 
+def test_crash_keeps_a_script_whose_first_call_is_being_retried(server, explore):
+    report = explore(server, lambda client: client.register_script("return 1")(), pairs=True)
+    assert report == "6 runs with faults at 1 request passed."
+
+
+def test_different_scripts_from_one_line_are_not_sampled(server, explore):
+    scripts = [f"redis.call('{command}', 'n')" for command in ("get", "incr", "ttl", "type")]
+    report = explore(
+        server,
+        lambda client: [client.eval(script + " redis.call('set', 'a', 1)", 0) for script in scripts],
+        is_counted_once,
+        faults="lost-reply",
+    )
+    assert report.startswith("1 of 4 runs")
+
+
+def test_report_shows_the_end_of_a_long_transaction_and_no_repr_of_the_client(server, explore):
+    def enqueue(client):
+        client.pipeline().hset("job", "a" * 40, "b" * 40).get("a").get("b").get("c").rpush("q", "job").execute()
+        assert client.llen("q") == 1
+
+    report = explore(server, enqueue, faults="lost-reply")
+    assert "MULTI; HSET job ...; GET a; GET b; GET c; RPUSH q job; EXEC" in report and "ConnectionPool" not in report
+
+
+def test_interrupted_loop_names_its_run(server, explore, capsys):
+    with pytest.raises(SystemExit):
+        explore(server, lambda client: client.incr("n") == 1 or sys.exit())
+    assert "HASHSLOT_REPLAY=lost-reply/incrby/n/1w" in capsys.readouterr().err
+
+
+def test_write_that_only_the_first_run_makes_is_reported(server, explore):
+    runs, script = itertools.count(), "if ARGV[1] == '0' then redis.call('incr', 'n') end return 1"
+    report = explore(server, lambda client: client.eval(script, 0, next(runs)))
+    assert report.startswith("Incomplete") and "different changes: 1 and 0 EVAL" in report
+
+
+def test_reset_inside_the_block_is_reported(server, explore):
+    report = explore(server, lambda client: (client.get("n"), server.reset(), client.incr("n")))
+    assert report.startswith("Incomplete") and "resets the servers" in report
+
+
 def test_published_message_counts_as_an_effect_and_a_failed_setnx_does_not(server, explore):
     script = "redis.call('publish', 'news', 1)"
     report = explore(
