@@ -126,9 +126,13 @@ class TracedBlock:
             impossible[Fault.SLOT_MOVE] = "there is only one primary"
         if len(nodes) <= self._target.primary_count:
             impossible[Fault.STALE_REPLICA] = "there are no replicas"
-        elif self._send(nodes[0], "CONFIG", "GET", "sync-eligible")[1:] == [b"yes"]:
+        elif self._is_synchronous(nodes[0]):
             impossible[Fault.LOST_WRITE] = "synchronous replication loses no acknowledged write"
         return impossible
+
+    def _is_synchronous(self, node: NodeHandle) -> bool:
+        """Return whether `node` replicates synchronously."""
+        return bool(self._send(node, "CONFIG", "GET", "sync-eligible")[1:] == [b"yes"])
 
     def _send(self, node: NodeHandle, *request: object) -> Any:
         """Send `request` to `node`, and return its reply."""
@@ -223,16 +227,15 @@ class TracedBlock:
     def _crash(self, stop: _Stop) -> None:
         """Kill the node of `stop` once a replica serves in its place.
 
-        Without a replica, imitate a restart that takes no time: the node keeps its data, and loses its scripts and clients.
+        If none can, imitate a restart that takes no time: the node keeps its data, and loses its scripts and clients.
         A script that has just been loaded stays. Clients reload a script only once for each call, and this one has done
         so only because tests start with an empty cache.
         """
         failed = [fired.request for fired in self.recording.fired if fired.fault is not Fault.LOST_WRITE]
-        node, loads = (
-            stop.node,
-            [["SCRIPT", "LOAD", body] for body in self._reader.list_unused_scripts(stop.request, failed)],
-        )
-        if replicas := self._target.find_replicas(node):
+        loads = [["SCRIPT", "LOAD", body] for body in self._reader.list_unused_scripts(stop.request, failed)]
+        node = stop.node
+        waits_for_primary = self._target.primary_count == 1 and self._is_synchronous(node)
+        if not waits_for_primary and (replicas := self._target.find_replicas(node)):
             self._target.execute(replicas, *loads)
             self._repairs.callback(self._servers.heal)
             self._servers.partition(node)

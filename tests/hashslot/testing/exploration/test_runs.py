@@ -255,6 +255,11 @@ def test_crash_of_a_synchronous_primary_with_tls(explore):
     assert "Then:    INCRBY n 1 -> 2" in report and "lost-write was not tried: synchronous" in report
 
 
+def test_crash_of_the_only_synchronous_shard_is_no_outage(explore):
+    with Cluster(nodes=2, replicas=1, sync=True) as cluster:
+        assert explore(cluster, lambda client: client.incr("n"), is_counted_once, faults="crash-before").endswith(" passed.")
+
+
 def test_crash_behind_sentinel():
     with SentinelGroup(sentinels=1, replicas=1) as group:
         for run in group.explore_runs(replay="crash-after/incrby/n/1w"):
