@@ -34,6 +34,8 @@ from hashslot.testing.servers import ManagedServers
 from hashslot.testing.state import DataLoader
 
 _POLLS_PER_BROADCAST = 4
+_FAILOVER_ATTEMPTS, _FAILOVER_TIMEOUT_S = 5, 6.0
+"""By default, the nodes give up a manual failover after five seconds."""
 _ANNOUNCEMENT_TIMEOUT_S = 2.0
 _RENEWAL_TIMEOUT_S = 3.0
 """After this time, restarting all nodes is the quicker way."""
@@ -372,12 +374,20 @@ class Cluster(ClusterEndpoint, ManagedServers):
         if self._is_lagging(successor):
             raise ValueError(f"{successor.host}:{successor.port} lags. Call heal() first, or kill the primary.")
         self._record("fail over from", [primary])
-        self._execute([successor], ["CLUSTER", "FAILOVER"])
-        self._wait_until(lambda: self._owns_slots(successor), "the replica has not been promoted")
+        self._fail_over_to(successor)
         self._wait_for_agreement()
         self._wait_for_replicas()
         self._wait_for_in_sync_sets()
         self.checkpoint()
+
+    def _fail_over_to(self, replica: NodeHandle) -> None:
+        """Promote `replica` gracefully. An attempt expires while a synchronous primary still waits for a lagging sibling."""
+        for _ in range(_FAILOVER_ATTEMPTS):
+            self._execute([replica], ["CLUSTER", "FAILOVER"])
+            with suppress(TimeoutError):
+                self._wait_until(partial(self._owns_slots, replica), "", _FAILOVER_TIMEOUT_S)
+                return
+        raise TimeoutError("the replica has not been promoted")
 
     def _replace_primary(self, primary: NodeHandle, candidates: list[NodeHandle], force: bool) -> None:
         """Let one of `candidates` serve the shard of the unreachable or fenced `primary`. See `failover`."""

@@ -330,3 +330,12 @@ def test_lost_reply_of_a_blocked_client_loses_the_element(servers):
         assert (worker.recv(100), fault.fired) == (b"+PONG\r\n", 0)
         client.rpush("q", "job")
         assert (worker.recv(100), fault.fired, client.llen("q")) == (b"", 1, 0)
+
+
+def test_synchronous_failover_outlasts_the_wait_for_a_lagging_sibling():
+    with Cluster(nodes=3, replicas=2, sync=True) as cluster, socket.create_connection(cluster.node().address, 30) as writer:
+        lagging, successor = cluster.replicas_of("a")
+        cluster.lag(lagging)
+        writer.sendall(b"SET a 1\r\n")
+        cluster.failover("a")
+        assert cluster.node("a") == successor
