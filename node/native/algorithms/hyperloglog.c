@@ -3,6 +3,9 @@
  */
 #include <math.h>
 #include <string.h>
+#if defined(__x86_64__) && defined(__linux__)
+#include <immintrin.h>
+#endif
 #include "algorithms/murmur.h"
 #include "algorithms/hyperloglog.h"
 
@@ -276,10 +279,48 @@ int64_t hll_count_registers(const uint8_t *registers) {
 
 /* Merging --------------------------------------------------------------------------------------------------------------- */
 
+#if defined(__x86_64__) && defined(__linux__)
+/* These two handle 32 registers at a time. They leave out the last 32, for which they would touch bytes beyond the value,
+ * and return the number that they have handled. */
+enum { AVX2_REGISTERS = HLL_REGISTERS - 32 };
+
+__attribute__((target("avx2"))) static int collect_with_avx2(const uint8_t *packed, uint8_t *registers) {
+    const __m256i spread = _mm256_setr_epi8(4, 5, 6, -1, 7, 8, 9, -1, 10, 11, 12, -1, 13, 14, 15, -1, 0, 1, 2, -1, 3, 4, 5,
+                                            -1, 6, 7, 8, -1, 9, 10, 11, -1);
+    for (int index = 0; index < AVX2_REGISTERS; index += 32, packed += 24) {
+        __m256i *to = (__m256i *)(registers + index);
+        __m256i values = _mm256_shuffle_epi8(_mm256_loadu_si256((const __m256i *)(packed - 4)), spread);
+        values = _mm256_blend_epi16(values, _mm256_slli_epi32(values, 4), 0xaa);
+        values = (values & _mm256_set1_epi16(0x3f)) | (_mm256_slli_epi16(values, 2) & _mm256_set1_epi16(0x3f00));
+        _mm256_storeu_si256(to, _mm256_max_epu8(values, _mm256_loadu_si256(to)));
+    }
+    return AVX2_REGISTERS;
+}
+
+__attribute__((target("avx2"))) static int pack_with_avx2(uint8_t *packed, const uint8_t *registers) {
+    const __m256i gather =
+        _mm256_broadcastsi128_si256(_mm_setr_epi8(0, 1, 2, 4, 5, 6, 8, 9, 10, 12, 13, 14, -1, -1, -1, -1));
+    for (int index = 0; index < AVX2_REGISTERS; index += 32, packed += 24) {
+        __m256i pairs =
+            _mm256_maddubs_epi16(_mm256_loadu_si256((const __m256i *)(registers + index)), _mm256_set1_epi16(64 << 8 | 1));
+        __m256i bytes = _mm256_shuffle_epi8(_mm256_madd_epi16(pairs, _mm256_set1_epi32(4096 << 16 | 1)), gather);
+        _mm_storeu_si128((__m128i *)packed, _mm256_castsi256_si128(bytes));
+        _mm_storeu_si128((__m128i *)(packed + 12), _mm256_extracti128_si256(bytes, 1));
+    }
+    return AVX2_REGISTERS;
+}
+
+#define WITH_AVX2(call) (__builtin_cpu_supports("avx2") ? (call) : 0)
+#else
+#define WITH_AVX2(call) 0
+#endif
+
 /* Implement hll_collect_registers for the dense encoding, with the eight bytes of an integer as eight registers. */
 static void collect_dense(const uint8_t *hll, uint8_t *registers) {
     const uint64_t high_bits = 0x8080808080808080ull;
-    for (const uint8_t *ptr = hll + HLL_HEADER; ptr < hll + HLL_DENSE_SIZE; ptr += 6, registers += 8) {
+    int done = WITH_AVX2(collect_with_avx2(hll + HLL_HEADER, registers));
+    registers += done;
+    for (const uint8_t *ptr = hll + HLL_HEADER + done * 6 / 8; ptr < hll + HLL_DENSE_SIZE; ptr += 6, registers += 8) {
         uint64_t old, new = load_four_registers(ptr) | (uint64_t)load_four_registers(ptr + 3) << 32;
         new = (new & 0x00000fff00000fffull) | (new & 0x00fff00000fff000ull) << 4;
         new = (new & 0x003f003f003f003full) | (new & 0x0fc00fc00fc00fc0ull) << 2;
@@ -318,7 +359,9 @@ void hll_store_registers(uint8_t *hll, size_t *size, const uint8_t *registers, i
     if (!make_dense && hll[HLL_ENCODING] == SPARSE) return;
     hll[HLL_ENCODING] = DENSE;
     *size = HLL_DENSE_SIZE;
-    for (uint8_t *ptr = hll + HLL_HEADER; ptr < hll + HLL_DENSE_SIZE; ptr += 3, registers += 4) {
+    int done = WITH_AVX2(pack_with_avx2(hll + HLL_HEADER, registers));
+    registers += done;
+    for (uint8_t *ptr = hll + HLL_HEADER + done * 6 / 8; ptr < hll + HLL_DENSE_SIZE; ptr += 3, registers += 4) {
         uint32_t four = registers[0] | registers[1] << 6 | registers[2] << 12 | (uint32_t)registers[3] << 18;
         memcpy(ptr, &four, 3); /* little-endian */
     }

@@ -88,6 +88,14 @@ def test_random_hyperloglog_requests_match_the_python_handlers(sparse_max: int) 
     engines.compare_all()
 
 
+def test_dense_hyperloglogs_with_any_registers_are_merged_as_in_python() -> None:
+    random = seeded_random("dense hyperloglogs")
+    engines = StrictComparison(random, (b"a", b"b", b"merged"), compare_rate=1)
+    for key in b"a", b"b":
+        engines.check(b"SET", key, b"HYLL" + bytes(12) + random.randbytes(12288))
+    engines.check(b"PFMERGE", b"merged", b"a", b"b")
+
+
 def test_a_damaged_hyperloglog_gives_the_same_result_or_is_left_unchanged() -> None:
     random = seeded_random("damaged hyperloglogs")
     engines = StrictComparison(random, (b"k",), compare_rate=1)
