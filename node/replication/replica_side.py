@@ -21,6 +21,7 @@ from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import RdbRecord, SlotImport
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError, ProtocolError
+from hashslot.node.protocol.registry import Args
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.replication.disk_load import DiskLoad
@@ -29,7 +30,7 @@ from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, ad
 from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession, SyncStep
-from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.state.client import Client, SlowPathFlags, Transaction
 from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
@@ -522,32 +523,24 @@ class ReplicaSide:
         spent_ns = 0
         try:
             for _ in range(COMMANDS_PER_SLICE):
-                if replication.native_apply is not None and client.transaction is None:
+                if replication.native_apply is not None:
+                    transaction = client.transaction
                     if raw := parser.consume_with(partial(replication.native_apply, client)):
                         client.last_seen_ms = self._core.now_ms
-                        replication.forward(raw)
+                        self._forward_applied(client, raw, [], transaction)
                     if len(raw) >= BYTES_PER_SLICE:
                         return True
                     if not parser.buffered_bytes:
                         return False
                 if (request := parser.next_request()) is None:
                     return False
-                args, raw = request
+                (args, raw), transaction = request, client.transaction
                 began_ns = self._core.io.ticks_ns() if len(raw) >= _LONG_COMMAND_BYTES else None
                 if args:
                     _apply_replicated_command(self._core, replication.hooks, client, args)
                 if self.client is not client:
                     return False
-                self._transaction_bytes.append(raw)
-                if args:
-                    self._transaction_commands.append(args)
-                if client.transaction is None:
-                    replication.forward(
-                        raw if len(self._transaction_bytes) == 1 else b"".join(self._transaction_bytes),
-                        self._transaction_commands,
-                    )
-                    self._transaction_bytes.clear()
-                    self._transaction_commands.clear()
+                self._forward_applied(client, raw, args, transaction)
                 if began_ns is not None:
                     spent_ns += self._core.io.ticks_ns() - began_ns
                     if spent_ns >= _SLICE_NS:
@@ -561,6 +554,21 @@ class ReplicaSide:
             replication.flush()
             self.acknowledge_progress()
         return True
+
+    def _forward_applied(self, client: Client, raw: bytes, args: Args, transaction: Transaction | None) -> None:
+        """Forward the applied bytes `raw`, but those of a transaction only once it has ended.
+
+        `args` is their command if Python has parsed it, and `transaction` is the one that was open before them.
+        """
+        self._transaction_bytes.append(raw)
+        if args:
+            self._transaction_commands.append(args)
+        if client.transaction is None:
+            if transaction is not None:  # The native engine may have queued some of them.
+                self._transaction_commands += [queued for _, queued in transaction.queued or ()]
+            self._replication.forward(b"".join(self._transaction_bytes), self._transaction_commands)
+            self._transaction_bytes.clear()
+            self._transaction_commands.clear()
 
     def acknowledge_progress(self) -> None:
         """In a synchronous shard, send an ACK if more of the stream has been applied and stored since the last one."""

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.protocol.registry import Args
 
 _LINE_MAX = 64 * 1024
 _ARGS_MAX = 1 << 31
 _BULK_MAX = 1 << 40
+_split_natively: Callable[[bytes, int], tuple[Args | None, int]] | None = prefer_native("split_request", None)
 
 
 class StreamParser:
@@ -94,6 +96,10 @@ class StreamParser:
         """
         data = self._data
         start = self._position
+        if _split_natively is not None:
+            split, end = _split_natively(data, start)
+            if end:
+                return self._wait_for_more(len(data), end) if split is None else self._consume(split, end)
         end = data.find(b"\n", start)
         if end < 0:
             return self._wait_for_more(start, len(data) + 1)

@@ -521,11 +521,16 @@ cdef class NativeService:
         self.select_database(client.database)
         engine.link, engine.call.client, engine.acl = NULL, <PyObject *>client, NULL
         engine.call.resp, engine.call.out, engine.call.propagates = 2, replies, False
-        engine.has_transaction = engine.may_expire = False
+        engine.may_expire = False
         engine.labels = NULL
         engine.reads_allowed = True
-        self.load_client_flags(0)
-        engine.excluded_traits |= NEEDS_CONNECTION
+        return self.load_primary_flags(client)
+
+    cdef int load_primary_flags(self, client) except -1:
+        """Give the engine the state of the client of `select_primary`, which can only be in a transaction."""
+        self.load_client_flags(<int64_t>client.slow_path_flags & self.queueing_flag)
+        self.engine.has_transaction = self.engine.is_queueing
+        self.engine.excluded_traits |= NEEDS_CONNECTION
         return 0
 
     cdef inline void load_client_flags(self, int64_t flags) noexcept:

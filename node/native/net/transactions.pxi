@@ -15,7 +15,10 @@ cdef int end_transaction(Engine *engine) noexcept:
     cdef Dispatcher self = <Dispatcher>engine.dispatcher
     cdef bint has_changed = self.transactions.has_watched_key_changed(<object>engine.call.client)
     self.transactions.end(<object>engine.call.client)
-    self.service.reload_client(get_link(&engine.call))
+    if engine.link == NULL:
+        self.service.load_primary_flags(<object>engine.call.client)
+    else:
+        self.service.reload_client(get_link(&engine.call))
     return has_changed
 
 
@@ -60,8 +63,7 @@ cdef int discard_command(Call *call, Request *r) noexcept:
     """Fast path for DISCARD."""
     if not (<Engine *>call).is_queueing or not reply_ok(call):
         return DECLINED
-    get_dispatcher(call).transactions.end(<object>call.client)
-    get_dispatcher(call).service.reload_client(get_link(call))
+    end_transaction(<Engine *>call)
     return DONE
 
 

@@ -280,7 +280,7 @@ def encode(*requests: str) -> bytes:
     return b"".join(encode_request(request.encode().split()) for request in requests)
 
 
-def test_replica_applies_only_whole_transactions_natively() -> None:
+def test_replica_leaves_the_start_of_an_incomplete_transaction_to_python() -> None:
     served = ServedNode(native=True)
     primary, apply = served.node.new_client(), core.ReplicationApplier(served.service)
     primary.mark_as_primary()
