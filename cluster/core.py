@@ -63,6 +63,8 @@ class ClusterCore:
         """The replication offset at this very moment. The caller keeps it up to date."""
         self.ok = False
         """Whether `cluster_state` is ok."""
+        self.step_count = 0
+        """Grows with each step that may have changed a route, so that a cache of redirects knows when it is stale."""
         self.served_slots = bytearray(SLOT_COUNT)
         """One byte per slot: 1 if this node serves it without further checks. Updated in place, never replaced."""
         self.readable_slots = bytearray(SLOT_COUNT)

@@ -258,6 +258,7 @@ class ClusterMachine(ClusterCore):
         elif self.ok and self.history.origin is not DataOrigin.LIVE and self.myself.is_voter:
             self.history.set_origin(DataOrigin.LIVE)
         self.refresh_slot_tables()
+        self.step_count += 1
         if self.idle_until_ms and (self.outbox.needs_persist or idle.is_waiting(self)):
             self.idle_until_ms = 0
         return self.outbox.finish()

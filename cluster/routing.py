@@ -124,8 +124,12 @@ def _build_redirect(
     cluster: ClusterMachine, kind: RedirectKind, slot: int, member: Member, viewer: ClientProfile
 ) -> Redirect:
     """Return a MOVED or ASK redirect to `member`, with the endpoint and port that suit the client `viewer`."""
-    endpoint = _format_endpoint(member.address, member.hostname, member.client_address, cluster.settings.tls_cluster, viewer)
-    return Redirect(kind, f"{kind._value_} {slot} {endpoint}")
+    return Redirect(kind, f"{kind._value_} {slot} {get_redirect_endpoint(cluster, member, viewer)}")
+
+
+def get_redirect_endpoint(cluster: ClusterMachine, member: Member, viewer: ClientProfile) -> str:
+    """Return the host and port that a redirect to `member` gives `viewer`."""
+    return _format_endpoint(member.address, member.hostname, member.client_address, cluster.settings.tls_cluster, viewer)
 
 
 @lru_cache(maxsize=1024)

@@ -7,7 +7,7 @@ bitmap read little-endian, so claims to thousands of slots are compared and move
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
@@ -125,6 +125,11 @@ class SlotMap:
     def owner_of(self, slot: int) -> NodeId | None:
         """Return the owner of `slot`, or None if it is unassigned."""
         return self._owner[slot]
+
+    @property
+    def owners_by_slot(self) -> Sequence[NodeId | None]:
+        """The owner of each slot, for callers that look up many."""
+        return self._owner
 
     def owners(self) -> list[NodeId]:
         """Return all nodes that own at least one slot."""

@@ -6,8 +6,9 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 from hashslot.cluster.networks import parse_networks
-from hashslot.cluster.routing import KeyPresence, route
+from hashslot.cluster.routing import KeyPresence, get_redirect_endpoint, route
 from hashslot.cluster.views import ClientProfile, EndpointType
+from hashslot.gossip.ids import NodeId
 from hashslot.node.protocol.registry import Command, Flag
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
@@ -70,3 +71,9 @@ def find_redirect(
         moves_keys=command.name == "migrate",
     )
     return "" if redirect is None else redirect.text
+
+
+def find_endpoint(core: NodeCore, client: Client, node_id: NodeId) -> str:
+    """Return the host and port that a redirect to the node `node_id` gives `client`. The native engine caches this."""
+    assert core.cluster is not None
+    return get_redirect_endpoint(core.cluster, core.cluster.members[node_id], get_viewer(core, client))

@@ -87,6 +87,7 @@ cdef extern from "net/engine.h":
         void (*publish_event)(Engine *, const KeyEvent *) noexcept
         void (*record_tracked_read)(Engine *, const Request *) noexcept
         int (*queue_request)(Engine *, const Request *) noexcept
+        int (*redirect_request)(Engine *, const Request *) noexcept
         int (*end_transaction)(Engine *) noexcept
         void (*before_direct_call)(Engine *, int) noexcept
         void (*after_direct_call)(Engine *, int) noexcept

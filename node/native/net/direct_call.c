@@ -146,13 +146,15 @@ bool refuse_directly(Engine *engine, const Request *r) {
     if (r->end - r->start >= engine->log_threshold.request || !buffer_reserve(engine->call.out, REFUSAL_MAX)) return false;
     int is_served =
         !r->table || (engine->served[r->table - engine->call.slots->tables] && has_single_slot(engine->call.slots, r));
-    if (command != &UNKNOWN_COMMAND && is_served && r->argc >= command->args_min && r->argc <= command->args_max)
-        return false;
+    int is_valid = command != &UNKNOWN_COMMAND && r->argc >= command->args_min && r->argc <= command->args_max;
+    if (is_valid && is_served) return false;
     copy_borrowed_values();
+    size_t reply_start = engine->call.out->size;
+    if (is_valid && engine->hooks.redirect_request(engine, r)) return true;
+    engine->call.out->size = reply_start;
     PyObject *arguments[] = {engine->call.client, slices_to_list(r->argv, r->argc)};
     PyObject *reply = arguments[1] ? PyObject_Vectorcall(engine->python.refuse, arguments, 2, NULL) : NULL;
     Py_XDECREF(arguments[1]);
-    size_t reply_start = engine->call.out->size;
     if (!reply_encoded_object(&engine->call, reply)) PyErr_Clear();
     return engine->call.out->size > reply_start;
 }

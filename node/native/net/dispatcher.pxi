@@ -22,6 +22,7 @@ cdef class Dispatcher:
     cdef NativeBlocking blocking
     cdef NativePubSub pubsub
     cdef NativeTracking tracking
+    cdef NativeRedirects redirects
     cdef tuple endpoint_types  # those of CLIENT MAINT_NOTIFICATIONS
     cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
     cdef object atomic  # the ExitStack that holds `Propagator.group_writes` open, or None
@@ -36,11 +37,11 @@ cdef class Dispatcher:
         self.observers, self.endpoint_types, self.hello_replies = node.observers, ENDPOINT_TYPES, {}
         self.expiry, self.transactions, self.watchers = node.expiry, node.watches, node.watches.observed_keys
         self.blocking, self.pubsub = NativeBlocking(self, node), NativePubSub(self, node)
-        self.tracking = NativeTracking(self, node)
+        self.tracking, self.redirects = NativeTracking(self, node), NativeRedirects(node)
         self.reply_so_far, self.postponed = b"", []
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
-        hooks.reload_own_client = reload_own_client
+        hooks.reload_own_client, hooks.redirect_request = reload_own_client, redirect_request
         hooks.run_queued_in_python, hooks.postpone_transaction = run_queued_in_python, postpone_transaction
         hooks.end_atomic_in_python, hooks.log_nested_request = end_atomic_in_python, log_nested_request
         hooks.count_error, hooks.notify_observers, hooks.record_tracked_read = count_error, notify_observers, record_read

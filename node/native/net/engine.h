@@ -61,6 +61,7 @@ typedef struct {
     void (*publish_event)(Engine *engine, const KeyEvent *event);
     void (*record_tracked_read)(Engine *engine, const Request *request);
     int (*queue_request)(Engine *engine, const Request *request);
+    int (*redirect_request)(Engine *engine, const Request *request);
     int (*end_transaction)(Engine *engine);
     void (*before_direct_call)(Engine *engine, int is_stateful);
     void (*after_direct_call)(Engine *engine, int is_stateful);

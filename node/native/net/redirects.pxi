@@ -1,0 +1,91 @@
+# The fast path for the usual MOVED, ASK and CROSSSLOT replies. cluster/routing.py defines them, and decides all other cases:
+# a cluster that is down, an importing slot, several keys in a migrating slot, shard channels, and reads from a replica.
+
+
+@cython.final
+cdef class NativeRedirects:
+    """Replies from a table of endpoints, which Python fills on demand and which is valid until the cluster's next step."""
+
+    cdef object core, config, cluster, stats, find_endpoint
+    cdef dict endpoints  # (node ID, the client's IP, whether it uses TLS) -> b" host:port\r\n"
+    cdef object step_count, endpoint_type, internal_networks  # what `endpoints` was filled for
+    cdef object my_id, migrating, importing, owners
+    cdef frozenset shard_channel_commands
+    cdef bytes cross_slot_reply
+
+    def __cinit__(self, node):
+        from hashslot.cluster.routing import CROSS_SLOT
+        from hashslot.node.state.redirection import find_endpoint
+        self.core, self.config, self.cluster, self.stats = node.core, node.config, node.cluster, node.stats
+        self.find_endpoint, self.endpoints, self.cross_slot_reply = find_endpoint, {}, f"-{CROSS_SLOT}\r\n".encode()
+        self.shard_channel_commands = frozenset(map(node.commands.find, (b"spublish", b"ssubscribe", b"sunsubscribe")))
+
+    cdef int refresh(self) except -1:
+        """Empty the table if the cluster or a setting may have changed."""
+        config, step_count = self.config, self.cluster.step_count
+        endpoint_type, networks = config.cluster_preferred_endpoint_type, config.cluster_internal_networks
+        if step_count is not self.step_count or endpoint_type is not self.endpoint_type or networks is not self.internal_networks:
+            slotmap = self.cluster.slotmap
+            self.endpoints.clear()
+            self.my_id, self.owners = self.cluster.myself.id, slotmap.owners_by_slot
+            self.migrating, self.importing = slotmap.migrating, slotmap.importing
+            self.step_count, self.endpoint_type, self.internal_networks = step_count, endpoint_type, networks
+        return 0
+
+    cdef bint reply(self, Engine *engine, const Request *r) except -1:
+        """Append and count the error for a request that this node does not simply serve. Return False if Python decides."""
+        cdef Py_ssize_t slot = r.table - engine.call.slots.tables
+        command = <object>r.command.python
+        if not has_fixed_key_positions(r.command) or command in self.shard_channel_commands:
+            return False
+        self.refresh()
+        owner = self.owners[slot]
+        if owner is None or not self.cluster.ok or (self.importing and slot in self.importing):
+            return False
+        if r.command.key_index < 0 and not has_single_slot(engine.call.slots, r):
+            reply_raw(&engine.call, self.cross_slot_reply, len(self.cross_slot_reply))
+            code = "CROSSSLOT"
+        elif self.migrating and slot in self.migrating:
+            if owner != self.my_id or r.command.key_index < 0:
+                return False
+            if table_find(r.table, r.hash, r.argv[r.first_key].data, r.argv[r.first_key].size) != NULL:
+                return False
+            self.append_redirect(engine, b"-ASK ", slot, self.migrating[slot])
+            code = "ASK"
+        elif owner == self.my_id or (engine.readonly and engine.readable[slot]):
+            return False
+        else:
+            self.append_redirect(engine, b"-MOVED ", slot, owner)
+            code = "MOVED"
+        command.rejected += 1
+        self.stats.record_error(code)
+        return True
+
+    cdef int append_redirect(self, Engine *engine, bytes prefix, Py_ssize_t slot, node_id) except -1:
+        """Append the redirect for `slot` to the node `node_id`."""
+        cdef char[20] digits
+        client = <object>engine.call.client
+        key = node_id, client.ip, client.tls
+        cdef bytes endpoint = self.endpoints.get(key)
+        if endpoint is None:
+            endpoint = self.endpoints[key] = f" {self.find_endpoint(self.core, client, node_id)}\r\n".encode()
+        if buffer_reserve(engine.call.out, len(prefix) + sizeof(digits) + len(endpoint)) == NULL:
+            raise MemoryError
+        reply_raw(&engine.call, prefix, len(prefix))
+        reply_raw(&engine.call, digits, format_int64(digits, slot))
+        reply_raw(&engine.call, endpoint, len(endpoint))
+        return 0
+
+
+cdef bint has_fixed_key_positions(const Command *command) noexcept:
+    """Return whether the keys of `command` depend on no count or keyword, which a request could get wrong."""
+    cdef int i
+    for i in range(command.spec_count):
+        if command.specs[i].count_at >= 0 or command.specs[i].keyword[0]:
+            return False
+    return not command.traits & HAS_UNKNOWN_KEYS
+
+
+cdef int redirect_request(Engine *engine, const Request *request) noexcept:
+    """Implement `EngineHooks.redirect_request` with `NativeRedirects.reply`. The caller has reserved space for the reply."""
+    return (<Dispatcher>engine.dispatcher).redirects.reply(engine, request)

@@ -1,0 +1,59 @@
+"""Native redirects equal Python's, also after the routes have changed."""
+
+from unittest.mock import patch
+
+from msgspec.structs import replace
+
+from hashslot.cluster.events import Tick
+from hashslot.cluster.slots import key_slot
+from hashslot.node.engine.executor import Executor
+from tests.support.engines.connections import ServedNode
+from tests.support.engines.socketless import ME, OTHER, two_node_cluster
+
+REQUESTS = [
+    text.replace("K", tag)
+    for tag in ("{foo}", "{bar}")
+    for text in (
+        "GET K", "GET Kmissing", "MGET K Kmissing", "MGET K other", "MSET K 1 other", "BLPOP K other 1", "SPUBLISH K 1",
+        "ZUNION 3 K other", "ZUNION 2 K other", "OBJECT ENCODING Kmissing", "GET K K", "asking", "GET K",
+        "SORT K STORE other",
+    )
+]  # fmt: skip
+CHANGES = (
+    "SET {bar} 1",
+    f"CLUSTER SETSLOT {key_slot(b'bar')} MIGRATING {OTHER}",
+    "CONFIG SET cluster-preferred-endpoint-type unknown-endpoint",
+    "CONFIG SET cluster-preferred-endpoint-type ip",
+    f"CLUSTER SETSLOT {key_slot(b'foo')} IMPORTING {OTHER}",
+    f"CLUSTER SETSLOT {key_slot(b'foo')} NODE {ME}",
+    f"CLUSTER DELSLOTS {key_slot(b'foo')}",
+)
+
+
+def test_replies_and_statistics_equal_those_of_python():
+    def run(native):
+        served = ServedNode(native=native, cluster=two_node_cluster())
+        client, replies = served.connect(), []
+        rejected = served.node.commands.find(b"get").rejected
+        for change in CHANGES:
+            assert not served.connect().execute(change).startswith(b"-")  # SETSLOT replies only after a save.
+            replies += client.execute(*REQUESTS).splitlines()
+        return replies, served.node.stats.errors, served.node.commands.find(b"get").rejected - rejected
+
+    expected = run(native=False)
+    assert run(native=True) == expected and {"MOVED", "ASK", "CROSSSLOT", "TRYAGAIN", "CLUSTERDOWN"} <= expected[1].keys()
+
+
+def test_usual_redirects_need_no_routing_and_follow_a_new_address():
+    with patch.object(Executor, "_find_redirect") as in_python:
+        cluster = two_node_cluster()
+        served = ServedNode(native=True, cluster=cluster)
+        client, other = served.connect(), cluster.members[OTHER]
+        served.connect().execute(CHANGES[1])
+        for port in (7001, 7002):
+            other.address = replace(other.address, port=port)
+            cluster.step(Tick(), served.node.io.monotonic_ms())
+            moved, ask, cross_slot = client.execute("GET foo", "GET bar", "MGET foo bar").decode().splitlines()
+            assert (moved, ask) == (f"-MOVED 12182 {other.address.ip}:{port}", f"-ASK 5061 {other.address.ip}:{port}")
+            assert cross_slot.startswith("-CROSSSLOT")
+        in_python.assert_not_called()
