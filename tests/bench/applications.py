@@ -19,6 +19,7 @@ from tests.bench import (
     search,
     time_series,
     value_sizes,
+    whole_cluster,
 )
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
 from tests.bench.servers import describe_machine, read_version
@@ -37,11 +38,13 @@ PARTS = {
     "values": value_sizes,
     "latency": latency,
     "idle": idle,
+    "cluster": whole_cluster,
 }
 WORKLOADS = (
     *libraries.LIBRARIES,
     *mixes.MIXES,
     *[f"{size}-nodes" for size in idle.SIZES],
+    *whole_cluster.WORKLOADS,
     *search.INDEXES,
     *time_series.WORKLOADS,
     "settings",
@@ -84,7 +87,7 @@ def build_slower_table(results: Results) -> ResultTable:
     title = f"Results that are more than {_NOTICEABLE - 1:.0%} worse than the best other server's"
     table = ResultTable(title, ["table", "rows"], text_columns=2)
     for part, comparison in results.items():
-        if part in ("commands", "features", "search", "series"):  # Their own tables show the slower rows.
+        if part in ("cluster", "commands", "features", "search", "series"):  # Their own tables show the slower rows.
             continue
         rows = []
         for workload, metrics in comparison.samples.items():

@@ -31,16 +31,16 @@ class QuietCluster:
 
     def __init__(self, kind: ServerProgram, size: int, stack: contextlib.ExitStack) -> None:
         self.name = kind.name
-        self._nodes = [stack.enter_context(start_empty_server(kind)) for _ in range(size)]
-        self._primaries, self._replicas = self._nodes[: size // 2], self._nodes[size // 2 :]
+        self.nodes = [stack.enter_context(start_empty_server(kind)) for _ in range(size)]
+        self._primaries, self._replicas = self.nodes[: size // 2], self.nodes[size // 2 :]
         self.clients: list[BenchClient] = [stack.enter_context(node.connect()) for node in self._primaries]
         self._owners = [slot * len(self._primaries) // _SLOTS for slot in range(_SLOTS)]
         for index, client in enumerate(self.clients):
             first = self._owners.index(index)
             client.execute("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
             client.execute("CLUSTER", "ADDSLOTSRANGE", first, first + self._owners.count(index) - 1)
-        for node in self._nodes[1:]:
-            node.execute("CLUSTER", "MEET", "127.0.0.1", self._nodes[0].port)
+        for node in self.nodes[1:]:
+            node.execute("CLUSTER", "MEET", "127.0.0.1", self.nodes[0].port)
 
     def attach_replicas(self) -> None:
         for primary, replica in zip(self._primaries, self._replicas, strict=True):
@@ -50,12 +50,12 @@ class QuietCluster:
         """Wait until the replicas are in sync and every node knows every other's role."""
         for replica in self._replicas:
             replica.wait_until_synced()
-        for node in self._nodes:
+        for node in self.nodes:
             node.wait_until("knows the whole cluster", partial(self._knows_all_nodes, node))
 
     def _knows_all_nodes(self, node: BenchServer) -> bool:
         view = node.execute("CLUSTER", "NODES")
-        is_complete = view.count(b" connected") == len(self._nodes) and view.count(b"slave ") == len(self._replicas)
+        is_complete = view.count(b" connected") == len(self.nodes) and view.count(b"slave ") == len(self._replicas)
         return is_complete and b"fail" not in view and node.is_serving()
 
     def write(self, number: int) -> None:
@@ -63,7 +63,7 @@ class QuietCluster:
         self.clients[self._owners[key_slot(key)]].execute("SET", key, number)
 
     def read_cpu_s(self) -> float:
-        return sum(node.read_cpu_s() for node in self._nodes)
+        return sum(node.read_cpu_s() for node in self.nodes)
 
 
 def _measure_window(clusters: Sequence[QuietCluster], duration_s: float, writes_per_s: int) -> list[float]:
