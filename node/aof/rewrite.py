@@ -119,7 +119,8 @@ class AofRewrite:
         entry = self._increments[0]
         self._increment = self._directory.create_increment(entry)
         if not self.from_scratch:
-            self._directory.write_manifest(self._manifest.with_increment(entry))
+            # After an abort, another rewrite may have deleted the files that this manifest lists.
+            self._directory.write_manifest(self._manifest.with_increment(entry), lambda: not self._aborted)
             self._manifest = self._manifest.with_increment(entry)
 
     def _start_snapshot(self) -> None:

@@ -70,6 +70,22 @@ def test_acknowledged_client_can_read_after_fsync_fails(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
+def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    server, late_jobs = start(tmp_path), []
+    server.run("SET", "k", 1)
+    server.world.advance(2000)
+    with monkeypatch.context() as patch:
+        patch.setattr(server.io, "run_in_thread", lambda work, then: late_jobs.extend((work, then)))
+        server.run("BGREWRITEAOF")
+    assert late_jobs
+    server.run("CONFIG", "SET", "appendonly", "no")
+    server.run("CONFIG", "SET", "appendonly", "yes")
+    server.world.advance(1000)
+    for job in late_jobs:
+        job()
+    assert start(tmp_path).run("GET", "k") == b"1"
+
+
 def test_corrupt_aof_aborts_startup(tmp_path: Path) -> None:
     """The exit status is 1, the log names the file and the offset, and nothing is changed."""
     server = start(tmp_path)
