@@ -16,7 +16,7 @@ from hashslot.cluster import epochs, roles
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DataDropped, Effect, Level
-from hashslot.cluster.failover import lease, manual_failover
+from hashslot.cluster.failover import lease, manual_failover, restarts
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.resharding.migration_events import OwnershipStatus
 from hashslot.cluster.resharding.migration_job import MigrationJob
@@ -236,6 +236,11 @@ class ClusterOperations:
         if self._core.myself.is_replica and not from_primary:
             raise ClusterError("ERR Please use SETSLOT only with masters.")
 
+    def check_may_export(self) -> None:
+        """Raise ClusterError if this primary must not give a slot away, because it may lack keys that a replica has."""
+        if restarts.refuses_migrations(self._core):
+            raise ClusterError("ERR This node has just restarted and may lack data: retry once its cluster state is ok")
+
     def is_move_finished(self, request: SetSlotRequest) -> bool:
         """Return whether `request` would open a slot for a move that, by this node's slot map, has already happened."""
         core = self._core
@@ -259,6 +264,8 @@ class ClusterOperations:
         if request.action is SlotAction.STABLE:
             return None
         node = request.node
+        if owner is core.myself and node != owner.id and request.action is not SlotAction.IMPORTING and not from_primary:
+            self.check_may_export()
         if from_primary and (named := core.members.get(NodeId(node))) is not None:
             node = core.shard_primary(named).id  # It may have been replaced since the primary accepted the command.
         if request.action is SlotAction.NODE:

@@ -184,8 +184,11 @@ def refuses_replicas(core: ClusterCore) -> bool:
     return (core.recovery.lacks_data and core.myself.is_voter) or core.sync.stage in (SyncStage.PENDING, SyncStage.FENCED)
 
 
-def refuses_imports(core: ClusterCore) -> bool:
-    """Return whether this primary must not import slots, which could raise its offset above that of a better replica."""
+def refuses_migrations(core: ClusterCore) -> bool:
+    """Return whether this primary must neither import nor export slots, because a replica may have more data.
+
+    An import could raise its offset above that replica's, and an export would leave the replica's keys behind.
+    """
     recovery = core.recovery
     is_unchecked = recovery.stage is RecoveryStage.CHECKING and core.rejoining
     is_waiting = is_unchecked or recovery.stage is RecoveryStage.WAITING or recovery.lacks_data

@@ -6,6 +6,7 @@ target. The subcommands join the command group of `commands.py`.
 
 from __future__ import annotations
 
+from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.resharding.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage, SyncSlotsMessage
@@ -141,6 +142,10 @@ def migrateslots(ctx: Context, args: Args) -> Reply:
             raise CommandError(SYNTAX)
         exports.append((_parse_target_node(cluster, args[index + 1]), ranges))
         index += 2
+    try:
+        cluster.operations.check_may_export()
+    except ClusterError as error:
+        raise CommandError(str(error)) from None
     for target, ranges in exports:
         migrations.start_export(target, ranges)
     return OK
@@ -356,7 +361,7 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
     from_primary = ctx.client.is_primary
     if not from_primary:
         _check_migration_allowed(cluster)
-        if restarts.refuses_imports(cluster):
+        if restarts.refuses_migrations(cluster):
             raise CommandError("ERR Target node has just restarted and may be replaced: retry once its cluster state is ok")
         if ctx.node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
             raise CommandError("NOREPLICAS Target node has too few replicas to accept writes: retry once they are in sync")

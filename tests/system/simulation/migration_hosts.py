@@ -180,7 +180,7 @@ class MigrationHost:
         cluster = self.node.cluster
         owns = not job.bits & ~cluster.slotmap.bits(source)
         opened = cluster.slotmap.importing or cluster.slotmap.migrating
-        may_import = cluster.myself.is_primary and not restarts.refuses_imports(cluster)
+        may_import = cluster.myself.is_primary and not restarts.refuses_migrations(cluster)
         if not owns or opened or not may_import or any(self.is_migrating(slot) for slot in job.slots):
             connection.closed = True
             return

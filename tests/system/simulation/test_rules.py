@@ -103,7 +103,7 @@ DISABLED = {
         returning(restarts, "on_election_won", None)
     ],
     "test_restarted_primary_neither_imports_slots_nor_is_copied_before_it_passes_the_fence": [
-        returning(restarts, "refuses_imports", False)
+        returning(restarts, "refuses_migrations", False)
     ],
     # Slot migration
     "test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind": [

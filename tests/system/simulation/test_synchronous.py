@@ -201,7 +201,7 @@ def test_restarted_primary_neither_imports_slots_nor_is_copied_before_it_passes_
     shard.primary.start()
     for wait_ms in (0, LONG_MS):
         shard.world.run(wait_ms)
-        assert restarts.refuses_replicas(shard.primary.cluster) and restarts.refuses_imports(shard.primary.cluster)
+        assert restarts.refuses_replicas(shard.primary.cluster) and restarts.refuses_migrations(shard.primary.cluster)
 
 
 def test_files_of_a_replica_that_changes_shard_name_the_old_shard_until_it_has_synced(shard: Shard) -> None:

@@ -1,0 +1,19 @@
+"""A primary that may lack its data gives no slot away, because its replica's keys in that slot would be lost."""
+
+import pytest
+
+from hashslot.cluster.synchronous.sync_state import SyncStage
+from tests.support.engines.socketless import OTHER, two_node_cluster
+from tests.support.harness import Harness
+
+
+@pytest.mark.parametrize("command", ["MIGRATESLOTS SLOTSRANGE 1 1 NODE", "SETSLOT 1 MIGRATING", "SETSLOT 1 NODE"])
+@pytest.mark.parametrize("is_synchronous", [False, True])
+def test_slots_stay_with_a_primary_that_may_lack_data(command, is_synchronous):
+    cluster = two_node_cluster()
+    source = Harness(cluster=cluster)
+    if is_synchronous:
+        cluster.sync.stage = SyncStage.FENCED
+    else:
+        cluster.recovery.lacks_data = True
+    assert "may lack data" in source.error("CLUSTER", *command.split(), OTHER)
