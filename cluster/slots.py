@@ -15,7 +15,8 @@ SlotRange = tuple[int, int]
 """The first and last slot of a range, both inclusive."""
 
 _DECIMAL = re.compile(rb"0|-?[1-9][0-9]{0,18}")
-_BINARY_DIGITS = f"0{SLOT_COUNT}b"
+_FEW_RANGES = 4
+"""This many ranges are taken from a bitmask by arithmetic, before the rest of it is scanned."""
 
 
 class SlotError(ValueError):
@@ -164,9 +165,18 @@ def bitmap_to_ranges(bitmap: bytes) -> list[SlotRange]:
 
 def bits_to_ranges(bits: int) -> list[SlotRange]:
     """Return the slots that are set in the integer `bits` as a minimal ascending list of ranges."""
-    if not bits:
-        return []
-    digits = format(bits, _BINARY_DIGITS)[::-1] + "0"  # One digit per slot, starting with slot 0.
+    highest: list[SlotRange] = []
+    while bits and len(highest) < _FEW_RANGES:
+        end = bits.bit_length()
+        start = (bits ^ ((1 << end) - 1)).bit_length()
+        highest.append((start, end - 1))
+        bits &= (1 << start) - 1
+    return _scan_ranges(bits) + highest[::-1]
+
+
+def _scan_ranges(bits: int) -> list[SlotRange]:
+    """Return the ranges in `bits` by examining every slot up to the highest, which is fastest if there are many."""
+    digits = f"0{bits:b}"[::-1]  # One digit per slot, starting with slot 0.
     ranges = []
     start = digits.find("1")
     while start >= 0:

@@ -171,6 +171,13 @@ def test_ranges_and_bitmaps_round_trip(slots: set[int]) -> None:
     assert all(first[1] + 1 < second[0] for first, second in pairwise(ranges))
 
 
+@pytest.mark.parametrize("first", [0, 16384 - 11])
+def test_every_pattern_at_either_end_of_a_bitmap_gives_its_ranges(first: int) -> None:
+    for pattern in range(1 << 11):
+        ranges = slots_to_ranges(first + bit for bit in range(11) if pattern >> bit & 1)
+        assert bitmap_to_ranges(ranges_to_bitmap(ranges)) == ranges
+
+
 def test_bitmap_bit_order_matches_the_bus() -> None:
     assert ranges_to_bitmap([(0, 0), (7, 7), (9, 9), (16383, 16383)])[:2] == b"\x81\x02"
     assert ranges_to_bitmap([(16383, 16383)])[2047] == 0x80
