@@ -105,10 +105,8 @@ class SlotCleaner:
         if not self._left_to_primary or core.cluster is None or core.flags.mask & SlowPathFlags.LOADING:
             return
         database = core.databases[0]
-        foreign = self._left_to_primary.difference(
-            database.hidden, core.cluster.slotmap.importing, bits_to_slots(self._shard_bits)
-        )
-        self._left_to_primary = {slot for slot in foreign if database.slots[slot]}
+        foreign = self._left_to_primary.difference(database.hidden, core.cluster.slotmap.importing)
+        self._left_to_primary = {slot for slot in foreign if database.slots[slot] and not self._shard_bits >> slot & 1}
 
     def _delete_slice(self) -> int | None:
         """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied. A `Job`.
