@@ -22,6 +22,7 @@ from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, format_range, ra
 from hashslot.cluster.views import FLAG_NAMES, format_flags, format_open_slots
 from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of_version
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
+from hashslot.gossip.members import HANDSHAKE, MYSELF
 from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
 from hashslot.gossip.sync_status import ShardRecord
 
@@ -69,7 +70,12 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
     If `tls_cluster` is true, each address's main port is its TLS port and the secondary port is plain, not the reverse.
     """
     port_name = "tcp-port" if tls_cluster else "tls-port"
-    lines = [_format_node(state, node, port_name) for node in state.nodes if not node.flags & NodeFlag.HANDSHAKE]
+    open_slots = "".join([f" {mark}" for mark in format_open_slots(state.migrating, state.importing)])
+    lines = [
+        _format_node(node, port_name) + (open_slots if int(node.flags) & MYSELF else "")
+        for node in state.nodes
+        if not int(node.flags) & HANDSHAKE
+    ]
     lines.append(
         f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}{_format_extra_vars(state)}\n"
     )
@@ -116,8 +122,9 @@ def _format_ranges(ranges: Iterable[SlotRange]) -> str:
     return ",".join(map(format_range, ranges))
 
 
-def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
-    """Return the nodes.conf line for `node`. The `myself` line also lists the migrating and importing slots of `state`.
+@lru_cache(maxsize=256)
+def _format_node(node: SavedNode, port_name: str) -> str:
+    """Return the nodes.conf line for `node`, without open slots. Cached, because a save changes few lines.
 
     `port_name` is "tls-port" or "tcp-port": the name of the field that holds the node's secondary client port.
     """
@@ -133,8 +140,6 @@ def _format_node(state: SavedState, node: SavedNode, port_name: str) -> str:
     ]
     if slots := _format_slot_bitmap(node.slots):
         fields.append(slots)
-    if node.flags & NodeFlag.MYSELF:
-        fields += format_open_slots(state.migrating, state.importing)
     return " ".join(fields)
 
 
