@@ -99,10 +99,10 @@ class StreamParser:
         if _split_natively is not None:
             split, end = _split_natively(data, start)
             if end:
-                return self._wait_for_more(len(data), end) if split is None else self._consume(split, end)
+                return self._wait_for_more(end) if split is None else self._consume(split, end)
         end = data.find(b"\n", start)
         if end < 0:
-            return self._wait_for_more(start, len(data) + 1)
+            return self._wait_for_line_end(start)
         if data[start] != 0x2A:
             return self._consume(data[start:end].split(), end + 1)
         count = _parse_length(data[start + 1 : end], _ARGS_MAX)
@@ -111,23 +111,27 @@ class StreamParser:
         for _ in range(count):
             end = data.find(b"\n", position)
             if end < 0:
-                return self._wait_for_more(position, len(data) + 1)
+                return self._wait_for_line_end(position)
             if data[position] != 0x24:
                 raise ProtocolError(f"expected '$', got '{chr(data[position])}'")
             size = _parse_length(data[position + 1 : end], _BULK_MAX)
             position = end + 1 + size + 2
             if position > len(data):
-                return self._wait_for_more(end, position)
+                return self._wait_for_more(position)
             args.append(data[end + 1 : position - 2])
         return self._consume(args, position)
 
-    def _wait_for_more(self, line_start: int, need_until: int) -> tuple[Args, bytes] | None:
-        """Note that the request being parsed is incomplete until the buffer reaches index `need_until`, and return None.
+    def _wait_for_line_end(self, line_start: int) -> tuple[Args, bytes] | None:
+        """Note that the line at index `line_start` is incomplete, and return None.
 
-        Raises: ProtocolError if the unterminated line at `line_start` is too long.
+        Raises: ProtocolError if it is too long.
         """
-        if len(self._data) - line_start > _LINE_MAX and need_until == len(self._data) + 1:
+        if len(self._data) - line_start > _LINE_MAX:
             raise ProtocolError("a line in the replication stream is too long")
+        return self._wait_for_more(len(self._data) + 1)
+
+    def _wait_for_more(self, need_until: int) -> tuple[Args, bytes] | None:
+        """Note that the request being parsed is incomplete until the buffer reaches index `need_until`, and return None."""
         self._need = need_until - self._position
         return None
 

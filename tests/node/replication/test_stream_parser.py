@@ -73,3 +73,13 @@ def test_overlong_line_is_rejected() -> None:
         for _ in range(100):
             parser.feed(b"a" * 1024)
             parser.next_request()
+
+
+def test_large_value_that_lacks_only_its_last_byte_is_not_a_long_line(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hashslot.node.replication.stream_parser._split_natively", None)
+    parser, args = StreamParser(), [b"SET", b"k", bytes(100_000)]
+    raw = resp.encode_request(args)
+    parser.feed(raw[:-1])
+    assert parser.next_request() is None
+    parser.feed(raw[-1:])
+    assert parser.next_request() == (args, raw)
