@@ -69,7 +69,6 @@ def test_acknowledged_client_can_read_after_fsync_fails(tmp_path: Path) -> None:
         assert write(server, "GET", "k") and server.error("SET", "k", 2).startswith("MISCONF")
 
 
-@pytest.mark.real
 def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     server, late_jobs = start(tmp_path), []
     server.run("SET", "k", 1)
@@ -86,6 +85,7 @@ def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path
     assert start(tmp_path).run("GET", "k") == b"1"
 
 
+@pytest.mark.real
 def test_corrupt_aof_aborts_startup(tmp_path: Path) -> None:
     """The exit status is 1, the log names the file and the offset, and nothing is changed."""
     server = start(tmp_path)
