@@ -260,8 +260,9 @@ class RemoteCluster:
         replies = self.execute_on_each(nodes, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
         counts: dict[NodeId, dict[int, int]] = {}
         for node, counted in replies.items():
-            if counted and isinstance(counted[0], AdminError):
-                raise counted[0]
+            for reply in counted:
+                if isinstance(reply, AdminError):
+                    raise reply
             counts[node] = {slot: count for slot, count in zip(slots, counted, strict=True) if count}
         return counts
 

@@ -312,6 +312,7 @@ def countkeysinslot(ctx: Context, args: Args) -> Reply:
     slot = parse_integer(args[2])
     if not 0 <= slot < SLOT_COUNT:
         raise CommandError("ERR Invalid slot")
+    _check_open_slot_is_complete(ctx, slot)
     return len(ctx.node.databases[0].slots[slot])
 
 
@@ -330,7 +331,21 @@ def getkeysinslot(ctx: Context, args: Args) -> Reply:
     slot, count = parse_integer(args[2]), parse_integer(args[3])
     if not 0 <= slot < SLOT_COUNT or count < 0:
         raise CommandError("ERR Invalid slot or number of keys")
+    _check_open_slot_is_complete(ctx, slot)
     return list(islice(ctx.node.databases[0].slots[slot], count))
+
+
+def _check_open_slot_is_complete(ctx: Context, slot: int) -> None:
+    """Raise CommandError if `slot` is migrating or importing, and this primary may lack keys that a replica has.
+
+    A resharding tool that finds no keys here assigns the slot on the other node, which this one cannot prevent.
+    """
+    cluster = require_cluster(ctx)
+    if slot in cluster.slotmap.migrating or slot in cluster.slotmap.importing:
+        try:
+            cluster.operations.check_may_export()
+        except ClusterError as error:
+            raise CommandError(str(error)) from None
 
 
 @subcommand(

@@ -2,6 +2,7 @@
 
 import pytest
 
+from hashslot.cluster.failover.failover_state import RecoveryStage
 from hashslot.cluster.synchronous.sync_state import SyncStage
 from tests.support.engines.socketless import OTHER, two_node_cluster
 from tests.support.harness import Harness
@@ -17,3 +18,14 @@ def test_slots_stay_with_a_primary_that_may_lack_data(command, is_synchronous):
     else:
         cluster.recovery.lacks_data = True
     assert "may lack data" in source.error("CLUSTER", *command.split(), OTHER)
+
+
+@pytest.mark.parametrize("query", ["GETKEYSINSLOT {} 10", "COUNTKEYSINSLOT {}"])
+@pytest.mark.parametrize(("state", "slot"), [("migrating", 1), ("importing", 16000)])
+def test_open_slot_is_not_reported_as_empty_while_a_replica_may_have_its_keys(query, state, slot):
+    cluster = two_node_cluster()
+    node = Harness(cluster=cluster)
+    getattr(cluster.slotmap, state)[slot] = OTHER
+    cluster.recovery.stage = RecoveryStage.WAITING
+    assert "may lack data" in node.error("CLUSTER", *query.format(slot).split())
+    assert not node.run("CLUSTER", *query.format(2).split())
