@@ -6,7 +6,8 @@ sides prevent that. Each can do so alone, because the other may be a Redis or Va
 - A restarted primary waits until its replicas have advertised their offsets. If one has a higher offset, the primary
   waits for it to take over: its cluster state stays fail, it refuses full syncs, and it sets the RECOVERING flag on the
   bus (which only hashslot understands). If that replica knows only Redis's rules, the primary soon stops answering pings,
-  so that the replica sees it fail. It still listens, votes and accepts a successor.
+  so that the replica sees it fail. It still listens, votes and accepts a successor. Meanwhile it neither writes, expires
+  nor evicts, so that its offset stays comparable.
 - A primary that stopped before its files held the data of its last full sync knows that from nodes.conf. It counts its
   offset as 0, and waits for every node of its shard without a time limit.
 - A replica refuses a full sync from the primary whose stream it holds if the offered history is different and shorter
@@ -193,6 +194,14 @@ def refuses_migrations(core: ClusterCore) -> bool:
     is_unchecked = recovery.stage is RecoveryStage.CHECKING and core.rejoining
     is_waiting = is_unchecked or recovery.stage is RecoveryStage.WAITING or recovery.lacks_data
     return (is_waiting and core.myself.is_voter) or core.sync.stage is SyncStage.FENCED
+
+
+def must_keep_offset(core: ClusterCore) -> bool:
+    """Return whether this restarted primary must write nothing, not even the DEL of an expired key.
+
+    That could raise its offset above that of a replica with more data, which would then copy from it.
+    """
+    return not core.ok and refuses_migrations(core) and bool(_eligible_replicas(core))
 
 
 def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:

@@ -91,6 +91,7 @@ from hashslot.node.stats.meters import RequestMeters
 from hashslot.node.stats.slot_stats import SlotStats
 
 _MAY_LACK_DATA = int(SlowPathFlags.MAY_LACK_DATA)
+_OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
 
 COMMANDS = CommandTable(GROUPS)
 """The table of all commands. Its counters are process-wide, which works because a process runs one node."""
@@ -398,6 +399,8 @@ class Node:
         may_lack_data = restarts.refuses_replicas(cluster) and cluster.myself.is_voter
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
+        if (is_frozen := restarts.must_keep_offset(cluster)) != bool(self.flags.mask & _OFFSET_FROZEN):
+            self.flags.set(SlowPathFlags.OFFSET_FROZEN, is_frozen)
         primary = cluster.shard_primary(cluster.myself)
         state = (cluster.slotmap.version, primary.id)
         if state == self._seen_slot_state:

@@ -44,9 +44,10 @@ _OUT_OF_MEMORY = int(SlowPathFlags.OUT_OF_MEMORY)
 _REDIRECTED = int(SlowPathFlags.REDIRECTED)
 _READONLY = int(SlowPathFlags.READONLY)
 _MAY_LACK_DATA = int(SlowPathFlags.MAY_LACK_DATA)
+_OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
 
 _DISK_FAILED = _SAVE_FAILED | _AOF_FAILED
-_UNWRITABLE = _DISK_FAILED | _TOO_FEW_REPLICAS | _REPLICA
+_UNWRITABLE = _DISK_FAILED | _TOO_FEW_REPLICAS | _REPLICA | _OFFSET_FROZEN
 _RESTRICTING = _UNWRITABLE | _OUT_OF_MEMORY | _STALE | _LOADING | _BUSY | _SUBSCRIBED | _REDIRECTED | _MAY_LACK_DATA
 
 _WRITE = int(Flag.WRITE)
@@ -72,9 +73,9 @@ _DEBUG_REPORTS = frozenset((b"digest", b"digest-value", b"error", b"object", b"p
 
 _REQUEST_ORDER = (
     _REDIRECTED, _OUT_OF_MEMORY, _SAVE_FAILED, _AOF_FAILED, _TOO_FEW_REPLICAS, _REPLICA, _SUBSCRIBED, _STALE, _LOADING,
-    _BUSY, _MAY_LACK_DATA,
+    _BUSY, _MAY_LACK_DATA, _OFFSET_FROZEN,
 )  # fmt: skip
-_SCRIPT_ORDER = (_STALE, _REPLICA, _SAVE_FAILED, _AOF_FAILED, _TOO_FEW_REPLICAS, _OUT_OF_MEMORY)
+_SCRIPT_ORDER = (_STALE, _REPLICA, _SAVE_FAILED, _AOF_FAILED, _TOO_FEW_REPLICAS, _OUT_OF_MEMORY, _OFFSET_FROZEN)
 """If several states forbid a command, the first of them gives the error."""
 
 _ERRORS = {
@@ -85,6 +86,7 @@ _ERRORS = {
     _STALE: errors.MASTER_DOWN,
     _LOADING: errors.LOADING,
     _MAY_LACK_DATA: DOWN.text,
+    _OFFSET_FROZEN: DOWN.text,
 }
 _SCRIPT_START_ERRORS = {
     _STALE: "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set "

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from hashslot.cluster.catalog import Catalog
+from hashslot.cluster.failover import restarts
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError, RdbError
 from hashslot.node.dataset.contents import Dataset, RecordLoader
@@ -128,7 +129,7 @@ class RdbLoader:
         self._chunk_bytes = CHUNK_BYTES
         self._records = RecordLoader(replication.dataset)
         self._aux_fields = self._records.aux_fields
-        self._is_replica = False
+        self._is_replica = self._must_keep_offset = False
         self.started_ms = core.now_ms
         self._progress_logger = LoadProgressLogger(core)
         self.size = 0
@@ -156,6 +157,7 @@ class RdbLoader:
         core = self._core
         self._loading.begin(self)
         self._is_replica = self._replication.is_replica or (core.cluster is not None and core.cluster.myself.is_replica)
+        self._must_keep_offset = core.cluster is not None and restarts.must_keep_offset(core.cluster)
         log.log(NOTICE, "Loading RDB from %s, %d bytes", self._path, self.size)
         try:
             size = _FIRST_BYTES
@@ -239,8 +241,8 @@ class RdbLoader:
 
     @property
     def _drops_expired(self) -> bool:
-        """Whether expired keys are left out. A replica waits for its primary's DEL, and a mocked clock may go back."""
-        return not (self._is_replica or self._replication.dataset.expiry.is_lazy)
+        """Whether expired keys are left out. Not if their DELs must wait, as on a replica, or a mocked clock may go back."""
+        return not (self._is_replica or self._must_keep_offset or self._replication.dataset.expiry.is_lazy)
 
     def _count_native_keys(self, keys: int) -> None:
         """Add `keys`, the number of keys that the native engine has just loaded, to the total of loaded keys."""

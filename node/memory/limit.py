@@ -34,7 +34,7 @@ _NO_HEAP_LIMIT = 1 << 61
 """More than any heap, but less than the native engine counts once an allocation has failed (`HEAP_EXHAUSTED`)."""
 _OUT_OF_MEMORY = int(SlowPathFlags.OUT_OF_MEMORY)
 _REPLICA = int(SlowPathFlags.REPLICA)
-_EVICTION_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING)
+_EVICTION_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.BUSY | SlowPathFlags.LOADING | SlowPathFlags.OFFSET_FROZEN)
 _DATA = attrgetter("data")
 _USED_MIN = 4096
 """Even an empty node exceeds `maxmemory 1`, which tests use to provoke OOM errors."""
@@ -456,7 +456,8 @@ class MemoryLimiter:
     def _can_evict(self) -> bool:
         """Return whether keys may be evicted now.
 
-        They may not while writes are paused, a long script runs, data is loading, or a migration is handing over slots.
+        They may not while writes are paused, a long script runs, data is loading, a restarted primary waits for its
+        replicas, or a migration is handing over slots.
         """
         core = self._core
         return not core.flags.mask & _EVICTION_BARRED and not self._paused_slots

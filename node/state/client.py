@@ -53,6 +53,7 @@ class SlowPathFlags(IntFlag):
     REDIRECTED = 16777216
     DEBUGGED = 33554432
     MAY_LACK_DATA = 67108864
+    OFFSET_FROZEN = 134217728
 
 
 NATIVE_SAFE_FLAGS = int(SlowPathFlags.READONLY | SlowPathFlags.QUEUEING | SlowPathFlags.SUBSCRIBED | SlowPathFlags.TRACKED)

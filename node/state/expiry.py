@@ -17,7 +17,7 @@ from hashslot.node.types.hash import Hash
 MAX_FIELD_EXPIRIES_PER_ITERATION = 10_000
 """The maximum number of hash fields expired per event-loop iteration, which takes about ten milliseconds."""
 
-_WRITES_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY)
+_WRITES_BARRED = int(SlowPathFlags.PAUSED | SlowPathFlags.LOADING | SlowPathFlags.BUSY | SlowPathFlags.OFFSET_FROZEN)
 
 
 class ActiveExpiry:
@@ -48,7 +48,8 @@ class ActiveExpiry:
         """Return whether this node may delete the expired keys of `slot` now or, without a slot, those of all slots.
 
         False on a replica or in `import-mode`, where another server decides expiry. Also False while clients are
-        paused, data is loading, a script is busy, or a migration has paused the writes to the slot.
+        paused, data is loading, a script is busy, a restarted primary waits for its replicas, or a migration has paused
+        the writes to the slot.
         """
         is_slot_paused = bool(self._paused_slots) if slot is None else slot in self._paused_slots
         return not (self.is_external or self._flags.mask & _WRITES_BARRED or is_slot_paused)

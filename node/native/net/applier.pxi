@@ -19,7 +19,7 @@ cdef class ReplicationApplier:
         self.ignored_flags = int(
             U.FROM_PRIMARY | U.REPLICA | U.STALE | U.PAUSED | U.TOO_FEW_REPLICAS | U.SAVE_FAILED | U.AOF_FAILED
             | U.RECORDING_ACCESS
-            | U.LOADING | U.QUEUEING
+            | U.LOADING | U.QUEUEING | U.OFFSET_FROZEN
         )
 
     def __dealloc__(self):

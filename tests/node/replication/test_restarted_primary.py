@@ -1,0 +1,33 @@
+"""A restarted primary writes nothing until it has compared offsets, or it could overtake a replica with more data."""
+
+from hashslot.gossip.members import Member
+from hashslot.gossip.messages import NodeFlag
+from tests.support.engines.socketless import OTHER
+from tests.support.harness import Harness
+
+
+def test_nothing_is_expired_evicted_or_written_while_a_replica_may_be_ahead(tmp_path):
+    old, new = (Harness(clustered=True, settings={"dir": str(tmp_path)}) for _ in range(2))
+    old.run("SET", "k", 1, "PX", 10)
+    old.run("SAVE")
+    node, cluster, replica = new.node, new.node.cluster, Member(OTHER, flags=int(NodeFlag.REPLICA))
+    cluster.gossip.members.add(replica)
+    cluster.gossip.members.set_primary(replica, cluster.myself)
+    cluster.ok, cluster.rejoining = False, True
+    new.advance(1000)
+    results = []
+    loader = node.create_rdb_loader(node.rdb_saver.path, results.append)
+    loader.prepare()
+    loader.start()
+    while not results:
+        new.io.timers.pop(0)()
+    node.on_slots_changed()
+    assert results == [None] and node.expiry.expire_keys(100_000) == 0
+    for request in (["FLUSHALL"], ["FUNCTION", "FLUSH"], ["EVAL", "redis.call('flushall')", 0]):
+        assert "CLUSTERDOWN" in new.error(*request)
+    new.run("CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", 1)
+    node.memory.evict_if_needed()
+    assert new.run("DBSIZE") == 1
+    cluster.rejoining = False
+    node.on_slots_changed()
+    assert node.expiry.expire_keys(100_000) == 1
