@@ -29,6 +29,8 @@ def test_set_repl_chooses_what_is_in_the_aof(writer: str, reader: str, tmp_path:
         redis.set_repl(redis.REPL_REPLICA) redis.call('set', 'r', 1)
     """
     with start(writer, tmp_path, *AOF, in_place=True) as server:
+        if writer != "hashslot":  # With everysec, Redis postpones writes during a slow fsync, and the kill loses them.
+            server.client.config_set("appendfsync", "always")
         server.client.eval(script, 0)
         server.client.set("after", 1)
         server.kill()

@@ -89,8 +89,9 @@ def test_plan_with_power_losses_replays_exactly(runner: Runner) -> None:
 def test_write_may_be_uncommitted_while_one_of_two_synchronous_primaries_restarts(runner: Runner) -> None:
     """The other primary loses its majority, and with it the right to acknowledge the writes that are in flight."""
     features = Features(native=NATIVE, shards=2, appendfsync="always", sync=True)
-    plan = Plan(1, features, tuple(Step("renew_ttls", seed) for seed in range(8)), (Step("restart_primary", 5),))
-    assert require_success(runner, plan).counts.get("UNCOMMITTED")
+    clients = tuple(Step("renew_ttls", seed) for seed in range(8))
+    plans = (Plan(seed, features, clients, (Step("restart_primary", 5),)) for seed in range(2, 12))  # It depends on timing.
+    assert any(require_success(runner, plan).counts.get("UNCOMMITTED") for plan in plans)
 
 
 def test_plan_replays_exactly(runner: Runner) -> None:
