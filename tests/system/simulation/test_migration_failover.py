@@ -6,7 +6,9 @@ import pytest
 
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.resharding.migration import JobAction, Stage
+from hashslot.gossip.events import MessageReceived
 from hashslot.gossip.ids import random_id
+from hashslot.gossip.messages import Update
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.shards import TIMEOUT_MS, Shard
 
@@ -24,6 +26,14 @@ def start_migration_that_the_replica_misses(shard: Shard):
             replica.pause()
         return True
 
+    def step_without_updates(event, step=replica.step) -> None:
+        """Lose the UPDATEs with which other nodes might pass the claim on before the election."""
+        if not (
+            isinstance(event, MessageReceived) and isinstance(event.message, Update) and event.message.node == target.id
+        ):
+            step(event)
+
+    replica.step = step_without_updates
     target.mover.before_effect = pause_replica_before_takeover
     job = shard.primary.mover.start_export(target.mover, MOVED, random_id(world.random))
     for _ in range(TIMEOUT_MS):

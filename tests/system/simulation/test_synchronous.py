@@ -8,14 +8,18 @@ from msgspec.structs import replace
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.resharding.migration import JobAction
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
 from hashslot.cluster.synchronous.sync_state import RoundPhase
+from hashslot.gossip.ids import random_id
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
+from hashslot.verify.checker import check_history
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.fault_nodes import FaultRunNode
 from tests.system.simulation.fault_schedule import SYNC_SHAPES, default_shape, run
 from tests.system.simulation.faults import SYNC_KINDS
 from tests.system.simulation.shards import TIMEOUT_MS, Shard
+from tests.system.simulation.sync_run import READ_EVERY
 
 LONG_MS = 30_000
 """Longer than every bounded wait of the default mode."""
@@ -212,11 +216,25 @@ def test_files_of_a_replica_that_changes_shard_name_the_old_shard_until_it_has_s
     assert cluster.data_shard_name == new_primary.cluster.shard_name
 
 
-def test_reads_wait_while_a_migrating_slot_changes_hands() -> None:
-    """In these runs, one side of a migration accepts writes before the other has learned who owns the slot."""
-    for seed, shape in ((1554, "sync-3x2"), (1150, "sync-3x3")):
-        outcome = run(seed, shape, PINNED_KINDS)
-        assert not outcome.error, f"{outcome.error}: {outcome.rerun_command}"
+def test_reads_wait_while_a_migrating_slot_changes_hands(shard: Shard) -> None:
+    """The target of a migration accepts writes while the source, which still has its lease, has not seen the claim."""
+    world, source, target = shard.world, shard.primary, shard.voters[0]
+
+    def isolate_source_at_takeover(effect) -> bool:
+        if effect is JobAction.TAKE_SLOTS:
+            shard.isolate(source, shard.replica)
+        return True
+
+    target.mover.before_effect = isolate_source_at_takeover
+    job = source.mover.start_export(target.mover, ((SLOTS[0], SLOTS[0]),), random_id(world.random))
+    world.run_until(lambda: serves(target), TIMEOUT_MS)
+    has_target_held_reads = in_sync_set.must_hold_reads(target.cluster, SLOTS[0])
+    target.mover.on_connection_lost(target.mover.connections[job.name])
+    assert any(shard.write(target, 50) for _ in range(20)) and serves(source)
+    for _ in range(READ_EVERY):
+        assert not shard.write(source, 10)
+    assert not check_history([*world.appends.values(), *world.reads])
+    assert has_target_held_reads, "the source could still have reclaimed the slot"
 
 
 # Liveness and settings ------------------------------------------------------------------------------------------------
