@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from itertools import islice
 
+from hashslot.cluster.failover import restarts
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
 from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.clients.transactions import TransactionManager
@@ -25,6 +26,7 @@ from hashslot.node.state.core import NodeCore
 _REPLICA = int(SlowPathFlags.REPLICA)
 _KEYS_PER_SLICE = 512
 _KEYS_PER_COMMAND = 128
+_FROZEN_RETRY_MS = 10
 
 
 class SlotCleaner:
@@ -118,6 +120,8 @@ class SlotCleaner:
             self._core.databases[0].hidden.difference_update(self._slots)
             self._left_to_primary.update(self._slots)
             self._slots.clear()
+        if self._slots and self._core.cluster is not None and restarts.must_keep_offset(self._core.cluster):
+            return _FROZEN_RETRY_MS
         budget = _KEYS_PER_SLICE
         while self._slots and budget > 0:
             budget -= self._delete_keys(next(iter(self._slots)), budget)

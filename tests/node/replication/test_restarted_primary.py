@@ -6,14 +6,33 @@ from tests.support.engines.socketless import OTHER
 from tests.support.harness import Harness
 
 
+def await_replica(cluster):
+    replica = Member(OTHER, flags=int(NodeFlag.REPLICA))
+    cluster.gossip.members.add(replica)
+    cluster.gossip.members.set_primary(replica, cluster.myself)
+    cluster.ok, cluster.rejoining = False, True
+
+
+def test_keys_of_lost_slots_are_only_hidden_while_a_replica_may_be_ahead():
+    primary = Harness(clustered=True)
+    node = primary.node
+    primary.run("SET", "k", 1)
+    node.replication.open_backlog()
+    await_replica(node.cluster)
+    node.drop_slots([primary.run("CLUSTER", "KEYSLOT", "k")])
+    assert node.replication.offset == 0 and primary.run("KEYS", "*") == []
+    node.cluster.rejoining = False
+    while node.migrations.cleaner:
+        (primary.io.pending_callbacks or primary.io.timers).pop(0)()
+    assert node.replication.offset > 0
+
+
 def test_nothing_is_expired_evicted_or_written_while_a_replica_may_be_ahead(tmp_path):
     old, new = (Harness(clustered=True, settings={"dir": str(tmp_path)}) for _ in range(2))
     old.run("SET", "k", 1, "PX", 10)
     old.run("SAVE")
-    node, cluster, replica = new.node, new.node.cluster, Member(OTHER, flags=int(NodeFlag.REPLICA))
-    cluster.gossip.members.add(replica)
-    cluster.gossip.members.set_primary(replica, cluster.myself)
-    cluster.ok, cluster.rejoining = False, True
+    node, cluster = new.node, new.node.cluster
+    await_replica(cluster)
     new.advance(1000)
     results = []
     loader = node.create_rdb_loader(node.rdb_saver.path, results.append)
