@@ -10,6 +10,7 @@ from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.admin.zones import rank_shard_for_replica
 from hashslot.gossip.ids import NodeId
+from hashslot.node.net.sockets import is_loopback
 
 EMPTY_TIMEOUT_S = 5.0
 
@@ -92,10 +93,27 @@ def add_member(cluster: RemoteCluster, member: ObservedNode, primary: ObservedNo
     existing = next(other for other in cluster.observed.primaries if other.is_reachable)
     entry = existing.entry
     bus = () if entry.bus_port == entry.port + 10000 else (entry.bus_port,)
-    connection.execute("CLUSTER", "MEET", entry.host or cluster.connection_to(existing.id).resolve_ip(), entry.port, *bus)
+    for ip in _list_meeting_ips(cluster, existing):
+        connection.execute("CLUSTER", "MEET", ip, entry.port, *bus)
     cluster.wait_until(lambda observed: _is_known_to_all(observed, member.id), f"all nodes to know {member.host}")
     if primary is not None:
         make_replica(cluster, member.id, primary)
+
+
+def _list_meeting_ips(cluster: RemoteCluster, existing: ObservedNode) -> list[str]:
+    """Return the IP addresses at which a new node should look for the member `existing`.
+
+    Nodes learn their own addresses from each other, so an only member that has moved still reports its old one. The address
+    at which it has answered is then tried too, unless that may be a forwarded port.
+    """
+    reported, connection = existing.entry.host, cluster.connection_to(existing.id)
+    if reported and len(cluster.observed.members) > 1:
+        return [reported]
+    reached = connection.resolve_ip()
+    if reported in ("", reached):
+        return [reached]
+    may_be_forwarded = is_loopback(reached) and not is_loopback(reported)
+    return [reported] if may_be_forwarded else [reported, reached]
 
 
 def make_replica(cluster: RemoteCluster, node: NodeId, primary: ObservedNode) -> None:

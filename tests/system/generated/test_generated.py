@@ -94,6 +94,12 @@ def test_write_may_be_uncommitted_while_one_of_two_synchronous_primaries_restart
     assert any(require_success(runner, plan).counts.get("UNCOMMITTED") for plan in plans)
 
 
+def test_node_joins_an_only_member_that_has_changed_its_address(runner: Runner) -> None:
+    plan = generate_plan(662610944, native=NATIVE)
+    steps = tuple(step for step in plan.operations if step.name in ("remove_node", "change_addresses", "add_used_primary"))
+    assert require_success(runner, replace(plan, operations=steps)).counts["add_used_primary"]
+
+
 def test_plan_replays_exactly(runner: Runner) -> None:
     plan = generate_plan(1, native=NATIVE)
     plan = replace(plan, operations=(Step("fail_over", 1), Step("restart_all_nodes", 1)))
