@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from hashslot import factories
-from hashslot.testing.exploration.current import RUN_GETTERS
+from hashslot import RUN_GETTERS, factories
 
 if TYPE_CHECKING:
     from hashslot.testing.exploration.pytest_runs import ExploredTest
