@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.slotmap import SlotGrant
@@ -86,15 +85,3 @@ class SavedState(Struct, frozen=True):
     """The stamp of the last catalog of search indexes that the node has stored in this cluster, if any."""
     mirrored_imports: tuple[SlotGrant, ...] = ()
     """Unfinished imports whose keys this node has received as a replica."""
-
-    def is_equivalent_to(self, other: SavedState) -> bool:
-        """Return whether `other` differs at most in the state of links and pings, which a restart establishes anew."""
-        return _strip_link_state(self) == _strip_link_state(other)
-
-
-def _strip_link_state(state: SavedState) -> SavedState:
-    """Return `state` without links and ping times. Whether a node has ever answered is kept: a restart depends on it."""
-    nodes = [
-        replace(node, ping_sent_ms=0, pong_received_ms=bool(node.pong_received_ms), connected=False) for node in state.nodes
-    ]
-    return replace(state, nodes=tuple(nodes))

@@ -14,7 +14,6 @@ from hashslot.cluster import events
 from hashslot.cluster.failover.failover_state import ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
-from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.views import EndpointType, LinkView
 from hashslot.gossip.codec import decode, decode_light_messages, encode, encode_light_messages, frame_length
@@ -195,8 +194,6 @@ class ClusterBus:
         self._listeners: list[asyncio.Server] = []
         self._resolver = HostnameResolver(self._loop, self._on_hostname_resolved)
         self._encoded: tuple[Message, bytes] | None = None
-        self._saved: SavedState | None = None
-        """What this process last wrote to nodes.conf."""
         self._unsynced_ms: int | None = None
         """Since when nodes.conf has had changes that are not fsynced."""
         self._failed: OSError | None = None
@@ -492,17 +489,10 @@ class ClusterBus:
     # Other effects ------------------------------------------------------------------------------------------------
 
     def _persist(self, effect: events.Persist) -> None:
-        """Write nodes.conf atomically. Unless the effect is durable, a power loss may bring back an earlier version.
-
-        A save that need not be durable is skipped if the file is up to date, as when SETSLOT NODE repeats the bus's news.
-        """
-        state = self._cluster.saved_state()
-        if not effect.durable and self._saved is not None and state.is_equivalent_to(self._saved):
-            return
-        text = format_nodes_conf(state, tls_cluster=self._node.config.tls_cluster)
+        """Write nodes.conf atomically. Unless the effect is durable, a power loss may bring back an earlier version."""
+        text = format_nodes_conf(self._cluster.saved_state(), tls_cluster=self._node.config.tls_cluster)
         durability = Durability.NEW if effect.durable else Durability.OLD_OR_NEW
         write_atomically(self._nodes_conf, text, durability=durability if self._needs_fsync else Durability.NONE)
-        self._saved = state
         self._unsynced_ms = None if effect.durable else self._unsynced_ms or monotonic_ms()
 
     def _log(self, effect: events.Log) -> None:

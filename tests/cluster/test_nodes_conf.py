@@ -55,23 +55,6 @@ def nodes_of(state: SavedState) -> dict[NodeId, SavedNode]:
     return {node.id: node for node in state.nodes}
 
 
-@pytest.mark.parametrize(
-    ("old", "new", "is_equivalent"),
-    [
-        (" 5 6 2 disconnected", " 0 8 2 connected", True),
-        (" 5 6 2 ", " 5 0 2 ", False),
-        (" 5 6 2 ", " 5 6 3 ", False),
-        ("master,fail", "master", False),
-        (" 8-9", " 8-10", False),
-        (f" [7->-{B}]", "", False),
-        ("lastVoteEpoch 4", "lastVoteEpoch 5", False),
-    ],
-)
-def test_states_are_equivalent_if_only_links_and_ping_times_differ(old: str, new: str, is_equivalent: bool) -> None:
-    assert old in OURS
-    assert parse(OURS.replace(old, new)).is_equivalent_to(parse(OURS)) is is_equivalent
-
-
 def test_own_file_round_trips_byte_for_byte() -> None:
     state = parse(OURS)
     assert (state.current_epoch, state.last_vote_epoch) == (6, 4)
