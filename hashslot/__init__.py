@@ -29,18 +29,10 @@ _MODULES = {
 }
 """The module that defines each public name."""
 
-RUN_GETTERS: "list[Callable[[], Run]]" = []
-"""Internal: for each test or loop in progress, a function that returns its current run, to which `explore()` adds blocks.
-
-It is here because the pytest plugin may import nothing else at startup, and `explore()` must not need pytest.
-"""
-
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from hashslot.local.messages import NodeHandle, NotStarted
     from hashslot.testing.cluster import Cluster
-    from hashslot.testing.exploration.runs import ExplorationError, Run
+    from hashslot.testing.exploration.runs import ExplorationError
     from hashslot.testing.sentinel import SentinelGroup
     from hashslot.testing.servers import Server
     from hashslot.testing.state import RequestFault

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from hashslot import RUN_GETTERS, factories
+from hashslot import factories
 
 if TYPE_CHECKING:
     from hashslot.testing.exploration.pytest_runs import ExploredTest
@@ -199,6 +199,8 @@ def _get_exploration(item: pytest.Item) -> ExploredTest:
 @pytest.hookimpl(hookwrapper=True, trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
     """Let `explore()` find the test that is running. With --hashslot-explore, make its whole body a block."""
+    from hashslot.testing.exploration.current import RUN_GETTERS
+
     if item.config.getoption("hashslot_explore", False) and (session := factories.SESSIONS.get(item.config)):
         _get_exploration(item).explore_whole_body(session)
     RUN_GETTERS.append(lambda: _get_exploration(item).run)

@@ -14,8 +14,8 @@ from types import TracebackType
 from typing import TextIO
 from unittest import SkipTest
 
-from hashslot import RUN_GETTERS
 from hashslot.testing.exploration.call_sites import format_location, is_application_file
+from hashslot.testing.exploration.current import RUN_GETTERS
 from hashslot.testing.exploration.explorer import Explorer
 from hashslot.testing.exploration.faults import ExploreOptions, RunPlan
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S, Target, TracedBlock
