@@ -62,6 +62,7 @@ class Connection(asyncio.Protocol):
         "_reveals_writes",
         "_run",
         "_server",
+        "_was_interrupted",
         "client",
         "transport",
     )
@@ -101,6 +102,8 @@ class Connection(asyncio.Protocol):
         """Set once a test has made this node slow."""
         self._partition: PartitionedTransport | None = None
         """Set, and used as `transport`, while a test has partitioned the client from this node."""
+        self._was_interrupted = False
+        """Whether a test's partition or latency has held back this client's requests."""
         self._congested = False
         self.transport: asyncio.Transport
         """Public, for code that takes over the connection."""
@@ -144,8 +147,10 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Remove the client from the node, once the requests that an injected fault holds back have run."""
+        is_catching_up = self._was_interrupted and not self.client.postponed  # A long pipeline takes several iterations.
         is_held = self._delayed_input or (
-            self._pending_requests and (self._partition or self._node.fault_injection.has_delayed_request(self.client))
+            self._pending_requests
+            and (self._partition or is_catching_up or self._node.fault_injection.has_delayed_request(self.client))
         )
         self._partition = None
         if is_held and not (self.client.closing or self.client.is_replica):
@@ -229,6 +234,7 @@ class Connection(asyncio.Protocol):
     def apply_network_faults(self) -> None:
         """Hold back or deliver this client's input and output, after a test has changed the latency or the partition."""
         injector, loop = self._node.fault_injection, self._server.loop
+        self._was_interrupted |= bool(self._partition or self._delayed_input)
         if self._delayed_input and not injector.get_input_delay_ms(self.client):
             loop.call_soon(self._release_delayed_input)
         if self._partition is not None:
