@@ -13,7 +13,6 @@ from functools import partial
 from msgspec import Struct
 
 from hashslot.cluster.slots import key_slot
-from hashslot.cluster.views import ClusterView, client_endpoint, client_port
 from hashslot.gossip.ids import NodeId
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine.executor import Executor, Postponed
@@ -28,7 +27,7 @@ from hashslot.node.state.adjustable_clock import AdjustableClock, ClockState
 from hashslot.node.state.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.expiry import ActiveExpiry
-from hashslot.node.state.redirection import get_viewer
+from hashslot.node.state.redirection import find_endpoint
 from hashslot.node.text import glob
 
 _TIMEOUT_TICK_MS = 10
@@ -258,7 +257,7 @@ class FaultInjector:
         Raises: CommandError for an injected error, or Postponed for an injected delay.
         """
         self._reply_fault = None
-        if client.is_internal or client.is_replica:
+        if not client.is_application:
             return
         if self.clock.state.is_followed:
             self._follow_mocked_time(client, command, args)
@@ -289,7 +288,7 @@ class FaultInjector:
         """
         if self._reply_fault is not None:
             run = partial(run_with_reply_hook, client, run, partial(self._lose_reply, self._reply_fault, client))
-        if self.tracer is None or client.is_internal or client.is_replica:
+        if self.tracer is None or not client.is_application:
             return run()
         return self.tracer.run(client, command, args, run)
 
@@ -345,9 +344,7 @@ class FaultInjector:
         cluster = self._core.cluster
         if cluster is None:
             return client.local_address
-        view, viewer = cluster.node_view(cluster.myself), get_viewer(self._core, client)
-        port = client_port(ClusterView((), tls_cluster=cluster.settings.tls_cluster), view, viewer)
-        return f"{(client_endpoint(view, viewer) or b'').decode()}:{port}"
+        return find_endpoint(self._core, client, cluster.myself.id)
 
     def has_delayed_request(self, client: Client) -> bool:
         """Return whether a fault has delayed a request of `client`, which has yet to run."""
@@ -407,7 +404,7 @@ class FaultInjector:
 
     def is_partitioned_from_client(self, client: Client) -> bool:
         """Return whether `client` is on the other side of the simulated partition."""
-        return self._core.pause.admitted_client_id not in (0, client.id) and not (client.is_internal or client.is_replica)
+        return self._core.pause.admitted_client_id not in (0, client.id) and client.is_application
 
     def is_partitioned_from(self, ip: str, port: int) -> bool:
         """Return whether the member at this client or bus address is on the other side of the simulated partition."""

@@ -63,7 +63,7 @@ class RecentRequests:
 
     def add_shortened(self, client: Client, time_ns: int, requests: Sequence[Args], replies: bytes) -> None:
         """Record `requests` and their concatenated `replies`, which the caller has cut to the limits."""
-        if not (client.is_internal or client.is_replica):
+        if client.is_application:
             if not self._batches:
                 self._on_first()
             self._batches.append((client.id, time_ns, requests, replies))

@@ -310,6 +310,11 @@ class Client:
         return self.is_primary or self.is_controller
 
     @property
+    def is_application(self) -> bool:
+        """Whether it belongs to the code under test, and not to replication or the controlling program."""
+        return not (self.is_internal or self.is_replica)
+
+    @property
     def is_local(self) -> bool:
         """Whether the client is on this machine: it uses a Unix socket or a loopback address."""
         return self.unix or self.ip == "::1" or self.ip.startswith("127.") or self.ip.startswith("::ffff:127.")

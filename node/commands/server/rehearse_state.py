@@ -26,7 +26,6 @@ from hashslot.node.rehearse.rehearse_dir import CATALOG_RESTORED
 from hashslot.node.settings.config import BY_NAME, ConfigError
 from hashslot.node.settings.setting_types import AnySetting, to_bytes
 from hashslot.node.state.adjustable_clock import ClockState
-from hashslot.node.state.client import Client
 from hashslot.node.types import copy_value
 from hashslot.node.types.hash import Hash
 
@@ -156,7 +155,7 @@ def rehearse_changes(ctx: Context, args: Args) -> Reply:
     for name, documents in node.search.list_documents().items() if _handles_data(ctx) else ():
         if len(args) > 2 or documents != baselines.data.documents.get(name):  # An RDB file does not have them.
             commands.append([b"REHEARSE", b"DOCUMENTS", name, *documents])
-    return [ctx.now_ms, keys, commands, [client.id for client in node.clients.values() if _is_application(client)]]
+    return [ctx.now_ms, keys, commands, [client.id for client in node.clients.values() if client.is_application]]
 
 
 def rehearse_documents(ctx: Context, args: Args) -> Reply:
@@ -405,11 +404,6 @@ def _list_config_changes(node: Node, baseline: BaselineConfig) -> Iterator[Args]
             yield [b"SCRIPT", b"LOAD", script.text]
 
 
-def _is_application(client: Client) -> bool:
-    """Return whether `client` belongs to the code under test, and not to replication or the controlling program."""
-    return not (client.is_internal or client.is_replica)
-
-
 def _close_stateful_clients(ctx: Context, spared: Container[int]) -> None:
     """Close the connections through which one test could affect the next, except the caller's and those in `spared`.
 
@@ -417,7 +411,7 @@ def _close_stateful_clients(ctx: Context, spared: Container[int]) -> None:
     """
     node = ctx.node
     for client in list(node.clients.values()):
-        if client is ctx.client or client.id in spared or not _is_application(client):
+        if client is ctx.client or client.id in spared or not client.is_application:
             continue
         is_waiting = client.postponed or client.blocked_on is not None or node.blocking.is_blocked(client)
         is_listening = client.subscriptions or client.is_monitor or client.tracking is not None
