@@ -270,7 +270,7 @@ class TracedBlock:
     def _await_timeout(self, stop: _Stop) -> Generator[None, None, bool]:
         """Wait while the reply at `stop` is withheld, and return whether its client has given up.
 
-        Most clients disconnect then. Of the others, only a timeout that the test has stated tells.
+        Most clients disconnect then. One that stays connected counts only if the test has stated its timeout.
         """
         stated_s, call = self.recording.options.timeout_s, stop.request.call
         if stated_s is not None:

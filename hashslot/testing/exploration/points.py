@@ -93,7 +93,7 @@ def _is_ignored(request: Request, patterns: Sequence[bytes]) -> bool:
 
 
 class KeyGeneralizer:
-    """Tells the fixed parts of keys from the random ones, by comparison with the keys of another run."""
+    """Separates the fixed parts of keys from the random ones, by comparison with the keys of another run."""
 
     def __init__(self, other_keys: Iterable[bytes]) -> None:
         """Take the keys of the other run."""

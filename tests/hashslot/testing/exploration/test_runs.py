@@ -1,4 +1,4 @@
-"""What an exploration finds, and what it says about runs that are missing."""
+"""The findings of explorations, and their reports of missing runs."""
 
 import itertools
 import re
