@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 
-from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError, NotConnectedError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError
 from hashslot.lab.metrics import Frame
@@ -18,12 +20,13 @@ from hashslot.lab.monitor import ClusterMonitor
 from hashslot.local.faults import InjectedFaults, Slowness
 from hashslot.local.local_cluster import LocalCluster
 from hashslot.local.node_options import SYNC_SETTINGS, format_arguments
+from hashslot.node.access.launcher_login import CONTROL_USER
 
 FULL_COVERAGE = "cluster-require-full-coverage"
 _REQUEST_TIMEOUT_S = 5.0
 _START_TIMEOUT_S = 30.0
 _MAX_SLOW_MS = 2000
-"""A slow node delays the request that heals it too, which must stay well within `_REQUEST_TIMEOUT_S`."""
+"""A slow node also delays a new connection's login, which must stay well within `_REQUEST_TIMEOUT_S`."""
 
 
 class ActionError(Exception):
@@ -44,7 +47,10 @@ class OwnNodes:
         """Control `cluster`, which `monitor` observes and which was started with `settings`. `access` has the login."""
         self._monitor = monitor
         self._cluster = cluster
-        self._connections = AsyncConnectionPool(access)
+        own_access = replace(access, user=CONTROL_USER, password=cluster.secret) if cluster.secret else access
+        self._connections = AsyncConnectionPool(own_access)
+        self._guest_connections = AsyncConnectionPool(access)
+        """For members that the lab did not start."""
         self._lock = asyncio.Lock()
         """Held while nodes are sent their state, so that two actions cannot overtake each other."""
         self.faults = InjectedFaults()
@@ -57,6 +63,7 @@ class OwnNodes:
     def close(self) -> None:
         """Close the connections to the nodes."""
         self._connections.close()
+        self._guest_connections.close()
 
     def list_faults(self) -> Frame:
         """Return a frame's "faults" field: the IDs of the "killed" and "paused" nodes, and the network faults."""
@@ -231,16 +238,26 @@ class OwnNodes:
         requests = self._build_requests(node)
         applied = self._applied.pop(address, [])
         if missing := [request for request in requests if request not in applied]:
-            for reply in await self._connections.get_connection(address).execute_all(missing, _REQUEST_TIMEOUT_S):
+            for reply in await self._send_requests(address, missing):
                 if isinstance(reply, NodeReplyError):
                     raise reply
         self._applied[address] = requests
         return [f"redis-cli -p {address[1]} {' '.join(request)}" for request in missing]
 
+    async def _send_requests(self, address: Address, requests: Sequence[tuple[str, ...]]) -> list[object]:
+        """Send the idempotent `requests`, and once more if that fails, because the node may have closed the connection.
+
+        Raises: NoReplyError if the second attempt fails too.
+        """
+        pool = self._connections if self._cluster.find_by_port(address[1]) else self._guest_connections
+        with suppress(NoReplyError):
+            return await pool.get_connection(address).execute_all(requests, _REQUEST_TIMEOUT_S)
+        return await pool.get_connection(address).execute_all(requests, _REQUEST_TIMEOUT_S)
+
     async def _update_running_nodes(self) -> str:
         """Bring all running nodes up to date, and return the shell commands. The others catch up when they are started.
 
-        Raises: NoReplyError or NodeReplyError if a responding node fails, after all others have been updated.
+        Raises: NoReplyError or NodeReplyError if a node fails, after all others have been updated. A dead node is ignored.
         """
         async with self._lock:
             faults, members = self.list_faults(), self._monitor.sample.nodes
@@ -251,6 +268,6 @@ class OwnNodes:
         for node, result in zip(nodes, results, strict=True):
             if not isinstance(result, BaseException):
                 commands += result
-            elif members[node].is_responding:
+            elif members[node].is_responding or not isinstance(result, NotConnectedError):
                 raise result
         return "\n".join(commands)

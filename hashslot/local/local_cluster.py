@@ -30,6 +30,8 @@ class LocalCluster:
         """All nodes, oldest first, including those that are not running."""
         self.paused: set[int] = set()
         """Ports of the nodes that are suspended with SIGSTOP."""
+        self.secret = ""
+        """The password of the launcher's login, which injected faults do not affect. "" if the nodes have none."""
 
     async def start(
         self, count: int, replicas: int | None, port: int, settings: Mapping[str, str], zones: int | None = None
@@ -43,7 +45,8 @@ class LocalCluster:
         """
         options = format_arguments({**_DEFAULT_SETTINGS, **settings})
         self._launcher = LauncherProcess(LaunchOptions(count, replicas, port, zones=zones, options=options))
-        self.nodes = (await asyncio.to_thread(self._launcher.start)).nodes
+        reply = await asyncio.to_thread(self._launcher.start)
+        self.nodes, self.secret = reply.nodes, reply.secret
         return self.nodes[0].address
 
     async def send_command(self, do: LauncherAction, port: int = 0, options: Sequence[str] = (), zone: str = "") -> str:

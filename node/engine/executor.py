@@ -640,7 +640,8 @@ class Executor:
             raise CommandError(rejection)
         if slow_path_flags & (_MIGRATING_KEYS | _EXPORTING) and self.awaits_migration(client, command, args):
             raise Postponed(args)
-        if slow_path_flags & _PAUSED and node.pause.should_postpone(client, command, flags):
+        is_paused = slow_path_flags & _PAUSED and node.pause.should_postpone(client, command, flags)
+        if is_paused and not node.fault_injection.is_exempt_from_partition(command, args):
             if node.pause.allows_redirects:
                 self._redirect_early(client, command, args, slow_path_flags)
             raise Postponed(args)

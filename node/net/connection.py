@@ -103,7 +103,7 @@ class Connection(asyncio.Protocol):
         self._partition: PartitionedTransport | None = None
         """Set, and used as `transport`, while a test has partitioned the client from this node."""
         self._was_interrupted = False
-        """Whether a test's partition or latency has held back this client's requests."""
+        """Whether a test's partition or latency has held back requests of this client, which has yet to catch up."""
         self._congested = False
         self.transport: asyncio.Transport
         """Public, for code that takes over the connection."""
@@ -393,6 +393,10 @@ class Connection(asyncio.Protocol):
             client.commands += len(requests)
         if self._node.recent_requests.is_enabled:
             self._record([*requests[first:], *islice(self._pending_requests, int(client.postponed))], out)
+        if self._was_interrupted and not (self._pending_requests or self._delayed_input):
+            self._was_interrupted = False
+        if self._partition is not None and client.is_controller:  # It has just logged in.
+            self._reconnect_if_healed()
         self._send_replies(requests[first:] if first else requests, out)
         if client.closing:
             self._close_after_replies()
@@ -579,7 +583,7 @@ class Connection(asyncio.Protocol):
     def _disable_write_buffering(self) -> object:
         """Make writes go to the socket immediately, and return the transport."""
         self.transport.set_write_buffer_limits(high=0)  # Otherwise uvloop buffers writes until the end of the iteration.
-        return self.transport
+        return self._partition.inner if self._partition else self.transport  # A held PSYNC runs just before the reconnect.
 
     def _delay_output_if_needed(self) -> None:
         """Buffer this client's output until the end of the iteration if there are unsent writes, or the lease has ended."""

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
+from hashslot.node.access.launcher_login import is_launcher_login
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.engine.executor import Executor, Postponed
 from hashslot.node.protocol.deferred import Deferred
@@ -405,6 +406,12 @@ class FaultInjector:
     def is_partitioned_from_client(self, client: Client) -> bool:
         """Return whether `client` is on the other side of the simulated partition."""
         return self._core.pause.admitted_client_id not in (0, client.id) and client.is_application
+
+    def is_exempt_from_partition(self, command: Command, args: Args) -> bool:
+        """Return whether a request is the launcher's login in a partition, which it could not end after a reconnect."""
+        if not self._core.pause.admitted_client_id or command.name != "auth" or len(args) != 3:
+            return False
+        return is_launcher_login(self._core.config.launcher_secret_file, args[1], args[2])
 
     def is_partitioned_from(self, ip: str, port: int) -> bool:
         """Return whether the member at this client or bus address is on the other side of the simulated partition."""

@@ -8,6 +8,7 @@ import os
 import re
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -53,13 +54,16 @@ class LabClient:
         link.close()
         return str(reply.get("command") or reply)
 
-    def until(self, holds: Callable[[dict[str, Any]], Any]) -> dict[str, Any]:
-        """Return the next frame of which `holds` is true."""
+    def until(self, holds: Callable[[dict[str, Any]], Any], timeout_s: float = 90) -> dict[str, Any]:
+        """Return the next frame of which `holds` is true. Raises: AssertionError with the events and the last frame."""
+        deadline_s, frame = time.monotonic() + timeout_s, None
         for frame in filter(None, self._frames):
             self.log.extend(event["text"] for event in frame["events"])
             if holds(frame):
                 return frame
-        raise AssertionError(self.log)
+            if time.monotonic() > deadline_s:
+                break
+        raise AssertionError("\n".join([*self.log, f"The last frame: {json.dumps(frame)}"]))
 
     def close(self) -> None:
         self._stream.close()

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
 from hashslot.lab.experiments import is_healthy
+from hashslot.node.access.launcher_login import CONTROL_USER
 from tests.hashslot.lab.pages import LabClient, start_lab
 from tests.support.processes.servers import start
 
@@ -81,6 +83,18 @@ def test_cluster_survives_the_loss_of_a_zone_and_heal_brings_it_back(lab: LabCli
     lab.until(lambda frame: len(find_nodes(frame, zone=zone, state="failed", answers=False)) == 2 and not frame["unserved"])
     lab.do("heal")
     lab.until(lambda frame: is_healthy(frame, is_synchronous=False))
+
+
+def test_heal_reaches_a_partitioned_node_that_has_closed_the_connection_of_the_lab(lab: LabClient) -> None:
+    replica = find_nodes(lab.until(lambda frame: True), role="replica")[0]
+    with connect(replica) as client:
+        (secret_file,) = client.config_get("launcher-secret-file").values()
+        client.auth(Path(secret_file).read_text(), CONTROL_USER)
+        lab.do("partition", node=replica["id"], clients="on")
+        assert client.client_kill_filter(_type="normal", skipme=True)
+    assert lab.do("heal").count("REHEARSE CUT BUS") == 6
+    with connect(replica) as client:
+        assert client.ping()
 
 
 def test_switch_for_full_coverage_reaches_a_restarted_node_and_a_new_shard_in_two_zones(lab: LabClient) -> None:

@@ -1,4 +1,6 @@
-"""No connection that a node opens crosses an injected partition, whether it is new, pooled or in use."""
+"""No connection crosses an injected partition, whether it is new, pooled or in use, and all are as usual after it."""
+
+import asyncio
 
 import pytest
 
@@ -69,3 +71,33 @@ def test_replication_and_bus_links_stay_down_until_the_partition_ends(cluster):
     assert before - list_ports_reached_by(cluster, D) == {PORTS[ME], PORTS[ME] + 10_000}
     cluster.query(D, "REHEARSE", "CUT", "BUS")
     cluster.until(lambda: list_ports_reached_by(cluster, D) == before, 2000)
+
+
+def send_across_partition(cluster, requests):
+    """Send `requests` while B is partitioned from its clients, and heal it. Return the socket and B's connection."""
+    member, loop = cluster.nodes[B], cluster.nodes[ME].loop
+    member.run("REHEARSE", "CUT", "CLIENTS")
+    connecting = loop.create_task(loop.create_connection(asyncio.Protocol, "127.0.0.1", PORTS[B]))
+    cluster.until(connecting.done)
+    transport, _ = connecting.result()
+    transport.write(requests)
+    cluster.advance(20)
+    connection = transport.peer.get_protocol()
+    assert connection.client.postponed
+    member.run("REHEARSE", "CUT", "BUS")
+    cluster.advance(20)
+    return transport, connection
+
+
+def test_replica_whose_psync_was_held_by_a_partition_is_fed_through_its_socket(cluster):
+    transport, connection = send_across_partition(cluster, b"PSYNC ? -1\r\n")
+    assert cluster.nodes[B].node.replication.primary_side.replicas[connection.client.id].link is transport.peer
+
+
+def test_client_that_has_caught_up_after_a_partition_is_removed_when_it_disconnects(cluster):
+    transport, connection = send_across_partition(cluster, b"PING\r\n")
+    transport.write(b"WAIT 1 0\r\nSET c 1\r\n")
+    cluster.advance(20)
+    transport.close()
+    cluster.advance(20)
+    assert connection.client.id not in cluster.nodes[B].node.clients
