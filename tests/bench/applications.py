@@ -44,7 +44,7 @@ WORKLOADS = (
     *libraries.LIBRARIES,
     *mixes.MIXES,
     *[f"{size}-nodes" for size in idle.SIZES],
-    *whole_cluster.WORKLOADS,
+    *whole_cluster.ROW_NAMES,
     *search.INDEXES,
     *time_series.WORKLOADS,
     "settings",

@@ -160,33 +160,47 @@ WORKLOADS: dict[str, tuple[Callable[[Workloads], None], float]] = {
     "failovers": (Workloads.fail_over, 2),
 }
 """Each with the target for its ratio. They run in this order: the reshards move the bulk load's keys."""
+_LARGE_TARGET = 1.5
+ROWS: dict[int, dict[str, str]] = {
+    6: {name: name for name in WORKLOADS},
+    24: {f"{name}-24": name for name in ("idle", "100-writes", "bulk-load", "redis-cli-reshard")},
+    60: {"100-writes-60": "100-writes"},
+}
+"""For each number of nodes, the names of its rows with their workloads."""
+ROW_NAMES = [row for rows in ROWS.values() for row in rows]
 
 
 def measure(plan: BenchPlan) -> Comparison:
-    """Run the selected workloads on a new cluster of six nodes for each server and round."""
-    results, names = Comparison(), plan.select(list(WORKLOADS))
-    kinds = [kind for kind in plan.kinds if kind.name != NAMES["redis"]]
-    for kind in plan.take_turns(kinds) if names and kinds else ():
-        with contextlib.ExitStack() as stack:
-            plan.show_status(f"forming a cluster of {kind.name}")
-            workloads = Workloads(plan, kind, 6, stack)
-            for name in names:
-                plan.show_status(f"{name}, {kind.name}")
-                workloads.read_slots()
-                cpu_s, began = workloads.read_cpu_s(), time.monotonic()
-                WORKLOADS[name][0](workloads)
-                results.add(name, ELAPSED, kind.name, time.monotonic() - began)
-                results.add(name, CPU, kind.name, (workloads.read_cpu_s() - cpu_s) * 1000)
-                time.sleep(1)
+    """Run the selected workloads on a new cluster for each size, server and round."""
+    results, kinds = Comparison(), [kind for kind in plan.kinds if kind.name != NAMES["redis"]]
+    for size, rows in ROWS.items():
+        names = plan.select(list(rows))
+        for kind in plan.take_turns(kinds) if names and kinds else ():
+            with contextlib.ExitStack() as stack:
+                plan.show_status(f"forming a cluster of {size} nodes of {kind.name}")
+                workloads = Workloads(plan, kind, size, stack)
+                for name in names:
+                    plan.show_status(f"{name}, {kind.name}")
+                    workloads.read_slots()
+                    cpu_s, began = workloads.read_cpu_s(), time.monotonic()
+                    WORKLOADS[rows[name]][0](workloads)
+                    results.add(name, ELAPSED, kind.name, time.monotonic() - began)
+                    results.add(name, CPU, kind.name, (workloads.read_cpu_s() - cpu_s) * 1000)
+                    time.sleep(1)
     return results
 
 
 def build_tables(results: Comparison) -> list[ResultTable]:
-    servers = results.list_servers()
-    table = ResultTable("CPU time of six nodes together, ms", ["", *servers, "ratio", "ratio of elapsed time"])
-    for name in results.samples:
-        ratios = results.format_ratio(name, CPU, WORKLOADS[name][1]), results.format_ratio(name, ELAPSED)
-        table.rows.append([name, *results.format_medians(name, CPU), *ratios])
-    if known := [ratio for name in results.samples if (ratio := results.compute_ratio(name, CPU))]:
-        table.rows.append(["geometric mean", *[""] * len(servers), f"{statistics.geometric_mean(known):.2f}", ""])
-    return [table]
+    servers, tables = results.list_servers(), []
+    for size, rows in ROWS.items():
+        table = ResultTable(f"CPU time of {size} nodes together, ms", ["", *servers, "ratio", "ratio of elapsed time"])
+        names = [name for name in rows if name in results.samples]
+        for name in names:
+            target = WORKLOADS[name][1] if name in WORKLOADS else _LARGE_TARGET
+            ratios = results.format_ratio(name, CPU, target), results.format_ratio(name, ELAPSED)
+            table.rows.append([name, *results.format_medians(name, CPU), *ratios])
+        if len(known := [ratio for name in names if (ratio := results.compute_ratio(name, CPU))]) > 1:
+            table.rows.append(["geometric mean", *[""] * len(servers), f"{statistics.geometric_mean(known):.2f}", ""])
+        if names:
+            tables.append(table)
+    return tables
