@@ -330,7 +330,7 @@ class Users:
         if request_denial := self.find_denial(client, command, args):
             raise CommandError("NOPERM " + self._record_denial(client, command, args, request_denial))
         transaction = client.transaction
-        if command.name == "select" and transaction is not None and transaction.queued is not None:
+        if command.name == "select" and transaction is not None and transaction.requests is not None:
             transaction.selected = parse_int(args[1])
 
     def check_script_permissions(self, client: Client, command: Command, args: Args, script_command: bytes) -> None:
@@ -408,7 +408,7 @@ class Users:
         client.last_request = args[:2]
         reason_name = reason.name.lower().replace("_", "-")
         core.stats.denied[reason_name] = core.stats.denied.get(reason_name, 0) + 1
-        queueing = client.transaction is not None and client.transaction.queued is not None
+        queueing = client.transaction is not None and client.transaction.requests is not None
         entry = AclLogEntry(
             reason_name,
             context or ("multi" if queueing else "toplevel"),

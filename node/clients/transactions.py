@@ -73,7 +73,7 @@ class TransactionManager:
     def begin(self, client: Client) -> None:
         """Start queueing the client's commands (MULTI)."""
         transaction = self._get_or_create(client)
-        transaction.queued = []
+        transaction.requests = []
         client.set_slow_path_flag(SlowPathFlags.QUEUEING, True)
 
     def end(self, client: Client) -> None:
@@ -83,7 +83,7 @@ class TransactionManager:
             return
         self.unwatch(client)
         client.transaction = None
-        if transaction.queued is None:
+        if transaction.requests is None:
             self._spare = transaction
         else:
             client.set_slow_path_flag(SlowPathFlags.QUEUEING, False)

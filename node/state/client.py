@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum, IntFlag
 
+import hiredis
+
 from hashslot.node.keyspace.database import Database
 from hashslot.node.native.boundary import shared_slots
 from hashslot.node.native.choice import prefer_native
@@ -72,28 +74,47 @@ class Transaction:
     """One client's MULTI and WATCH state.
 
     Attributes:
-        queued: The queued requests; None outside MULTI.
+        requests: Like `queued`, but a request that is in `encoded` has only its first arguments.
+        encoded: The requests with many arguments that the native engine has queued as they arrived, by their index.
         aborted: A request could not be queued, so EXEC will fail with EXECABORT.
         touched: A watched key has changed.
         watched: The watched keys, each with whether it had already expired at WATCH.
         selected: The database chosen by a queued SELECT. Recorded only for ACL checks of restricted users.
     """
 
-    __slots__ = ("aborted", "queued", "queued_bytes", "selected", "touched", "watched")
+    __slots__ = ("aborted", "encoded", "queued_bytes", "requests", "selected", "touched", "watched")
 
     def __init__(self) -> None:
         """Create the empty MULTI and WATCH state of one client: not yet in MULTI, and watching no keys."""
-        self.queued: list[tuple[Command, Args]] | None = None
+        self.requests: list[tuple[Command, Args]] | None = None
+        self.encoded: dict[int, bytes] = {}
         self.queued_bytes = 0
         self.aborted = False
         self.touched = False
         self.watched: dict[WatchedKey, bool] = {}
         self.selected: int | None = None
 
+    @property
+    def queued(self) -> list[tuple[Command, Args]] | None:
+        """The queued requests; None outside MULTI."""
+        while self.encoded and self.requests:
+            index, data = self.encoded.popitem()
+            reader = hiredis.Reader()
+            reader.feed(data)
+            self.requests[index][1][:] = reader.gets()
+        return self.requests
+
+    def queue_encoded(self, command: Command, first_args: Args, data: bytes, size: int) -> None:
+        """Queue the encoded request `data`, which begins with `first_args`, and whose arguments have `size` bytes."""
+        assert self.requests is not None
+        self.encoded[len(self.requests)] = data
+        self.requests.append((command, first_args))
+        self.queued_bytes += size
+
     def queue(self, command: Command, args: Args) -> str:
         """Queue a request for EXEC, and return the QUEUED reply."""
-        assert self.queued is not None
-        self.queued.append((command, args))
+        assert self.requests is not None
+        self.requests.append((command, args))
         self.queued_bytes += sum(map(len, args))
         return "QUEUED"
 

@@ -43,7 +43,7 @@ def format_client_line(client: Client, now_ms: int, table: CommandTable) -> str:
     if client.subscriptions is not None:
         subscriptions = "sub={} psub={} ssub={}".format(*map(len, client.subscriptions.names.values()))
     if transaction is not None:
-        queued, watched = -1 if transaction.queued is None else len(transaction.queued), len(transaction.watched)
+        queued, watched = -1 if transaction.requests is None else len(transaction.requests), len(transaction.watched)
     return (
         f"id={client.id} addr={client.address} laddr={client.local_address} fd={client.fd} name={client.name.decode()} "
         f"age={(now_ms - client.created_ms) // 1000} idle={(now_ms - client.last_seen_ms) // 1000} "

@@ -46,7 +46,7 @@ def format_client_flags(client: Client) -> str:
         f"{'O' if client.is_monitor else 'S' if client.is_replica else ''}"
         f"{'M' if client.is_primary else ''}"
         f"{'P' if client.slow_path_flags & _SUBSCRIBED else ''}"
-        f"{'x' if transaction is not None and transaction.queued is not None else ''}"
+        f"{'x' if transaction is not None and transaction.requests is not None else ''}"
         f"{'b' if client.blocked_on is not None or client.postponed else ''}"
         f"{'' if tracking is None else 't' + 'R' * tracking.redirect_broken + 'B' * (tracking.prefixes is not None)}"
         f"{'c' if client.closing else ''}"

@@ -32,10 +32,11 @@ static void finish_lazy_free(const Change *change, int keep) {
     PyErr_Clear();
 }
 
+int reserve_lazy_free(const Call *call) { return ((const Engine *)call)->dispatcher && journal_reserve(); }
+
 int stage_lazy_free(const Call *call, const Entry *e) {
-    void *dispatcher = ((const Engine *)call)->dispatcher;
-    if (!dispatcher || !journal_reserve()) return 0;
-    journal_add((Change){finish_lazy_free, dispatcher, entry_object(e), NULL});
+    if (!reserve_lazy_free(call)) return 0;
+    journal_add((Change){finish_lazy_free, ((const Engine *)call)->dispatcher, entry_object(e), NULL});
     return 1;
 }
 

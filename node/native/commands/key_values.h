@@ -13,6 +13,9 @@ int is_object_cheap_to_free(const Entry *e);
 /* Return whether a value can be freed at once. Python frees the others incrementally (node/keyspace/lazy_free.py). */
 static inline int is_cheap_to_free(const Entry *e) { return entry_kind(e) != OBJECT || is_object_cheap_to_free(e); }
 
+/* Return whether the next stage_lazy_free will succeed. */
+int reserve_lazy_free(const Call *call);
+
 /* Pass the value of an entry to Python in journal_end, to be freed incrementally. The caller then stages its removal. */
 int stage_lazy_free(const Call *call, const Entry *e);
 

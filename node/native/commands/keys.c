@@ -1,6 +1,6 @@
 /* Fast paths for commands on keys of any type: existence, deletion, renaming and expiry. node/commands/generic/commands.py
  * and node/commands/generic/expiry.py define the commands. commands/handler.h lists the cases in which every handler
- * declines. Commands that drop a value also decline if it must be freed incrementally. */
+ * declines. Except for DEL, commands that drop a value also decline if it must be freed incrementally. */
 #include "commands/hash_value.h"
 
 /* Inspection ------------------------------------------------------------------------------------------------------------ */
@@ -48,14 +48,19 @@ static int randomkey_command(Call *call, Request *r) {
 /* Fast path for DEL and UNLINK. All keys are checked, and space for the reply is reserved, before the first is deleted. */
 static int del_command(Call *call, Request *r) {
     uint64_t *bucket = NULL;
-    for (int i = 1; i < r->argc; i++)
-        if (!find_key_at(call, r, i, 1, &bucket) || (bucket && !is_cheap_to_free(bucket_entry(*bucket)))) return DECLINED;
-    if (!buffer_reserve(call->out, 24)) return DECLINED;
+    int has_large_value = 0;
+    for (int i = 1; i < r->argc; i++) {
+        if (!find_key_at(call, r, i, 1, &bucket)) return DECLINED;
+        has_large_value |= bucket && !is_cheap_to_free(bucket_entry(*bucket));
+    }
+    if ((has_large_value && !reserve_lazy_free(call)) || !buffer_reserve(call->out, 24)) return DECLINED;
     for (int i = 1; i < r->argc; i++) {
         const Slice *key = &r->argv[i];
         uint64_t hash = key_hash_at(r, i);
         if (r->argc > 2) bucket = table_find(r->table, hash, key->data, key->size); /* each deletion shifts buckets */
         if (!bucket) continue;
+        if (has_large_value && !is_cheap_to_free(bucket_entry(*bucket)))
+            journal_end(stage_lazy_free(call, bucket_entry(*bucket)));
         remove_key(call, r->table, hash, bucket);
         key_modified(call, key, "del");
     }

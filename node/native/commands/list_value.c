@@ -348,13 +348,18 @@ int list_insert_at(ListRef *list, ListPosition position, const Slice *value) {
            && add_to_totals(list, block.object, 1, element_size(value));
 }
 
-int list_has_space(const ListRef *list, ListPosition position, const Slice *value) {
+/* Return whether `value` may be added to a block that has `count` elements in `size` listpack bytes. */
+static inline int fits_in_block(const ListRef *list, int64_t size, int64_t count, const Slice *value) {
     int64_t size_max, count_max;
     if (!list->is_quicklist) return 1;
-    ListBlock block = get_block(list, position.block);
     listpack_insert_limits(attr_get_int(list->object, &LIST_CLASS, LIST_FILL), &size_max, &count_max);
-    return get_block_size(block.object) + (int64_t)value->size + ENTRY_OVERHEAD_ESTIMATE <= size_max
-           && block.count < count_max;
+    return size + (int64_t)value->size + ENTRY_OVERHEAD_ESTIMATE <= size_max && count < count_max;
+}
+
+int list_has_space(const ListRef *list, ListPosition position, const Slice *value) {
+    if (!list->is_quicklist) return 1;
+    ListBlock block = get_block(list, position.block);
+    return fits_in_block(list, get_block_size(block.object), block.count, value);
 }
 
 /* Add an empty block at the head or tail, and seal the block that pushes and pops then no longer reach. */
@@ -373,13 +378,28 @@ static inline ListPosition find_end(const ListRef *list, int at_head) {
     return at_head ? (ListPosition){0, 0} : (ListPosition){last, get_block(list, last).count};
 }
 
+/* Push the first of `count` values, and as many more as fit, into the block at the head or tail. Return their number, or 0
+ * if out of memory. */
+static int fill_end_block(ListRef *list, const Slice *values, int count, int at_head) {
+    ListBlock block;
+    if (!open_block(list, find_end(list, at_head).block, &block)) return 0;
+    int64_t size = 0, used = get_block_size(block.object);
+    int pushed = 0;
+    do {
+        Py_ssize_t index = at_head == block.is_reversed ? block.count + pushed : 0;
+        if (!stage_list_insertion(block.items, index, slice_to_bytes(&values[pushed]))) return 0;
+        size += element_size(&values[pushed++]);
+    } while (pushed < count && fits_in_block(list, used + size, block.count + pushed, &values[pushed]));
+    return add_to_totals(list, block.object, pushed, size) ? pushed : 0;
+}
+
 int list_push(ListRef *list, const Slice *values, int count, int at_head) {
     if (!list_prepare_to_add(list, values, count)) return 0;
     if (!list->object && !insert_packed(list, at_head ? 0 : list->count, values, count, at_head)) return 0;
-    for (int i = 0; list->object && i < count; i++) {
+    for (int i = 0, pushed; list->object && i < count; i += pushed) {
         int needs_block = list->count ? !list_has_space(list, find_end(list, at_head), &values[i]) : !count_blocks(list);
-        if ((needs_block && !add_end_block(list, at_head)) || !list_insert_at(list, find_end(list, at_head), &values[i]))
-            return 0;
+        if (needs_block && !add_end_block(list, at_head)) return 0;
+        if (!(pushed = fill_end_block(list, values + i, count - i, at_head != 0))) return 0;
     }
     return 1;
 }

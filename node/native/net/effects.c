@@ -9,13 +9,15 @@
 
 /* Propagation ----------------------------------------------------------------------------------------------------------- */
 
+static const char MULTI[] = "*1\r\n$5\r\nMULTI\r\n", EXEC[] = "*1\r\n$4\r\nEXEC\r\n";
+
 /* Append `count` encoded commands to the replication stream, or to the running transaction. */
 static void propagate_encoded(Engine *engine, const char *data, size_t size, int count) {
     Buffer *to = engine->atomic_depth ? &engine->atomic : &engine->stream;
     int wraps = count > 1 && !engine->atomic_depth;
     /* Aborting is better than keeping a write that replicas never receive. */
-    if ((wraps && !buffer_append(to, "*1\r\n$5\r\nMULTI\r\n", 15)) || !buffer_append(to, data, size)
-        || (wraps && !buffer_append(to, "*1\r\n$4\r\nEXEC\r\n", 14)))
+    if ((wraps && !buffer_append(to, MULTI, strlen(MULTI))) || !buffer_append(to, data, size)
+        || (wraps && !buffer_append(to, EXEC, strlen(EXEC))))
         Py_FatalError("out of memory while appending to the replication stream");
     if (engine->atomic_depth) engine->atomic_count += count;
     else {
@@ -40,10 +42,29 @@ void propagate_request(Engine *engine, const Request *r, const char *chunk) {
     propagate_encoded(engine, call->rewritten.data, call->rewritten.size, call->rewritten_count);
 }
 
+/* Make the buffer of a large transaction the pending stream, if that is empty: a copy would cost more in page faults than
+ * the commands. Return whether it has done so. */
+static bool move_atomic_to_stream(Engine *engine) {
+    enum { LARGE_BYTES = 1 << 18 };
+
+    Buffer *atomic = &engine->atomic, empty = engine->stream;
+    if (atomic->size < LARGE_BYTES || empty.size || engine->atomic_count < 2) return false;
+    if (!buffer_reserve(atomic, MULTI_AND_EXEC_BYTES)) return false;
+    memmove(atomic->data + strlen(MULTI), atomic->data, atomic->size);
+    memcpy(atomic->data, MULTI, strlen(MULTI));
+    atomic->size += strlen(MULTI);
+    engine->propagated_bytes += atomic->size;
+    engine->stream = *atomic;
+    *atomic = empty;
+    propagate_encoded(engine, EXEC, strlen(EXEC), 1);
+    return true;
+}
+
 void end_atomic(Engine *engine) {
     if (--engine->atomic_depth) return;
     if (engine->is_atomic_in_python) engine->hooks.end_atomic_in_python(engine);
-    else if (engine->atomic_count) propagate_encoded(engine, engine->atomic.data, engine->atomic.size, engine->atomic_count);
+    else if (engine->atomic_count && !move_atomic_to_stream(engine))
+        propagate_encoded(engine, engine->atomic.data, engine->atomic.size, engine->atomic_count);
     engine->atomic.size = 0;
     engine->atomic_count = 0;
 }
