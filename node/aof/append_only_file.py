@@ -21,13 +21,13 @@ from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
 from hashslot.node.aof.writer import AofWriter, IncrementFile
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError
+from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_written_aof_storage
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.replication.compatibility import CommandGroup
 from hashslot.node.replication.state import Replication
-from hashslot.node.replies.gate import ReplyGate
 from hashslot.node.replies.reply_tracker import UNLIMITED
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore

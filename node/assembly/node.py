@@ -23,6 +23,7 @@ from hashslot.node.clients.disconnect import disconnect_blocked_clients
 from hashslot.node.clients.maint_notifications import MaintenanceNotifier, MaintenanceState
 from hashslot.node.clients.monitors import Monitors
 from hashslot.node.clients.notifications import KeyspaceNotifier
+from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.clients.transactions import TransactionManager
@@ -64,7 +65,6 @@ from hashslot.node.replication.broadcaster import Broadcaster
 from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
-from hashslot.node.replies.gate import ReplyGate
 from hashslot.node.scripts.busy import BusyScript
 from hashslot.node.scripts.calls import ScriptCalls
 from hashslot.node.scripts.debug_mode import ScriptDebugMode
@@ -143,7 +143,7 @@ class Node:
         self.stats, self.debug, self.baselines = Stats(), DebugSwitches(), Baselines()
         self.flags = flags = NodeFlags()
         self.observers = observers = KeyspaceObservers()
-        self.meters, self.loading, self.reply_gate = RequestMeters(flags), LoadState(flags), ReplyGate()
+        self.meters, self.loading, self.reply_gate = RequestMeters(flags), LoadState(flags), ReplyGate(io)
         database_count = 1 if self.clustered else config.databases
         self.databases = databases = [Database(index, self.clustered, config) for index in range(database_count)]
         self.clients: dict[int, Client] = {}

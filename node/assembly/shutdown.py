@@ -15,13 +15,13 @@ from collections.abc import Collection
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.base.logs import log
+from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.persistence.storage import FSYNCED_AOF, get_rdb_storage
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import NO_REPLY, Reply
 from hashslot.node.replication.state import Replication
-from hashslot.node.replies.gate import ReplyGate
 from hashslot.node.scripts.runner import ScriptRunner
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from hashslot.node.clients.blocking import BlockedClients
+from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.clients.pubsub import PubSub
 from hashslot.node.protocol.errors import CommandError, make_refusal
-from hashslot.node.replies.gate import ReplyGate
 from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
 

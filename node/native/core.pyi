@@ -260,6 +260,7 @@ class NativeService:
     client_bytes_max: int
     time_slice_factor: int
     counters_lag_ms: int
+    epoch_ns: int
     def __init__(
         self,
         node: object,
@@ -303,6 +304,17 @@ class ReplicationApplier:
     def __call__(self, client: object, data: bytes, start: int) -> int:
         """Apply the commands in `data` from offset `start`."""
 
+class PrimaryStream:
+    """Reads the replication stream, and applies and acknowledges it without Python while `client` is set."""
+
+    client: object
+    def __init__(self, poller: SocketPoller, applier: ReplicationApplier, connection: object, fd: int) -> None: ...
+    def pause_reading(self) -> None: ...
+    def resume_reading(self) -> None: ...
+    def close(self) -> None: ...
+    def can_measure_stalls(self) -> bool: ...
+    def measure_stall_ms(self) -> int: ...
+
 class SocketPoller:
     """Polls all client sockets. `fileno()` becomes readable when any of them is ready."""
 
@@ -328,4 +340,5 @@ class TransportAdapter(asyncio.Protocol):
 
     def __init__(self, service: NativeService, connection: asyncio.Protocol) -> None: ...
 
+def encode_request(args: Iterable[bytes]) -> bytes: ...
 def split_request(data: bytes, start: int) -> tuple[list[bytes] | None, int]: ...

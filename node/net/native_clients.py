@@ -17,7 +17,7 @@ from importlib import import_module
 
 from hashslot.node.base.logs import log
 from hashslot.node.native import core
-from hashslot.node.net.clock import CLOCK
+from hashslot.node.net import clock
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.encryption import TlsSession
 from hashslot.node.net.server import NodeServer
@@ -42,9 +42,11 @@ class NativeClients:
         served, readable = (
             (bytearray(b"\1"), bytearray(1)) if cluster is None else (cluster.served_slots, cluster.readable_slots)
         )
-        clock = time.CLOCK_MONOTONIC if CLOCK is None else CLOCK
-        self._service = core.NativeService(node, server.loop, server.guard, server.send_stream, served, readable, clock)
-        node.replication.attach_native(core.ReplicationApplier(self._service))
+        clock_id = time.CLOCK_MONOTONIC if clock.CLOCK is None else clock.CLOCK
+        self._service = core.NativeService(node, server.loop, server.guard, server.send_stream, served, readable, clock_id)
+        self._service.epoch_ns = clock.EPOCH_NS
+        self._applier = core.ReplicationApplier(self._service)
+        node.replication.attach_native(self._applier)
         self.owns_sockets = sys.platform == "linux"
         self._acceptors: list[SocketAcceptor] = []
         if self.owns_sockets:
@@ -81,6 +83,10 @@ class NativeClients:
     def call_after_next_write(self, callback: Callable[[], None]) -> None:
         """Call `callback` once, after the next write on the fast path."""
         self._service.call_after_next_write(callback)
+
+    def create_primary_stream(self, connection: object, fd: int) -> core.PrimaryStream:
+        """Return a native reader for the socket `fd` of this replica's `connection` to its primary."""
+        return core.PrimaryStream(self._poller, self._applier, connection, fd)
 
     def adopt_tls_client(self, sock: socket.socket, tls: TlsSession, received: bytes, unsent: bytes) -> None:
         """Hand a client's socket to the native engine after its TLS handshake.

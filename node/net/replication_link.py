@@ -1,15 +1,20 @@
 """A replica's connection to its primary: connect, read and reconnect. Performs I/O: sockets.
 
-`node/replication/replica_side.py` interprets the data.
+`node/replication/replica_side.py` interprets the data. On Linux and without TLS, the native engine takes over the reading
+after the sync (`native/net/primary_stream.pxi`), and passes on only the input that needs Python.
 
 While a replica is stalled (suspended, swapped out or blocked), the stream piles up in the kernel of the primary's host. That
 kernel goes on sending it even if the primary is killed, but it answers any data from the replica with a reset and discards
-the rest. So after a stall, the replica reads what has piled up before it sends its next acknowledgement.
+the rest. So after a stall, the replica reads what has piled up before it sends its next acknowledgement. A late timer
+reveals a stall. The native reader needs none, because it can ask the kernel for the age of its input.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from hashslot.node.assembly.node import Node
 from hashslot.node.base.logs import log
@@ -19,6 +24,9 @@ from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
 from hashslot.node.replication.replica_side import ReplicaSide
 
+if TYPE_CHECKING:
+    from hashslot.node.native.core import PrimaryStream
+
 _PAUSED_RETRY_S = 0.01
 """How often to check whether a paused replication stream may continue."""
 _STALL_S = 0.25
@@ -26,6 +34,8 @@ _STALL_S = 0.25
 
 Twice this is `UNSENT_STREAM_WAIT_MAX_NS`: during a shorter stall, a cluster's primary acknowledges no unsent write.
 """
+_ACK_GAP_MAX_S = 2.0
+"""Without that timer, a longer gap between the periodic acknowledgements is a stall, even if no input has waited."""
 _CATCH_UP_POLL_S = 0.02
 """After a stall, the replica has caught up when no input has arrived for this long."""
 _CATCH_UP_POLLS_MAX = 10
@@ -35,10 +45,19 @@ _CATCH_UP_POLLS_MAX = 10
 class ReplicaLink:
     """Keeps a connection to one primary open until `close`. The node must already be configured as its replica."""
 
-    def __init__(self, node: Node, transports: TransportFactory, host: str, port: int) -> None:
+    def __init__(
+        self,
+        node: Node,
+        transports: TransportFactory,
+        host: str,
+        port: int,
+        create_stream: Callable[[object, int], PrimaryStream] | None = None,
+    ) -> None:
         """Prepare a replica's self-reconnecting link to its primary at `host` and `port`. `start` begins connecting."""
         assert node.replication.replica_side is not None
         self.node = node
+        self.create_stream = create_stream
+        """Returns the native reader for a connection and its descriptor. None if the event loop must read."""
         self.loop = transports.loop
         self._transports = transports
         self.replica_side: ReplicaSide = node.replication.replica_side
@@ -75,6 +94,7 @@ class ReplicaLink:
     def apply_network_faults(self) -> None:
         """Release delayed input, or reconnect at once, after a test has changed the partition, the latency or the lag."""
         if self.connection is not None:
+            self.connection.leave_fast_path()
             is_up = self.connection.is_open and not self.connection.transport.is_closing()
             if is_up and self.connection.delayed_input and not self.node.fault_injection.is_lagging:
                 self.connection.delayed_input.release()
@@ -113,8 +133,10 @@ class _PrimaryConnection(NodeConnection):
         self.delayed_input = DelayedInput(link.loop, self._on_input)
         self._has_new_input = False
         self._stall_check_due_s = 0.0
-        self._timer: asyncio.TimerHandle
-        """The next check for a stall, or for the end of catching up."""
+        self._timer: asyncio.TimerHandle | None = None
+        """The next check for a stall, or for the end of catching up. None while `_stream` detects stalls."""
+        self._stream: PrimaryStream | None = None
+        """The native reader, which replaces the transport's reading."""
         self._unread: UnreadInput
 
     def on_connect_failed(self, error: Exception) -> None:
@@ -131,6 +153,7 @@ class _PrimaryConnection(NodeConnection):
 
     def _read_rest(self) -> bytes:
         """Return the input that has arrived but has not been handled. While a test makes this replica lag, none has."""
+        self.leave_fast_path()
         return b"" if self._link.node.fault_injection.is_lagging else self.delayed_input.take() + self._unread.read()
 
     def _refresh_time(self) -> None:
@@ -141,7 +164,7 @@ class _PrimaryConnection(NodeConnection):
         """Write `data` to the primary, unless the connection has been lost. After a stall, catch up first."""
         if self._ended or self.transport.is_closing():
             return
-        self._catch_up_if_stalled()
+        self.catch_up_if_stalled()
         if self._held_output is None:
             self.transport.write(data)
         else:
@@ -153,22 +176,35 @@ class _PrimaryConnection(NodeConnection):
         self._timer = self._link.loop.call_later(_STALL_S, self._on_stall_check)
 
     def _on_stall_check(self) -> None:
-        """Start catching up if this call is late, and otherwise schedule the next one."""
-        self._catch_up_if_stalled()
-        if self._held_output is None:
+        """Start catching up if this call is late, and otherwise schedule the next one if it is needed."""
+        self.catch_up_if_stalled()
+        if self._held_output is not None:
+            return
+        if self._stream is not None and not self._applying and self._stream.can_measure_stalls():
+            self._timer, self._stall_check_due_s = None, clock.awake_s() + _ACK_GAP_MAX_S
+        else:
             self._schedule_stall_check()
 
-    def _catch_up_if_stalled(self) -> None:
+    def catch_up_if_stalled(self) -> None:
         """If this process has just not run for a while, send the primary nothing until the piled-up stream has been read.
 
         The host of a killed primary would answer an acknowledgement with a reset, and discard that stream.
         """
-        if self._held_output is None and clock.awake_s() > self._stall_check_due_s + _STALL_S:
-            self._link.replica_side.on_stalled(round((clock.awake_s() - self._stall_check_due_s) * 1000))
+        if self._held_output is not None:
+            return
+        late_s = clock.awake_s() - self._stall_check_due_s
+        stall_ms = round(late_s * 1000) if late_s > _STALL_S else 0
+        if self._timer is None and self._stream is not None:
+            stall_ms = max(stall_ms, self._stream.measure_stall_ms())
+            self._stall_check_due_s = clock.awake_s() + _ACK_GAP_MAX_S
+        if stall_ms:
+            self._link.replica_side.on_stalled(stall_ms)
             self._held_output, self._has_new_input = [], True
+            self.leave_fast_path()
             if self._applying and not self.transport.is_closing():
-                self.transport.resume_reading()
-            self._timer.cancel()
+                (self._stream or self.transport).resume_reading()
+            if self._timer is not None:
+                self._timer.cancel()
             self._poll_catch_up(_CATCH_UP_POLLS_MAX)
 
     def _poll_catch_up(self, polls_left: int) -> None:
@@ -199,7 +235,10 @@ class _PrimaryConnection(NodeConnection):
         Also close the duplicate of its socket, which is kept for reading the data that arrived before a disconnect.
         """
         self._ended = True
-        self._timer.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._stream is not None:
+            self._stream.close()
         self._unread.close()
         self.delayed_input.take()
 
@@ -218,17 +257,47 @@ class _PrimaryConnection(NodeConnection):
         if self._ended:
             return
         self._refresh_time()
-        self._catch_up_if_stalled()
+        self.catch_up_if_stalled()
         if self._held_output is None and self._disconnect_reason is None and self._link.replica_side.is_connected:
             self._link.replica_side.on_fresh_input()
         self._has_new_input = True
+        self.leave_fast_path()
         if not self._link.replica_side.on_data(data):
+            self._enter_fast_path()
             return
+        if self._timer is None and not self._ended:  # Input that waits for a paused reader is no sign of a stall.
+            self.catch_up_if_stalled()
+            if self._held_output is None:
+                self._schedule_stall_check()
         if self._held_output is None and not self.transport.is_closing() and not self._link.replica_side.may_read_ahead:
-            self.transport.pause_reading()
+            (self._stream or self.transport).pause_reading()
         if not self._applying:
             self._applying = True
             self._schedule_next_slice()
+
+    def _enter_fast_path(self) -> None:
+        """Let the native engine read and apply the next input, if nothing else has to happen before that."""
+        link = self._link
+        if link.create_stream is None or not link.replica_side.is_steady or self._held_output is not None:
+            return
+        if self._ended or self._applying or self.transport.is_closing():
+            return
+        if self._stream is None and (fd := self._unread.plain_fd) is not None:
+            self.transport.pause_reading()
+            self._stream = link.create_stream(self, fd)
+            self._stream.resume_reading()
+        if self._stream is not None and not (link.node.fault_injection.stream_delay_ms or self.delayed_input):
+            self._stream.client = link.replica_side.client
+
+    def leave_fast_path(self) -> None:
+        """Make the native engine pass its next input to `data_received`."""
+        if self._stream is not None:
+            self._stream.client = None
+
+    def on_read_failed(self, error_number: int) -> None:
+        """End the connection, because the native reader has had an error, or EOF if `error_number` is 0."""
+        self.abandon()
+        self.on_lost(OSError(error_number, os.strerror(error_number)) if error_number else None)
 
     def _schedule_next_slice(self) -> None:
         """Arrange for the next call of `_apply_next_slice`. The payload of a full sync takes precedence over clients."""
@@ -257,13 +326,16 @@ class _PrimaryConnection(NodeConnection):
         if self._disconnect_reason is not None:
             self._report_disconnect()
         elif not self.transport.is_closing():
-            self.transport.resume_reading()
+            (self._stream or self.transport).resume_reading()
+            self._enter_fast_path()
 
     def on_lost(self, error: Exception | None) -> None:
         """Apply the replication data that the primary sent before the connection broke, then schedule a reconnect."""
         if self._ended:
             return
-        self._catch_up_if_stalled()
+        self.catch_up_if_stalled()
+        if self._stream is not None:
+            self._stream.close()
         self._disconnect_reason = str(error) if error else "closed by the primary"
         if rest := self._read_rest():
             self._on_input(rest)

@@ -320,7 +320,10 @@ class NodeServer:
     def connect_to_primary(self, host: str, port: int) -> None:
         """Replace any existing primary link with one to `host` and `port`."""
         self.disconnect_from_primary()
-        self._link = ReplicaLink(self.node, self.transports, host, port)
+        create_stream = (
+            self._native.create_primary_stream if self._native is not None and self._native.owns_sockets else None
+        )
+        self._link = ReplicaLink(self.node, self.transports, host, port, create_stream)
         self._link.start()
 
     def disconnect_from_primary(self) -> None:

@@ -35,6 +35,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
 from hashslot.node.native.boundary import shared_slots
+from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.text.numbers import LongDouble, format_double, format_double_human, format_long_double
 
@@ -213,10 +214,13 @@ def encode_bulk(value: bytes) -> bytes:
     return b"$%d\r\n%b\r\n" % (len(value), value)
 
 
-def encode_request(args: Iterable[bytes]) -> bytes:
+def _encode_request(args: Iterable[bytes]) -> bytes:
     """Encode a command as clients and replication streams send it: an array of bulk strings."""
     parts = [b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args]
     return b"*%d\r\n%b" % (len(parts), b"".join(parts))
+
+
+encode_request = prefer_native("encode_request", _encode_request)
 
 
 def join_encoded_array(parts: Sequence[bytes]) -> EncodedArray:

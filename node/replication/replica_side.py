@@ -98,7 +98,7 @@ class ReplicaSide:
         """The replication ID whose data was last set aside, so that a repeated full sync does not do that again."""
         self._has_history = replication.backlog is not None
         """Whether the data has a replication ID and offset from which the primary may be able to continue."""
-        self._last_io_ms = core.io.monotonic_ms()
+        self.last_io_ms = core.io.monotonic_ms()
         self._stalled_ms: int | None = None
         """When a stall began after which the primary has sent nothing new, or None."""
         self._down_since_ms: int | None = None if not self._has_history else core.io.monotonic_ms()
@@ -121,6 +121,12 @@ class ReplicaSide:
         return self.state is ReplicaLinkState.STREAMING
 
     @property
+    def is_steady(self) -> bool:
+        """Whether all input so far has been applied, and the next needs nothing but to be applied and forwarded."""
+        has_input = self._unprocessed or self._parser.buffered_bytes or self._transaction_bytes
+        return self.is_connected and not (has_input or self._extra_acks_left) and self._stalled_ms is None
+
+    @property
     def is_syncing(self) -> bool:
         """Whether the payload of a full sync is being received or loaded."""
         return self.state is ReplicaLinkState.SYNCING
@@ -128,7 +134,7 @@ class ReplicaSide:
     @property
     def last_contact_ms(self) -> int | None:
         """The monotonic time at which the primary last sent data or the link went down; None if it was never up."""
-        contact_ms = self._last_io_ms if self.is_connected else self._down_since_ms
+        contact_ms = self.last_io_ms if self.is_connected else self._down_since_ms
         return contact_ms if contact_ms is None or self._stalled_ms is None else min(contact_ms, self._stalled_ms)
 
     def on_stalled(self, duration_ms: int) -> None:
@@ -143,7 +149,7 @@ class ReplicaSide:
     def on_connecting(self) -> None:
         """Restart the idle timer, as an attempt to connect to the primary begins."""
         self.state = advance_link(self.state, LinkEvent.ATTEMPT)
-        self._last_io_ms = self._core.io.monotonic_ms()
+        self.last_io_ms = self._core.io.monotonic_ms()
 
     def on_connected(
         self, send: Callable[[bytes], None], close: Callable[[], None], read_rest: Callable[[], bytes] = bytes
@@ -158,7 +164,7 @@ class ReplicaSide:
             close()
             return
         self._send, self._close, self._read_rest = send, close, read_rest
-        self._last_io_ms = self._core.io.monotonic_ms()
+        self.last_io_ms = self._core.io.monotonic_ms()
         has_data = any(map(len, self._core.databases))
         mode = self._core.config.repl_diskless_load
         self._session = SyncSession(
@@ -192,7 +198,7 @@ class ReplicaSide:
         """
         if self._session is None:
             return False
-        self._last_io_ms = self._core.io.monotonic_ms()
+        self.last_io_ms = self._core.io.monotonic_ms()
         self._core.stats.net_repl_input_bytes += len(data)
         if not self._unprocessed and self.is_connected and not self.is_paused:  # The usual case skips the session.
             self._buffer_commands(data)
@@ -472,7 +478,7 @@ class ReplicaSide:
         log.log(NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         if self.is_syncing:
             self._extra_acks_left = _EXTRA_ACKS
-            self._last_io_ms = core.io.monotonic_ms()
+            self.last_io_ms = core.io.monotonic_ms()
             self._start_streaming()
             self._register_imports(records.imports)
 
@@ -565,7 +571,7 @@ class ReplicaSide:
             self._transaction_commands.append(args)
         if client.transaction is None:
             if transaction is not None:  # The native engine may have queued some of them.
-                self._transaction_commands += [queued for _, queued in transaction.queued or ()]
+                self._transaction_commands += [queued for _, queued in transaction.requests or ()]
             self._replication.forward(b"".join(self._transaction_bytes), self._transaction_commands)
             self._transaction_bytes.clear()
             self._transaction_commands.clear()
@@ -621,8 +627,8 @@ class ReplicaSide:
         """
         self.send_ack()
         if self._has_waiting_input:
-            self._last_io_ms = now_ms
-        silent_ms = now_ms - self._last_io_ms
+            self.last_io_ms = now_ms
+        silent_ms = now_ms - self.last_io_ms
         if self._session is not None and silent_ms > self._core.config.repl_timeout * 1000:
             step = self._session.step
             reason = "MASTER timeout: no data nor PING received..." if step is SyncStep.STREAM else f"Timeout ({step.value})"
@@ -630,7 +636,7 @@ class ReplicaSide:
 
     def disconnect_if_silent(self, since_ms: int) -> None:
         """Close the connection, so that a new one is opened, if nothing has arrived on it since the time `since_ms`."""
-        if self._session is not None and self._last_io_ms < since_ms and not self._has_waiting_input:
+        if self._session is not None and self.last_io_ms < since_ms and not self._has_waiting_input:
             self.drain_before_promotion()
             self._disconnect("it is silent, and the primary has been unreachable or has restarted")
 
@@ -647,7 +653,7 @@ class ReplicaSide:
             "master_host": self.host,
             "master_port": self.port,
             "master_link_status": "up" if self.is_connected else "down",
-            "master_last_io_seconds_ago": max(0, now_ms - self._last_io_ms) // 1000 if self.is_connected else -1,
+            "master_last_io_seconds_ago": max(0, now_ms - self.last_io_ms) // 1000 if self.is_connected else -1,
             "master_sync_in_progress": int(self.is_syncing),
             "slave_read_repl_offset": offset + self._unapplied_bytes,
             "slave_repl_offset": offset,
@@ -660,7 +666,7 @@ class ReplicaSide:
                 "master_sync_read_bytes": self._sync_read,
                 "master_sync_left_bytes": left,
                 "master_sync_perc": f"{percent:.2f}",
-                "master_sync_last_io_seconds_ago": max(0, now_ms - self._last_io_ms) // 1000,
+                "master_sync_last_io_seconds_ago": max(0, now_ms - self.last_io_ms) // 1000,
             }
         if not self.is_connected:
             since_ms = self._down_since_ms

@@ -17,27 +17,27 @@ class ReplicaWaits:
     def __init__(self, io: NodeIO) -> None:
         """Start with no waits."""
         self._io = io
-        self._waits: dict[Hashable, tuple[Callable[[], object], Callable[[], None]]] = {}
+        self.by_owner: dict[Hashable, tuple[Callable[[], object], Callable[[], None]]] = {}
         self._is_check_scheduled = False
 
     def start(self, owner: Hashable, is_caught_up: Callable[[], object], done: Callable[[], None]) -> None:
         """Call `done` as soon as `is_caught_up()` holds, but never in the middle of a command or a script."""
-        self._waits[owner] = is_caught_up, done
+        self.by_owner[owner] = is_caught_up, done
         self.wake()
 
     def cancel(self, owner: Hashable) -> None:
         """Forget the wait of `owner`, if it has one."""
-        self._waits.pop(owner, None)
+        self.by_owner.pop(owner, None)
 
     def wake(self) -> None:
         """Test the conditions in the next event-loop iteration."""
-        if self._waits and not self._is_check_scheduled:
+        if self.by_owner and not self._is_check_scheduled:
             self._is_check_scheduled = True
             self._io.call_later(0, self._finish_satisfied)
 
     def _finish_satisfied(self) -> None:
         """End the waits whose condition holds. One that ends may cancel or replace another."""
         self._is_check_scheduled = False
-        for owner in list(self._waits):
-            if owner in self._waits and self._waits[owner][0]():
-                self._waits.pop(owner)[1]()
+        for owner in list(self.by_owner):
+            if owner in self.by_owner and self.by_owner[owner][0]():
+                self.by_owner.pop(owner)[1]()

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from hashslot.gossip.ids import random_id
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REDIS_VERSION
+from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.clients.redirects import update_all_redirect_flags
 from hashslot.node.dataset.contents import AuxFields, Dataset
 from hashslot.node.dataset.rdb_saver import SHARD_AUX_FIELD, RdbSaver
@@ -36,7 +37,6 @@ from hashslot.node.replication.replica_side import ReplicaSide
 from hashslot.node.replication.replica_waits import ReplicaWaits
 from hashslot.node.replication.synchronous import SynchronousReplication
 from hashslot.node.replication.writable_replica import WritableReplicaExpiry
-from hashslot.node.replies.gate import ReplyGate
 from hashslot.node.replies.held_replies import HeldReplies
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore

@@ -1,7 +1,4 @@
-"""Replies that wait for replicas, and the lease guard that holds back requests and replies.
-
-A reply may have to wait until enough replicas have acknowledged an offset (WAIT, `ReplyGate`). The handler then
-returns a `Deferred`, and the connection keeps all later replies in order after it.
+"""The lease guard, which holds back requests and replies.
 
 `LeaseGuard` is consulted before and after a cluster node runs requests. Once the node's lease
 (`cluster/failover/lease.py`) has expired, no request runs and no reply is sent until the node knows whether it has been
@@ -12,149 +9,14 @@ replaced. Replies to writes also wait while write confirmation (`cluster/failove
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
 from hashslot.node.native.boundary import shared_slots
-from hashslot.node.protocol.deferred import Deferred
-from hashslot.node.protocol.resp import Reply
 
 if TYPE_CHECKING:
     from hashslot.cluster.machine import ClusterMachine
 
-
-@dataclass(slots=True, eq=False)
-class _OffsetWaiter:
-    """One pending `ReplyGate.wait` call."""
-
-    deferred: Deferred
-    offset: int
-    replicas: int
-    fsynced: bool
-    on_disk: bool
-    deadline_ms: int | None
-    reply: Callable[[], Reply]
-
-
-class ReplyGate:
-    """Holds replies until replicas or the disk have reached a replication offset (WAIT, WAITAOF).
-
-    Offsets count bytes of the replication stream, and times come from `NodeIO.monotonic_ms`. `acknowledged` holds the
-    last offset acknowledged by each replica, by its client ID.
-    """
-
-    def __init__(self) -> None:
-        """Create the registry of pending WAIT and WAITAOF replies, with no waits and no replica acknowledgements yet."""
-        self.acknowledged: dict[int, int] = {}
-        self.on_disk: dict[int, int] = {}
-        """The last offset that each replica has fsynced to its AOF (WAITAOF)."""
-        self.fsynced_offset = 0
-        self._waiting: list[_OffsetWaiter] = []
-        self._on_progress: Callable[[], None] = lambda: None
-
-    def call_on_progress(self, listener: Callable[[], None]) -> None:
-        """Call `listener` after each acknowledgement, fsync and removal of a replica."""
-        self._on_progress = listener
-
-    @property
-    def has_waiters(self) -> bool:
-        """Whether any WAIT or WAITAOF is pending."""
-        return bool(self._waiting)
-
-    def count_replicas_at(self, offset: int, *, on_disk: bool = False) -> int:
-        """Return how many replicas have acknowledged `offset`, or with `on_disk`, have fsynced it."""
-        offsets = self.on_disk if on_disk else self.acknowledged
-        return sum(map(offset.__le__, offsets.values())) if offsets else 0
-
-    def wait(
-        self,
-        offset: int,
-        reply: Callable[[], Reply],
-        *,
-        replicas: int = 0,
-        fsynced: bool = False,
-        on_disk: bool = False,
-        deadline_ms: int | None = None,
-    ) -> Deferred:
-        """Return a `Deferred` that resolves to `reply()` once `replicas` replicas have acknowledged `offset`.
-
-        With `on_disk`, the replicas must have fsynced up to `offset`. With `fsynced`, this node's own AOF must be
-        fsynced that far. At the monotonic time `deadline_ms`, the reply is sent regardless.
-        """
-        waiter = _OffsetWaiter(Deferred(blocks_client=True), offset, replicas, fsynced, on_disk, deadline_ms, reply)
-        if self._is_satisfied(waiter):
-            waiter.deferred.resolve(reply())
-        else:
-            self._waiting.append(waiter)
-        return waiter.deferred
-
-    def acknowledge(self, replica: int, offset: int, on_disk: int | None = None) -> None:
-        """Record that the replica with client ID `replica` has acknowledged the replication `offset`.
-
-        `on_disk` is the offset that it has fsynced to its AOF, if reported. Resolves the WAIT and WAITAOF replies that
-        are now satisfied.
-        """
-        self.acknowledged[replica] = offset
-        if on_disk is not None:
-            self.on_disk[replica] = on_disk
-        self._resolve_satisfied()
-
-    def remove_replica(self, replica: int) -> None:
-        """Stop counting the acknowledgements of a disconnected replica."""
-        self.acknowledged.pop(replica, None)
-        self.on_disk.pop(replica, None)
-        self._on_progress()
-
-    def on_fsync(self, offset: int) -> None:
-        """Record that the local AOF is fsynced up to the replication `offset`, and resolve satisfied WAITAOF calls."""
-        self.fsynced_offset = offset
-        self._resolve_satisfied()
-
-    def time_out(self, deferred: Deferred) -> bool:
-        """End the WAIT or WAITAOF that `deferred` belongs to as if it had timed out, for CLIENT UNBLOCK.
-
-        Return False if `deferred` belongs to no pending WAIT or WAITAOF.
-        """
-        matches = [waiter for waiter in self._waiting if waiter.deferred is deferred]
-        self._resolve(matches)
-        return bool(matches)
-
-    def cancel(self, deferred: Deferred) -> bool:
-        """Forget the pending WAIT or WAITAOF of `deferred` without replying. Return whether there was one."""
-        waiting, self._waiting = self._waiting, [waiter for waiter in self._waiting if waiter.deferred is not deferred]
-        return len(waiting) != len(self._waiting)
-
-    def tick(self, now_ms: int) -> None:
-        """Resolve the pending WAIT and WAITAOF replies whose timeout has passed at the monotonic time `now_ms`."""
-        late = [waiter for waiter in self._waiting if waiter.deadline_ms is not None and waiter.deadline_ms <= now_ms]
-        self._resolve(late)
-
-    def _is_satisfied(self, waiter: _OffsetWaiter) -> bool:
-        """Return whether the WAIT or WAITAOF `waiter` can be answered: enough replicas have reached its offset.
-
-        If it asks for a local fsync, this node's AOF must have reached the offset too.
-        """
-        on_disk = not waiter.fsynced or self.fsynced_offset >= waiter.offset
-        return on_disk and self.count_replicas_at(waiter.offset, on_disk=waiter.on_disk) >= waiter.replicas
-
-    def _resolve_satisfied(self) -> None:
-        """Resolve each pending WAIT or WAITAOF whose offset enough replicas (and the disk, if required) have reached."""
-        self._on_progress()
-        if self._waiting:
-            self._resolve([waiter for waiter in self._waiting if self._is_satisfied(waiter)])
-
-    def _resolve(self, waiters: list[_OffsetWaiter]) -> None:
-        """Remove `waiters` from the pending WAIT and WAITAOF calls, and resolve each one's deferred reply."""
-        if not waiters:
-            return
-        resolved_ids = set(map(id, waiters))
-        self._waiting = [waiter for waiter in self._waiting if id(waiter) not in resolved_ids]
-        for waiter in waiters:
-            waiter.deferred.resolve(waiter.reply())
-
-
-# The lease ------------------------------------------------------------------------------------------------------------
 
 FOREVER_NS = 1 << 63
 RECHECK_INTERVAL_S = 0.005

@@ -39,7 +39,7 @@ class RateSampler:
 @shared_slots(
     "STATS",
     "net_input_bytes net_output_bytes total_reads_processed total_writes_processed keyspace_hits "
-    "keyspace_misses evicted_keys expired_keys event_loop_cycles event_loop_ns",
+    "keyspace_misses evicted_keys expired_keys event_loop_cycles event_loop_ns net_repl_input_bytes net_repl_output_bytes",
 )
 @dataclass(slots=True)
 class Stats:

@@ -324,8 +324,7 @@ def wait(ctx: Context, args: Args) -> Reply:
     replication.flush()
     replication.request_acks()
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
-    count = partial(node.reply_gate.count_replicas_at, offset)
-    return node.reply_gate.wait(offset, count, replicas=required, deadline_ms=deadline_ms)
+    return node.reply_gate.wait_for_replicas(ctx.client, offset, required, deadline_ms)
 
 
 @wait_group.command(

@@ -153,6 +153,8 @@ cdef extern from "net/execute.h":
     void label_output(Engine *engine, size_t start, int reveals)
     int execute_retry(Engine *engine, Request *request)
     bint needs_slow_path(const Engine *engine, const Request *request)
+    bint is_admitted(const Engine *engine, const Request *request)
+    void count_calls(Engine *engine, Command *command, int calls, uint64_t ticks)
     bint expire_key(Engine *engine, const Slice *key)
     bint evict_keys(Engine *engine)
     bint prepare_transaction(Engine *engine, const Request *requests, int count)

@@ -40,6 +40,8 @@ cdef extern from "net/system.h" nogil:
     bint read_local_address(int fd, SocketAddress *own)
     const char *format_ip(const SocketAddress *address, char *text, size_t size)
     bint is_send_queue_empty(int fd)
+    bint has_input(int fd)
+    int64_t get_input_age_ms(int fd)
     int MSG_NOSIGNAL, CLOCK_MONOTONIC, CLOCK_REALTIME
     void sleep_ns(long ns)
     int64_t clock_ns(int clock)

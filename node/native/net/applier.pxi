@@ -19,7 +19,7 @@ cdef class ReplicationApplier:
         self.ignored_flags = int(
             U.FROM_PRIMARY | U.REPLICA | U.STALE | U.PAUSED | U.TOO_FEW_REPLICAS | U.SAVE_FAILED | U.AOF_FAILED
             | U.RECORDING_ACCESS
-            | U.LOADING | U.QUEUEING | U.OFFSET_FROZEN
+            | U.LOADING | U.QUEUEING | U.OFFSET_FROZEN | U.MAY_LACK_DATA
         )
 
     def __dealloc__(self):
@@ -30,44 +30,69 @@ cdef class ReplicationApplier:
 
         Return the offset of the first that needs Python or a later call.
         """
-        cdef NativeService service = self.service
-        cdef Engine *engine = service.engine
-        cdef const unsigned char *served = engine.served
-        cdef size_t offset
-        cdef int64_t heap_max
-        cdef int64_t flags = client.slow_path_flags | service.node.flags.mask
-        if flags & service.measured_flag and service.node.slot_stats.counters is not None:
-            flags &= ~service.measured_flag
-        if flags & ~self.ignored_flags:
+        if not self.is_allowed(client, 0):
             return start
-        service.select_primary(client, &self.discarded_replies)
-        engine.served = <const unsigned char *>PyBytes_AS_STRING(EVERY_SLOT)
-        heap_max, engine.heap_max = engine.heap_max, NO_LIMIT  # a replica never refuses or evicts for its primary's writes
-        offset = self.apply_batches(engine, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), start)
-        engine.served, engine.heap_max = served, heap_max
-        buffer_release_if_large(&self.discarded_replies)
-        service.flush_to_python()
-        if engine.has_ready_keys:
-            engine.has_ready_keys = False
-            service.node.blocking.serve_ready_keys()
+        self.service.refresh()
+        cdef size_t offset = self.apply(client, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), start, NULL)
+        self.notify_clients()
         return offset
 
-    cdef size_t apply_batches(self, Engine *engine, const char *chunk, size_t size, size_t start) noexcept:
-        """Parse and execute batches from offset `start` until one is declined or the budget is used up.
+    cdef bint is_allowed(self, client, int64_t forbidden_flags) except -1:
+        """Return whether the state of the node and of `client` allows the fast path, and has none of `forbidden_flags`."""
+        cdef NativeService service = self.service
+        cdef int64_t flags = attr_get_int(client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS) | <int64_t>service.flags.mask
+        if flags & service.measured_flag and service.node.slot_stats.counters is not None:
+            flags &= ~service.measured_flag
+        return not flags & (forbidden_flags | ~self.ignored_flags)
 
-        Return the new offset.
+    cdef int notify_clients(self) except -1:
+        """Send the invalidations that the applied commands have caused, and serve the clients that they have unblocked."""
+        self.service.flush_to_python()
+        if self.service.engine.has_ready_keys:
+            self.service.engine.has_ready_keys = False
+            self.service.node.blocking.serve_ready_keys()
+        return 0
+
+    cdef Py_ssize_t apply(self, client, const char *chunk, size_t size, size_t start, bint *is_ack_requested) except -1:
+        """Execute commands from offset `start` until one is declined or the budget is used up. Return the new offset.
+
+        REPLCONF GETACK sets `is_ack_requested`, or is declined if that is NULL. The engine needs a refresh afterwards.
         """
+        cdef Engine *engine = self.service.engine
+        cdef const unsigned char *served = engine.served
+        cdef int64_t heap_max = engine.heap_max
+        if not self.service.is_primary_selected:
+            self.service.select_primary(client, &self.discarded_replies)
+        engine.served = <const unsigned char *>PyBytes_AS_STRING(EVERY_SLOT)
+        engine.heap_max = NO_LIMIT  # a replica never refuses or evicts for its primary's writes
+        cdef size_t offset = self.apply_batches(engine, chunk, size, start, is_ack_requested)
+        engine.served, engine.heap_max = served, heap_max
+        buffer_release_if_large(&self.discarded_replies)
+        return offset
+
+    cdef size_t apply_batches(self, Engine *engine, const char *chunk, size_t size, size_t start, bint *is_ack_requested) noexcept:
+        """Do the work of `apply`, for which the engine has been prepared."""
         cdef size_t offset = start
+        cdef Batch *batch = &engine.batch
         cdef int count
         while offset < size and offset - start < APPLY_BYTES_MAX:
             parse_batch(engine, chunk, size, offset)
             count = execute_batch(engine, 0, chunk)
+            if count < batch.count and is_ack_requested != NULL and self.is_ack_request(&batch.requests[count], chunk):
+                count_calls(engine, batch.requests[count].command, 1, 0)
+                is_ack_requested[0], count = True, count + 1
+                batch.count = count
             self.discarded_replies.size = 0
             if count:
-                offset = engine.batch.requests[count - 1].end
-            if count < engine.batch.count or not count or engine.has_ready_keys or self.service.dispatcher.relieve_indexer():
+                offset = batch.requests[count - 1].end
+            if count < batch.count or not count or engine.has_ready_keys or self.service.dispatcher.relieve_indexer():
                 break
         return offset
+
+    cdef inline bint is_ack_request(self, const Request *r, const char *chunk) noexcept:
+        """Return whether `r` is REPLCONF GETACK as primaries send it, and that command has not been renamed."""
+        cdef size_t size = strlen(GETACK)
+        return r.end - r.start == size and not memcmp(chunk + r.start, GETACK, size) and r.command.python != NULL
 
 
 def split_request(bytes data, Py_ssize_t start):

@@ -35,9 +35,7 @@ cdef class NativeBlocking:
             args[replacements[i].index] = replacements[i].text[: replacements[i].size]
         due_ms, keys = self.registry.next_due_ms, args[how.first_key : how.first_key + how.key_count]
         request, at_timeout = (<object>r.command.python, args), None if how.times_out_with_nil else self.null_array
-        link.blocked_on = self.registry.block(link.client, request, keys, self.value_types[how.kind], how.timeout_ms, at_timeout)
-        link.blocked_on.when_ready(link.on_unblocked)  # the Connection gets it only if Python resolves it
-        link.client.blocked_on, link.fast_path_allowed = link.blocked_on, False
+        link.block(self.registry.block(link.client, request, keys, self.value_types[how.kind], how.timeout_ms, at_timeout))
         if self.dispatcher.engine.costs.ns != NULL:
             link.client.spent_ns = self.dispatcher.service.counters.ticks_to_ns(self.dispatcher.engine.last_cost.ticks)
         if self.registry.next_due_ms != due_ms:  # it has set a timer
@@ -122,8 +120,6 @@ cdef class NativeBlocking:
     cdef int unblock(self, NativeTransport link) except -1:
         """Remove a served client from the blocked clients, and return it to the fast path."""
         self.registry.remove_client(link.client)
-        link.client.blocked_on = link.blocked_on = None
-        link.client.spent_ns, link.fast_path_allowed = 0, True
-        if link.input.size:
-            link.serve_after_wake()
+        link.client.spent_ns = 0
+        link.unblock()
         return self.dispatcher.service.reload_observers()

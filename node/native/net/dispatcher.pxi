@@ -20,6 +20,7 @@ cdef class Dispatcher:
     cdef object indexer, changed_keys  # the node's `Indexer` and its changed keys; None unless it observes keys
     cdef tuple indexed_prefixes
     cdef NativeBlocking blocking
+    cdef NativeAcknowledgements acknowledgements
     cdef NativePubSub pubsub
     cdef NativeTracking tracking
     cdef NativeRedirects redirects
@@ -38,6 +39,7 @@ cdef class Dispatcher:
         self.expiry, self.transactions, self.watchers = node.expiry, node.watches, node.watches.observed_keys
         self.blocking, self.pubsub = NativeBlocking(self, node), NativePubSub(self, node)
         self.tracking, self.redirects = NativeTracking(self, node), NativeRedirects(node)
+        self.acknowledgements = NativeAcknowledgements(service, node)
         self.reply_so_far, self.postponed = b"", []
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
@@ -141,11 +143,11 @@ cdef class Dispatcher:
         cdef int resp = engine.call.resp
         client = <object>engine.call.client
         self.context.may_block = True
+        self.service.refresh()
         if engine.link == NULL:
             self.service.select_primary(client, out)
         else:
             (<NativeTransport>engine.link).database = client.database
-            self.service.refresh()
             self.service.select_client(<NativeTransport>engine.link)
         engine.call.out, engine.call.resp = out, resp
         if self.node.propagator.targets != 3:  # REPL_ALL
@@ -160,12 +162,14 @@ cdef class Dispatcher:
             self.engine.has_ready_keys = self.engine.must_return = True
         return 0
 
-    cdef int wait_for_handler(self, NativeTransport link) except -1:
-        """Queue the `Deferred` that a directly called handler has returned as the client's next reply."""
+    cdef int wait_for_handler(self, NativeTransport link, bint is_wait) except -1:
+        """Queue the `Deferred` that WAIT or a directly called handler has returned as the client's next reply."""
         reply = <object>self.engine.deferred
         Py_DECREF(reply)
         self.engine.deferred = NULL
         reply.reveals = self.engine.reveals
+        if is_wait:
+            return link.block(reply)
         link.connection.wait_for(reply)
         self.service.needs_event_loop = True
         return link.refresh_client(link.connection.finish_direct_call())
@@ -194,8 +198,8 @@ cdef class Dispatcher:
             self.service.log_request(link, &engine.batch.requests[engine.log_index], engine.last_cost)
         if engine.is_blocked:
             self.blocking.block(link, request)
-        if engine.deferred != NULL and request.command.traits & (IS_PLAIN_IN_PYTHON | IS_STATEFUL_IN_PYTHON):
-            self.wait_for_handler(link)
+        if engine.deferred != NULL and request.command.traits & (IS_PLAIN_IN_PYTHON | IS_STATEFUL_IN_PYTHON | IS_BLOCKING):
+            self.wait_for_handler(link, request.command.handler == wait_command)
         elif engine.deferred != NULL:
             self.defer_reply(link)
         if engine.has_lost_reply:

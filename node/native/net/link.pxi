@@ -156,6 +156,28 @@ cdef class NativeTransport:
         """Schedule the requests that a client has sent while it was blocked."""
         return self.serve_later()
 
+    cdef inline int record_command(self, Command *command) except -1:
+        """Record `command` as the client's last, for CLIENT LIST."""
+        if self.last_command != command:
+            self.last_command = command
+            last_request = () if command.last_request == NULL else <object>command.last_request
+            Py_INCREF(last_request)
+            attr_set(self.client, &CLIENT_CLASS, CLIENT_LAST_REQUEST, last_request)
+        return 0
+
+    cdef int block(self, deferred) except -1:
+        """Make the client wait for the reply `deferred`. Its Connection gets that only if Python resolves it."""
+        self.client.blocked_on = self.blocked_on = deferred
+        self.fast_path_allowed = False
+        deferred.when_ready(self.on_unblocked)
+        return 0
+
+    cdef int unblock(self) except -1:
+        """Return the client to the fast path, after its blocked request has been answered natively."""
+        self.client.blocked_on = self.blocked_on = None
+        self.fast_path_allowed = True
+        return self.serve_after_wake() if self.input.size else 0
+
     def on_unblocked(self):
         """Send the reply with which Python has ended a request that was blocked natively, and go on with the next."""
         self.blocked_on = None

@@ -1,10 +1,12 @@
 # Propagation of native writes. They are collected in C and passed to `Replication` before any Python code runs.
 
+cdef const char *GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
+
 
 cdef class ReplicationFeed:
     """The native end of the replication stream."""
 
-    cdef object replication, held_replies
+    cdef object replication, primary_side, held_replies
     cdef object database  # the database of the pending commands
     cdef list writers  # the links that wrote them
     cdef bint propagates  # whether writes are propagated, as of the last refresh
@@ -13,7 +15,7 @@ cdef class ReplicationFeed:
 
     def __cinit__(self, replication):
         self.replication, self.held_replies = replication, replication.held_replies
-        self.writers = []
+        self.primary_side, self.writers = replication.primary_side, []
 
     cdef int refresh(self) except -1:
         """Reload the replication state after Python code has run."""
@@ -23,14 +25,14 @@ cdef class ReplicationFeed:
 
     cdef bint must_check_modules(self) except -1:
         """Return whether there is a stream, and Python must see the next command of a module type that enters it."""
-        return self.replication.backlog is not None and not self.replication.primary_side.accepts_module_commands
+        return self.replication.backlog is not None and not self.primary_side.accepts_module_commands
 
     cdef bint is_flushed(self) except -1:
         """Return whether no reply has to wait.
 
         That is so if nothing is propagated, or the stream has been sent and there is no AOF.
         """
-        return not self.propagates or (not self.has_unsent and self.replication.primary_side.direct_links is not None)
+        return not self.propagates or (not self.has_unsent and self.primary_side.direct_links is not None)
 
     cdef bint has_unsent_in_python(self) except -1:
         """Return `Replication.has_unflushed_data` without calling it."""
@@ -48,6 +50,12 @@ cdef class ReplicationFeed:
         self.database = link.database
         self.has_unsent = True
         return 0
+
+    cdef object get_write_offset(self, Engine *engine, NativeTransport link):
+        """Return the replication offset after the last write of `link`, which may still be pending."""
+        if link.stream_end and self.database.index != self.replication.selected_database:
+            self.flush_to_python(engine)
+        return <int64_t>self.replication.offset + link.stream_end if link.stream_end else link.client.write_offset
 
     cdef int flush_to_python(self, Engine *engine) except -1:
         """Pass the pending commands to `Replication`."""
@@ -80,10 +88,13 @@ cdef class ReplicationFeed:
         cdef int64_t start_offset
         cdef bint transmitted = True
         guard, replication = service.guard, self.replication
-        cdef list replica_links = replication.primary_side.direct_links
-        if replica_links is None or replication.pending or replication.acks_requested:
+        cdef list replica_links = self.primary_side.direct_links
+        cdef bint requests_acks = replication.acks_requested
+        if replica_links is None or replication.pending or not (pending.size or requests_acks):
             return False
-        if self.database.index != replication.selected_database:
+        if requests_acks and not (self.propagates and service.writes_allowed and not service.flags.is_exiting):
+            return False  # the stream may be frozen
+        if pending.size and self.database.index != replication.selected_database:
             return False
         if guard is not None and (
             service.read_guard_clock() >= attr_get_time_ns(guard, &GUARD_CLASS, GUARD_REPORT_WRITES_AT_NS)
@@ -92,6 +103,10 @@ cdef class ReplicationFeed:
         for candidate in replica_links:
             if not isinstance(candidate, SocketTransport) or not (<SocketTransport>candidate).is_drained():
                 return False
+        if requests_acks:
+            if not buffer_append(pending, GETACK, strlen(GETACK)):
+                return False
+            replication.acks_requested = False
         start_offset = replication.offset
         replication.offset = start_offset + pending.size
         backlog_append(replication.backlog, pending.data, pending.size)
@@ -99,7 +114,7 @@ cdef class ReplicationFeed:
         if replica_links:
             service.counters.pending[STATS_TOTAL_WRITES_PROCESSED] += len(replica_links)
             service.counters.pending[STATS_NET_OUTPUT_BYTES] += pending.size * len(replica_links)
-            service.node.stats.net_repl_output_bytes += pending.size * len(replica_links)
+            service.counters.pending[STATS_NET_REPL_OUTPUT_BYTES] += pending.size * len(replica_links)
         for link in replica_links:
             attr_add_int(link.client, &CLIENT_CLASS, CLIENT_SENT, pending.size)
             try:
@@ -112,3 +127,29 @@ cdef class ReplicationFeed:
             self.held_replies.set_stream_sent(sent=transmitted)
         self.has_unsent = False
         return True
+
+
+cpdef bytes encode_request(args):
+    """The fast path of `resp.encode_request`."""
+    cdef list parts = [arg if isinstance(arg, bytes) else b"%b" % (arg,) for arg in args]
+    cdef char[24] scratch
+    cdef Py_ssize_t size, total = write_length(scratch, b"*", len(parts))
+    for part in parts:
+        total += write_length(scratch, b"$", PyBytes_GET_SIZE(part)) + PyBytes_GET_SIZE(part) + 2
+    cdef bytes encoded = PyBytes_FromStringAndSize(NULL, total)
+    cdef char *to = PyBytes_AS_STRING(encoded)
+    to += write_length(to, b"*", len(parts))
+    for part in parts:
+        size = PyBytes_GET_SIZE(part)
+        to += write_length(to, b"$", size)
+        memcpy(to, PyBytes_AS_STRING(part), size)
+        memcpy(to + size, b"\r\n", 2)
+        to += size + 2
+    return encoded
+
+
+cdef inline int write_length(char *to, char kind, int64_t length) noexcept:
+    """Write the header line of an array or a bulk string, and return its size."""
+    cdef int digits = format_int64(to + 1, length)
+    to[0], to[digits + 1], to[digits + 2] = kind, b"\r", b"\n"
+    return digits + 3

@@ -34,6 +34,7 @@ cdef class NativeService:
     cdef public size_t client_bytes_max  # maxmemory-clients, which Python enforces on a longer request
     cdef public int64_t check_after_bytes  # bytes that clients may send and receive before memory usage is checked again
     cdef public int64_t fixed_guard_ns  # the time of the guard's clock, set by a test; 0 uses the system clock
+    cdef public int64_t epoch_ns  # the offset from the guard's clock to `NodeIO.monotonic_ms`
     cdef public int64_t time_slice_factor  # multiplies each client's time slice: 1, except in tests (0 gives the minimum)
     cdef public int64_t counters_lag_ms  # how long statistics may stay unflushed between iterations
     cdef int64_t counters_flushed_ms
@@ -50,6 +51,7 @@ cdef class NativeService:
     cdef uint64_t *slot_ns  # the first of them
     cdef int64_t only_database  # the only database with keys, where native eviction is allowed; -1 if there are several
     cdef int evict_policy
+    cdef bint is_primary_selected  # `PrimaryStream` has left the engine set up for itself; clients need a refresh
     cdef bint is_recording  # whether requests are added to `recent_requests`
     cdef bint in_iteration, send_scheduled
     cdef bint needs_event_loop  # whether Python code has run or been scheduled in this iteration
@@ -191,7 +193,7 @@ cdef class NativeService:
 
     cdef int refresh(self) except -1:
         """Reload the node state that the fast path depends on. Call this after Python code has run."""
-        self.database = None
+        self.database, self.is_primary_selected = None, False
         self.engine.call.now_ms = attr_get_int(self.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
         cdef int64_t flags = self.flags.mask
         self.engine.records_access = flags & self.ignored_flags != 0
@@ -244,6 +246,12 @@ cdef class NativeService:
         """Return the time in ns on the clock that the guard uses."""
         return self.fixed_guard_ns or clock_ns(self.clock)
 
+    cdef int64_t read_monotonic_ms(self) except -1:
+        """Return `NodeIO.monotonic_ms`, without calling it unless a test has set the time."""
+        if self.engine.fixed_time_ms:
+            return self.node.io.monotonic_ms()
+        return (clock_ns(self.clock) + self.epoch_ns) // 1000000
+
     cdef int update_lease(self, int64_t until_ns) except -1:
         """Record a new end of the lease, the time until which this node may serve."""
         cdef int64_t left_ns = until_ns - self.read_guard_clock()
@@ -279,7 +287,7 @@ cdef class NativeService:
         for as long as nothing needs to be flushed to Python.
         """
         cdef Py_ssize_t earlier_count = len(self.pending_links)
-        cdef bint stream_sent = self.engine.stream.size and self.feed.send_directly(self)
+        cdef bint stream_sent = (self.engine.stream.size or self.feed.has_unsent) and self.feed.send_directly(self)
         if may_continue and (stream_sent or self.feed.is_flushed()) and self.can_defer_flush():
             self.sender.send_or_hold(self.take_pending_links())
             if not self.needs_event_loop:
@@ -516,7 +524,6 @@ cdef class NativeService:
     cdef int select_primary(self, client, Buffer *replies) except -1:
         """Point the engine at the client through which this node applies its primary's stream or the AOF."""
         cdef Engine *engine = self.engine
-        self.refresh()
         self.writes_allowed = self.dispatcher.can_notify_observers()
         self.select_database(client.database)
         engine.link, engine.call.client, engine.acl = NULL, <PyObject *>client, NULL
@@ -660,6 +667,8 @@ cdef class NativeService:
                 self.dispatcher.finish_request(link, &engine.batch.requests[index - 1])
             elif index == engine.batch.count:
                 break
+            elif self.dispatcher.acknowledgements.serve_ack(link, &engine.batch.requests[index]):
+                index += 1
             elif engine.call.unsaved_key.data == NULL or not self.save_key_for_snapshots():
                 index = self.pass_requests_to_python(link, index)
             self.renew_stale_time(ticks_now())
@@ -689,11 +698,8 @@ cdef class NativeService:
             record_requests(self, link, &engine.batch.requests[first], index - first, reply_start)
         if link.out.size > reply_start:
             self.record_replies(link, reply_start)
-        if last != NULL and link.last_command != last:
-            link.last_command = last
-            last_request = () if last.last_request == NULL else <object>last.last_request
-            Py_INCREF(last_request)
-            attr_set(link.client, &CLIENT_CLASS, CLIENT_LAST_REQUEST, last_request)
+        if last != NULL:
+            link.record_command(last)
         return index
 
     cdef inline int record_writes(self) except -1:

@@ -8,6 +8,7 @@ cdef enum:
     READ_AHEAD_CLIENTS = 16  # up to this many clients are read before the first of them is served
     READ_AHEAD_BYTES = 1 << 12  # reading ahead stops after a client that sent this much
     POLL_MAX_NS = 1000000  # the event loop's work may wait this long while clients are ready
+    PRIMARY_EVENT = 2  # the data of an epoll event for the `PrimaryStream`
     LISTENERS_MAX = 16  # the most listening sockets that accept in one round
     RESERVE_MAX = 1 << 20  # reserve more than this for an argument only after the client has sent as much
 
@@ -280,7 +281,8 @@ cdef void wait_for_event_loop(void *poller) noexcept with gil:
 cdef class SocketPoller:
     """Polls all client sockets. `fileno()` becomes readable when any of them is ready.
 
-    The data of an epoll event is a `SocketTransport`, twice a listening descriptor plus one, or 0 for the event loop.
+    The data of an epoll event is a `SocketTransport`, twice a listening descriptor plus one, PRIMARY_EVENT, or 0 for the
+    event loop.
     """
 
     cdef NativeService service
@@ -291,6 +293,8 @@ cdef class SocketPoller:
     cdef list ended  # (link, error) for each link that has ended in this round
     cdef bint is_serving  # whether `serve_ready` has yet to process those two lists
     cdef dict acceptors  # by descriptor
+    cdef PrimaryStream primary  # set while this replica reads from its primary
+    cdef bint is_primary_ready  # whether the last wait has found that socket readable
     cdef ReadBatcher batcher
     cdef RequestPace pace
     cdef int loop_fd  # the event loop's epoll; -1 if the poller cannot wait in its place
@@ -430,8 +434,9 @@ cdef class SocketPoller:
         cdef int i = 0, count = self.find_ready(timeout_ms)
         cdef NativeService service = self.service
         cdef SocketTransport link
+        cdef PrimaryStream primary
         cdef list deferred = self.deferred, woken
-        if count == 0 and not self.listener_count and not deferred:
+        if count == 0 and not (self.listener_count or self.is_primary_ready or deferred):
             return 0
         if deferred:
             self.deferred = []
@@ -442,6 +447,11 @@ cdef class SocketPoller:
         self.pace.record_requests(service.engine.call.now_ms)
         self.is_serving = True
         try:
+            if self.is_primary_ready and self.primary is not None:
+                primary = self.primary  # it may close itself
+                primary.receive()
+            if service.is_primary_selected and (count or deferred or self.woken):
+                service.refresh()
             while i < count and service.check_after_bytes >= 0:  # else the rest waits for the memory check
                 i += self.serve_group(i, min(count - i, READ_AHEAD_CLIENTS))
             for link in deferred:
@@ -462,7 +472,7 @@ cdef class SocketPoller:
                 self.finish_disconnects()
         for i in range(self.listener_count):  # after the disconnects, which make room under `maxclients`
             self.accept_clients(self.listeners[i])
-        return count + self.listener_count
+        return count + self.listener_count + self.is_primary_ready
 
     cdef int finish_disconnects(self) except -1:
         """Close the sockets of the links that have ended in this round, and notify their protocols."""
@@ -507,7 +517,7 @@ cdef class SocketPoller:
         return new_count
 
     cdef int wait_for_events(self, int timeout_ms) noexcept:
-        """Fill `events` with those of ready clients and return their number. Also set `listeners` and `is_loop_ready`."""
+        """Fill `events` with those of ready clients and return their number. Also record what else is ready."""
         cdef uint64_t start_ticks, data
         cdef int i, count, client_count = 0
         if timeout_ms:
@@ -518,11 +528,13 @@ cdef class SocketPoller:
             self.service.start_ticks += ticks_now() - start_ticks  # the wait does not count as busy time in INFO
         else:
             count = epoll_wait(self.epoll, self.events, EVENTS_MAX, 0)
-        self.is_loop_ready, self.listener_count = False, 0
+        self.is_loop_ready, self.is_primary_ready, self.listener_count = False, False, 0
         for i in range(count):
             data = self.events[i].data.u64
             if not data:
                 self.is_loop_ready = True
+            elif data == PRIMARY_EVENT:
+                self.is_primary_ready = True
             elif not data & 1:
                 self.events[client_count] = self.events[i]
                 client_count += 1

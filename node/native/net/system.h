@@ -12,7 +12,14 @@
 #include <time.h>
 #include <unistd.h>
 
+/* Return whether a non-blocking socket has unread data. */
+static inline int has_input(int fd) {
+    char byte;
+    return recv(fd, &byte, 1, MSG_PEEK) > 0;
+}
+
 #ifdef __linux__
+#include <netinet/tcp.h>
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
 
@@ -27,6 +34,13 @@ static inline int is_send_queue_empty(int fd) {
     int unsent = 0;
     return ioctl(fd, 0x894B /* SIOCOUTQNSD */, &unsent) || !unsent;
 }
+
+/* Return the time since data last reached a TCP socket, or 0 if that is unknown. */
+static inline int64_t get_input_age_ms(int fd) {
+    struct tcp_info info = {0};
+    socklen_t size = sizeof info;
+    return getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) ? 0 : info.tcpi_last_data_recv;
+}
 #else
 typedef union {
     void *ptr;
@@ -39,6 +53,11 @@ struct epoll_event {
 };
 
 enum { EPOLLIN = 1, EPOLLOUT = 4, EPOLL_CTL_ADD = 1, EPOLL_CTL_DEL, EPOLL_CTL_MOD, EPOLL_CLOEXEC = 0 };
+
+static inline int64_t get_input_age_ms(int fd) {
+    (void)fd;
+    return 0;
+}
 
 static inline int is_send_queue_empty(int fd) {
     (void)fd;

@@ -28,7 +28,7 @@ _CORE_GROUPS = {
 }
 _EXCEPTIONS = {
     "its work is done in bulk, and costs far more than the call": "keys",
-    "it waits for other servers or for the disk": "migrate wait waitaof",
+    "it waits for other servers or for the disk": "migrate waitaof",
     "it works on two databases, and a handler sees one": "move swapdb",
     "it serves administration, monitoring or debugging, so it is rare": """
         pfdebug pfselftest lastsave lolwut role xcfgset bf.debug bf.scandump cf.debug cf.scandump

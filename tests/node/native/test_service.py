@@ -14,11 +14,18 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.net.connection import Connection
 from hashslot.node.protocol.resp import encode_request
-from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
+from hashslot.node.replication.connected_replica import ReplicaPhase
 from hashslot.node.replies.gate import FOREVER_NS
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.state.client import SlowPathFlags
-from tests.support.engines.connections import ClientConnection, ServedNode, SocketClient, TransportClient, core
+from tests.support.engines.connections import (
+    ClientConnection,
+    ServedNode,
+    SocketClient,
+    TransportClient,
+    attach_replica,
+    core,
+)
 from tests.support.fakes.connection_fakes import FakeLeaseCluster
 
 
@@ -221,22 +228,6 @@ def test_replies_are_sent_after_the_stream_they_depend_on() -> None:
     assert replication.backlog is not None
     assert replication.backlog.read_from(1) == encode_request([b"SELECT", b"0"]) + encode_request([b"set", b"k", b"1"])
     assert wire.connection.client.write_offset == replication.offset
-
-
-def attach_replica(served: ServedNode) -> ClientConnection:
-    """Return a client that receives the replication stream like an online replica."""
-    wire, replication = served.connect(), served.node.replication
-    client = wire.connection.client
-    peer = ConnectedReplica(client, ReplicaCapabilities(), None, 0)
-    peer.link, peer.phase, peer.streaming, client.is_replica = (
-        client.disable_write_buffering(),
-        ReplicaPhase.ONLINE,
-        True,
-        True,
-    )
-    replication.primary_side.replicas[client.id] = peer
-    replication.primary_side.refresh()
-    return wire
 
 
 @pytest.mark.parametrize("size", [1, 50, 1000, 1 << 20])
@@ -617,3 +608,17 @@ def test_active_expiry_deletes_propagates_and_notifies_as_on_the_python_engine()
         served.run_pending()
         found.append((sorted(subscriber.take().split(b"*3")), node.replication.offset, wire.execute("KEYS *")))
     assert found[0] == found[1] and len(found[0][0]) == 4
+
+
+@pytest.mark.parametrize("last", ["DEL q q", "SELECT 1", "SORT q ALPHA BY no:* STORE s", "NOSUCH"])
+def test_large_transaction_replies_and_propagates_as_on_the_python_engine(last: str) -> None:
+    found = []
+    for is_native in (True, False):
+        served = ServedNode(native=is_native)
+        served.node.replication.open_backlog()
+        wire = served.connect()
+        pushes = [" ".join([name, "q", *[f"{n:0{n % 40}}" for n in range(900)]]) for name in ("LPUSH", "RPUSH")] * 8
+        replies = [wire.execute(request) for request in ["MULTI", *pushes, "LRANGE q 7000 7400", last]]
+        replies += wire.connection.client.transaction.queued_bytes, wire.execute("EXEC")
+        found.append((replies, served.node.replication.backlog.read_from(1), served.node.stats.lazyfreed_objects))
+    assert found[0] == found[1]

@@ -23,6 +23,7 @@ from hashslot.node.net.clock import CLOCK
 from hashslot.node.net.connection import Connection
 from hashslot.node.protocol.errors import ProtocolError
 from hashslot.node.protocol.resp import encode_request
+from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
 from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.compound_types import BufferLimit
 from hashslot.node.state.client import Client
@@ -225,3 +226,19 @@ class SocketClient(ClientConnection):
     def close(self) -> None:
         self.ended = True
         self.socket.close()
+
+
+def attach_replica(served: ServedNode) -> ClientConnection:
+    """Return a client that receives the replication stream like an online replica."""
+    wire, replication = served.connect(), served.node.replication
+    client = wire.connection.client
+    peer = ConnectedReplica(client, ReplicaCapabilities(), None, 0)
+    peer.link, peer.phase, peer.streaming, client.is_replica = (
+        client.disable_write_buffering(),
+        ReplicaPhase.ONLINE,
+        True,
+        True,
+    )
+    replication.primary_side.replicas[client.id] = peer
+    replication.primary_side.refresh()
+    return wire

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from types import SimpleNamespace
 from typing import Any, cast
 
+from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.engine.executor import Executor, Postponed
 from hashslot.node.keyspace.database import Database
 from hashslot.node.net.clock import ticks_ns
@@ -16,12 +17,13 @@ from hashslot.node.net.server import NodeServer
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError, ProtocolError
 from hashslot.node.protocol.resp import NO_REPLY, encode_request
-from hashslot.node.replies.gate import FOREVER_NS, LeaseGuard, ReplyGate
+from hashslot.node.replies.gate import FOREVER_NS, LeaseGuard
 from hashslot.node.replies.held_replies import HeldReplies
 from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.node.state.client import Client
 from hashslot.node.state.node_flags import NodeFlags
 from hashslot.node.state.stats import Stats
+from tests.support.harness import RecordingIO
 
 
 class FakeTransport(asyncio.Transport):
@@ -114,7 +116,7 @@ class FakeNode:
             repl_disable_tcp_nodelay=False,
             tls_auth_clients_user="off",
         )
-        self.reply_gate = ReplyGate()
+        self.reply_gate = ReplyGate(RecordingIO())
         self.fault_injection = SimpleNamespace(
             latency_ms=0, clock=SimpleNamespace(state=ClockState()), has_delayed_request=lambda client: False
         )

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.protocol.deferred import Deferred
-from hashslot.node.replies.gate import ReplyGate
+from tests.support.harness import RecordingIO
 
 
 def create_wait_reply(gate: ReplyGate, offset: int) -> Callable[[], int]:
@@ -30,7 +31,7 @@ def test_listener_added_after_resolution_is_called_immediately() -> None:
 
 
 def test_wait_for_a_reached_offset_resolves_immediately() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     gate.acknowledge(1, 100)
     answered = gate.wait(100, create_wait_reply(gate, 100), replicas=1)
     assert answered.ready and answered.value == 1 and answered.blocks_client
@@ -38,7 +39,7 @@ def test_wait_for_a_reached_offset_resolves_immediately() -> None:
 
 
 def test_waits_for_as_many_replicas_as_asked() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     waiting = gate.wait(100, create_wait_reply(gate, 100), replicas=2)
     gate.acknowledge(1, 100)
     gate.acknowledge(1, 150)
@@ -49,7 +50,7 @@ def test_waits_for_as_many_replicas_as_asked() -> None:
 
 
 def test_disconnected_replica_does_not_count() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     gate.acknowledge(1, 100)
     waiting = gate.wait(100, create_wait_reply(gate, 100), replicas=2)
     gate.remove_replica(1)
@@ -60,7 +61,7 @@ def test_disconnected_replica_does_not_count() -> None:
 
 
 def test_wait_resolves_at_its_deadline_with_the_current_count() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     waiting = gate.wait(100, create_wait_reply(gate, 100), replicas=3, deadline_ms=5_000)
     gate.acknowledge(1, 100)
     gate.tick(4_999)
@@ -70,14 +71,14 @@ def test_wait_resolves_at_its_deadline_with_the_current_count() -> None:
 
 
 def test_wait_without_a_deadline_never_times_out() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     waiting = gate.wait(100, create_wait_reply(gate, 100), replicas=1)
     gate.tick(2**62)
     assert not waiting.ready
 
 
 def test_waits_resolve_by_their_own_offset_in_arrival_order() -> None:
-    gate, order = ReplyGate(), []
+    gate, order = ReplyGate(RecordingIO()), []
     for offset in (300, 100, 200):
         waiting = gate.wait(offset, create_wait_reply(gate, offset), replicas=1)
         waiting.when_ready(lambda offset=offset: order.append(offset))  # type: ignore[misc]
@@ -88,7 +89,7 @@ def test_waits_resolve_by_their_own_offset_in_arrival_order() -> None:
 
 
 def test_fsync_and_replicas_are_both_waited_for() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     waiting = gate.wait(100, lambda: [1, gate.count_replicas_at(100)], replicas=1, fsynced=True)
     gate.on_fsync(100)
     assert not waiting.ready
@@ -97,7 +98,7 @@ def test_fsync_and_replicas_are_both_waited_for() -> None:
 
 
 def test_wait_for_fsync_ignores_replica_acknowledgements() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     waiting = gate.wait(100, lambda: "OK", fsynced=True)
     gate.acknowledge(1, 1000)
     gate.on_fsync(99)
@@ -108,7 +109,7 @@ def test_wait_for_fsync_ignores_replica_acknowledgements() -> None:
 
 
 def test_an_abandoned_wait_is_never_answered() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     asked = []
     gone = gate.wait(100, lambda: asked.append("gone"), replicas=1, deadline_ms=10)
     stays = gate.wait(100, lambda: asked.append("stays"), replicas=1)
@@ -120,7 +121,7 @@ def test_an_abandoned_wait_is_never_answered() -> None:
 
 
 def test_wait_started_by_a_listener_is_not_lost() -> None:
-    gate = ReplyGate()
+    gate = ReplyGate(RecordingIO())
     second: list[Deferred] = []
     first = gate.wait(100, lambda: 1, replicas=1)
     first.when_ready(lambda: second.append(gate.wait(200, lambda: 2, replicas=1)))
@@ -128,3 +129,17 @@ def test_wait_started_by_a_listener_is_not_lost() -> None:
     assert first.ready and not second[0].ready
     gate.acknowledge(1, 200)
     assert second[0].value == 2
+
+
+def test_one_timer_ends_each_wait_at_its_own_deadline() -> None:
+    io, now_ms = RecordingIO(), 0
+    io.clock = lambda: now_ms
+    gate = ReplyGate(io)
+    waits = [gate.wait(1, int, replicas=1, deadline_ms=deadline_ms) for deadline_ms in (10, 70_000, 30, None)]
+    ended_ms = {}
+    while io.timers:
+        assert len(io.timers) == 1
+        now_ms += io.calls[-1][1]
+        io.timers.pop()()
+        ended_ms = {index: now_ms for index, wait in enumerate(waits) if wait.ready} | ended_ms
+    assert ended_ms == {0: 11, 2: 31, 1: 70_001}

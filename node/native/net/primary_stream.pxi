@@ -1,0 +1,144 @@
+# A replica's connection to its primary, once the sync is complete. node/net/replication_link.py owns the socket.
+
+cdef enum:
+    UNREAD_MS = 500  # a stall lasts at least as long as a cluster's primary holds the replies to unsent writes
+    WAITING_MS = 125  # the newest input has then waited this long. TCP's probes can still add some after 200 ms
+
+
+@cython.final
+cdef class PrimaryStream:
+    """Reads the replication stream, and applies and acknowledges it without Python while `client` is set.
+
+    `connection.data_received` gets all other input: from the first request that is incomplete or has no fast path, and
+    everything while an AOF or a sub-replica needs the stream.
+    """
+
+    cdef SocketPoller poller
+    cdef NativeService service
+    cdef ReplicationApplier applier
+    cdef object connection, transport, replication, replica_side
+    cdef public object client  # that of the primary, or None while Python has earlier input or must see the next
+    cdef int fd  # -1 after `close`
+    cdef bint is_reading
+    cdef int64_t read_ms  # when the socket was last read
+    cdef int64_t paused_flag
+
+    def __cinit__(self, SocketPoller poller, ReplicationApplier applier, connection, int fd):
+        from hashslot.node.state.client import SlowPathFlags
+        self.poller, self.service, self.applier, self.fd = poller, poller.service, applier, fd
+        self.connection, self.transport = connection, connection.transport
+        self.replication, self.paused_flag = self.service.node.replication, SlowPathFlags.PAUSED
+        self.replica_side, self.read_ms = self.replication.replica_side, self.service.read_monotonic_ms()
+
+    def resume_reading(self):
+        cdef epoll_event event
+        if not self.is_reading and self.fd >= 0:
+            event.events, event.data.u64 = EPOLLIN, PRIMARY_EVENT
+            if epoll_ctl(self.poller.epoll, EPOLL_CTL_ADD, self.fd, &event):
+                raise OSError(errno, "epoll_ctl")
+            self.is_reading, self.poller.primary = True, self
+
+    def pause_reading(self):
+        if self.is_reading:
+            epoll_ctl(self.poller.epoll, EPOLL_CTL_DEL, self.fd, NULL)
+            self.is_reading, self.poller.primary = False, None
+
+    def close(self):
+        """Stop using the socket. Call this before it is closed."""
+        self.pause_reading()
+        self.fd, self.client, self.connection = -1, None, None
+
+    def can_measure_stalls(self):
+        """Return whether the kernel has been seen to report the age of input, which `measure_stall_ms` needs."""
+        return get_input_age_ms(self.fd) > 0
+
+    cpdef int64_t measure_stall_ms(self) except -1:
+        """Return how long the newest input has waited, if the socket has not been read for a while. Otherwise return 0."""
+        if not self.is_reading or self.service.read_monotonic_ms() - self.read_ms < UNREAD_MS:
+            return 0
+        cdef int64_t age_ms = get_input_age_ms(self.fd)
+        return age_ms if age_ms >= WAITING_MS and has_input(self.fd) else 0
+
+    cdef int receive(self) except -1:
+        """Read from the socket once, and apply the input or pass it to Python. After an internal error, reconnect."""
+        try:
+            self.read_and_apply()
+        except Exception:
+            log.exception("Internal error on the connection to the primary")
+            self.close()
+            self.transport.abort()
+            self.service.needs_event_loop = True
+        return self.service.refresh() if self.service.needs_event_loop else 0
+
+    cdef int read_and_apply(self) except -1:
+        """Do the work of `receive`."""
+        cdef char *chunk = self.poller.chunk
+        cdef size_t applied = 0
+        if self.measure_stall_ms():
+            self.enter_python().catch_up_if_stalled()
+            self.service.refresh()
+        cdef ssize_t size = recv(self.fd, chunk, READ_SIZE, 0)
+        cdef int error = errno if size < 0 else 0
+        if size <= 0:
+            if error != EAGAIN and error != EINTR:
+                self.enter_python().on_read_failed(error)
+            return 0
+        self.read_ms = self.service.read_monotonic_ms()
+        if self.can_apply():
+            applied = self.apply(chunk, size)
+        if applied < <size_t>size and self.connection is not None:
+            self.enter_python().data_received(chunk[applied:size])
+        return 0
+
+    cdef object enter_python(self):
+        """Prepare for a call of the connection, and return it."""
+        self.service.needs_event_loop = True
+        self.service.flush_to_python()
+        return self.connection
+
+    cdef bint can_apply(self) except -1:
+        """Return whether commands may be applied now, and then only have to be added to the backlog."""
+        if self.client is None or self.service.is_primary_selected:
+            return self.client is not None
+        if not self.applier.is_allowed(self.client, self.paused_flag):
+            return False
+        cdef list sub_replicas = self.service.feed.primary_side.direct_links
+        return sub_replicas is not None and not sub_replicas and not self.replication.pending
+
+    cdef Py_ssize_t apply(self, const char *chunk, size_t size) except -1:
+        """Apply the first commands of `chunk` like `ReplicaSide.on_data`, and return their size."""
+        cdef NativeService service = self.service
+        cdef bint is_ack_requested = False
+        client, replication = self.client, self.replication
+        cdef size_t applied = self.applier.apply(client, chunk, size, 0, &is_ack_requested)
+        service.is_primary_selected = True
+        if not applied:
+            return 0
+        cdef int64_t offset = <int64_t>replication.offset + applied
+        replication.offset, self.replica_side.last_io_ms = offset, self.read_ms
+        backlog_append(replication.backlog, chunk, applied)
+        service.counters.pending[STATS_NET_REPL_INPUT_BYTES] += applied
+        attr_copy(client, &CLIENT_CLASS, CLIENT_LAST_SEEN_MS, service.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
+        if service.engine.tracking.changed.size or service.engine.has_ready_keys:
+            service.needs_event_loop = True
+            self.applier.notify_clients()
+        if is_ack_requested or service.feed.is_synchronous:
+            self.acknowledge(offset, is_ack_requested)
+        return applied
+
+    cdef int acknowledge(self, int64_t offset, bint is_requested) except -1:
+        """Send REPLCONF ACK like `ReplicaSide.send_ack`, if it `is_requested` or the link is a synchronous one."""
+        cdef char[20] digits
+        synchronous = self.replication.synchronous
+        link = 0 if synchronous is None else synchronous.link
+        if not (is_requested or link):
+            return 0
+        if self.measure_stall_ms() or self.transport.is_closing() or (link and self.service.flags.is_exiting):
+            self.enter_python()
+            self.replica_side.send_ack()
+            return 0
+        cdef list args = [b"REPLCONF", b"ACK", digits[: format_int64(digits, offset)]]
+        if link:
+            args += b"SYNC", b"%d" % link
+        self.transport.write(encode_request(args))
+        return 0

@@ -1,0 +1,138 @@
+"""A replica process applies and acknowledges the stream of a scripted primary, natively where it can."""
+
+import contextlib
+import random
+import signal
+import socket
+import sys
+import time
+
+import hiredis
+import pytest
+
+from hashslot.node.native.choice import NATIVE
+from hashslot.node.protocol.resp import encode_request
+from tests.support.processes.servers import start
+
+pytestmark = pytest.mark.skipif(not NATIVE or sys.platform != "linux", reason="the native engine does not own the sockets")
+GETACK = "REPLCONF GETACK *"
+EMPTY_RDB = b"REDIS0009\xff" + bytes(8)
+
+
+def encode(*requests):
+    return b"".join(encode_request(request.encode().split()) for request in requests)
+
+
+class ScriptedPrimary:
+    def __init__(self, sock):
+        self.socket, self._reader, self.offset = sock, hiredis.Reader(), 0
+        sock.settimeout(20)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        while (name := self.read()[0]) != b"PSYNC":
+            sock.sendall(b"+PONG\r\n" if name == b"PING" else b"+OK\r\n")
+        sock.sendall(b"+FULLRESYNC %b 0\r\n$%d\r\n%b" % (b"a" * 40, len(EMPTY_RDB), EMPTY_RDB))
+        self.read()
+        self.replicate("SELECT 0")
+
+    def read(self):
+        while (request := self._reader.gets()) is False:
+            self._reader.feed(self.socket.recv(1000) or pytest.fail("the replica has disconnected"))
+        return request
+
+    def send(self, data):
+        self.socket.sendall(data)
+        self.offset += len(data)
+
+    def replicate(self, *requests):
+        """Send `requests`, and wait until they are acknowledged."""
+        self.send(encode(*requests, GETACK))
+        while (acknowledged := int(self.read()[2])) < self.offset - len(encode(GETACK)):
+            pass
+        assert acknowledged <= self.offset
+
+
+@pytest.fixture(scope="module")
+def replica(tmp_path_factory):
+    with start("hashslot", tmp_path_factory.mktemp("replica"), "--enable-rehearse-command", "yes") as server:
+        yield server
+
+
+@pytest.fixture
+def primary(replica):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        replica.execute("REPLICAOF", *listener.getsockname())
+        with listener.accept()[0] as sock:
+            yield ScriptedPrimary(sock)
+
+
+def test_writes_transactions_and_acknowledgements_need_no_python(primary, replica):
+    replica.execute("CONFIG", "RESETSTAT")
+    start_offset = primary.offset
+    for _ in range(50):
+        primary.replicate("INCR n", "MULTI", "RPUSH q x", "PEXPIREAT q 99999999999999", "EXEC", "PING")
+    assert (replica.execute("GET", "n"), replica.execute("LLEN", "q")) == (b"50", 50)
+    assert not {"slowpath_replconf", "slowpath_incr", "slowpath_exec"} & set(replica.info("slowpath"))
+    assert replica.info("stats")["total_net_repl_input_bytes"] == primary.offset - start_offset
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_any_division_of_the_stream_keeps_its_order_and_backlog(primary, replica, seed):
+    chance, requests, start_offset = random.Random(seed), [], primary.offset
+    for number in range(300):
+        push, other = f"RPUSH q {number}", chance.choice([GETACK, "SELECT 0", "PING", "SET k " + "v" * 40_000])
+        requests += chance.choice([[push], ["MULTI", push, "EXEC"], [push, other]])
+    stream = rest = encode(*requests)
+    while rest:
+        size = chance.choice([1, 30, rest.find(b"*3", 90) % len(rest) or 1, 50_000])
+        primary.send(rest[:size])
+        rest = rest[size:]
+        replica.execute("PING")
+    primary.replicate()
+    assert replica.execute("LRANGE", "q", 0, -1) == [b"%d" % number for number in range(300)]
+    with socket.create_connection((replica.host, replica.port), 20) as sub_replica, sub_replica.makefile("rb") as received:
+        skipped = max(0, len(stream) - 500_000)
+        sub_replica.sendall(encode(f"PSYNC {'a' * 40} {start_offset + skipped + 1}"))
+        assert received.readline() == b"+CONTINUE\r\n"
+        primary.replicate("INCR n")
+        expected = stream[skipped:] + encode(GETACK, "INCR n", GETACK)
+        assert received.read(len(expected)) == expected
+
+
+@pytest.mark.parametrize(
+    ("begin", "end"), [("CLIENT PAUSE 60000 WRITE", "CLIENT UNPAUSE"), ("REHEARSE LAG 1", "REHEARSE LAG 0")]
+)
+def test_paused_or_lagging_replica_applies_nothing(primary, replica, begin, end):
+    replica.execute(*begin.split())
+    primary.send(encode("SET n 1"))
+    assert [replica.execute("GET", "n") for _ in range(3)] == [None] * 3
+    replica.execute(*end.split())
+    primary.replicate("INCR n")
+    assert replica.execute("GET", "n") == b"2"
+
+
+def test_blocked_and_tracking_clients_are_notified(primary, replica):
+    with contextlib.ExitStack() as stack:
+        blocked, tracking = (stack.enter_context(socket.create_connection((replica.host, replica.port), 20)) for _ in "ab")
+        tracking.sendall(encode("HELLO 3", "CLIENT TRACKING ON BCAST"))
+        blocked.sendall(encode("XREAD BLOCK 0 STREAMS events 0"))
+        replica.until(lambda: all(map(replica.info("clients").get, ("blocked_clients", "tracking_clients"))), "waiting")
+        primary.replicate("XADD events 1-1 f v")
+        for sock in (blocked, tracking):
+            assert b"events\r\n" in stack.enter_context(sock.makefile("rb"))
+
+
+def test_stalled_replica_reads_the_send_queue_of_a_killed_primary_before_it_acknowledges(primary, replica):
+    time.sleep(0.6)  # The replica stops the timer that detects stalls.
+    replica.kill(signal.SIGSTOP)
+    try:
+        for _ in range(50):  # Several times what the replica's socket holds.
+            primary.send(encode(GETACK, "RPUSH q " + "v" * 10_000))
+        time.sleep(0.6)
+        primary.socket.setblocking(False)
+        with contextlib.suppress(BlockingIOError):
+            primary.socket.recv(10_000)  # Unread input would turn the close into a reset.
+        primary.socket.close()
+    finally:
+        replica.kill(signal.SIGCONT)
+    replica.until(lambda: replica.info()["master_link_status"] == "down", "disconnected")
+    assert replica.execute("LLEN", "q") == 50
