@@ -58,7 +58,9 @@ class SlowPathFlags(IntFlag):
     OFFSET_FROZEN = 134217728
 
 
-NATIVE_SAFE_FLAGS = int(SlowPathFlags.READONLY | SlowPathFlags.QUEUEING | SlowPathFlags.SUBSCRIBED | SlowPathFlags.TRACKED)
+NATIVE_SAFE_FLAGS = int(
+    SlowPathFlags.READONLY | SlowPathFlags.ASKING | SlowPathFlags.QUEUEING | SlowPathFlags.SUBSCRIBED | SlowPathFlags.TRACKED
+)
 """The states of a client that the native engine handles by itself."""
 
 _REPLY_OFF = int(SlowPathFlags.REPLY_OFF)

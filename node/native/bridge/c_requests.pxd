@@ -88,6 +88,8 @@ cdef extern from "net/engine.h":
         void (*record_tracked_read)(Engine *, const Request *) noexcept
         int (*queue_request)(Engine *, const Request *) noexcept
         int (*redirect_request)(Engine *, const Request *) noexcept
+        int (*is_importing)(Engine *, const Request *) noexcept
+        void (*end_asking)(Engine *) noexcept
         int (*end_transaction)(Engine *) noexcept
         void (*before_direct_call)(Engine *, int) noexcept
         void (*after_direct_call)(Engine *, int) noexcept
@@ -116,7 +118,7 @@ cdef extern from "net/engine.h":
         int excluded_traits, python_traits, reveals
         Buffer *labels
         size_t labels_start
-        bint readonly, has_transaction, is_queueing, is_tracked, receives_pushes
+        bint readonly, is_asking, has_transaction, is_queueing, is_tracked, receives_pushes
         bint must_return, must_log, is_blocked, has_ready_keys, has_lost_reply
         PyObject *deferred
         int log_index

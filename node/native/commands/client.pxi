@@ -73,28 +73,33 @@ cdef int select_command(Call *call, Request *r) noexcept:
     return DONE
 
 
-cdef int set_readonly(Call *call, bint enabled) noexcept:
-    """Set or clear the READONLY flag of the client of a cluster node."""
+cdef int set_client_flag(Call *call, int64_t flag, bint enabled) except -1:
+    """Set or clear one of the SlowPathFlags of the current client, which must have a connection."""
+    cdef NativeTransport link = get_link(call)
+    cdef int64_t flags = attr_get_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS) & ~flag
+    link.flags = flags | flag if enabled else flags
+    get_dispatcher(call).service.load_client_flags(link.flags)
+    attr_set_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS, link.flags)
+    return 0
+
+
+cdef int switch_routing(Call *call, int64_t flag, bint enabled) noexcept:
+    """Set or clear the READONLY or ASKING `flag` of the client of a cluster node, and reply."""
     cdef Engine *engine = <Engine *>call
     if engine.link == NULL or engine.atomic_depth or call.slots.count == 1 or not reply_ok(call):
         return DECLINED
-    cdef NativeService service = get_dispatcher(call).service
-    cdef NativeTransport link = get_link(call)
-    cdef int64_t flags = attr_get_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS) & ~service.readonly_flag
-    link.flags = flags | service.readonly_flag if enabled else flags
-    attr_set_int(link.client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS, link.flags)
-    engine.readonly = enabled
+    set_client_flag(call, flag, enabled)
     return DONE
 
 
 cdef int readonly_command(Call *call, Request *r) noexcept:
     """Fast path for READONLY."""
-    return set_readonly(call, True)
+    return switch_routing(call, get_dispatcher(call).service.readonly_flag, True)
 
 
 cdef int readwrite_command(Call *call, Request *r) noexcept:
     """Fast path for READWRITE."""
-    return set_readonly(call, False)
+    return switch_routing(call, get_dispatcher(call).service.readonly_flag, False)
 
 
 register_handler(b"READONLY", readonly_command)

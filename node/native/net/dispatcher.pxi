@@ -44,6 +44,7 @@ cdef class Dispatcher:
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
         hooks.reload_own_client, hooks.redirect_request = reload_own_client, redirect_request
+        hooks.is_importing, hooks.end_asking = is_importing, end_asking
         hooks.run_queued_in_python, hooks.postpone_transaction = run_queued_in_python, postpone_transaction
         hooks.end_atomic_in_python, hooks.log_nested_request = end_atomic_in_python, log_nested_request
         hooks.count_error, hooks.notify_observers, hooks.record_tracked_read = count_error, notify_observers, record_read

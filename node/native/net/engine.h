@@ -62,6 +62,8 @@ typedef struct {
     void (*record_tracked_read)(Engine *engine, const Request *request);
     int (*queue_request)(Engine *engine, const Request *request);
     int (*redirect_request)(Engine *engine, const Request *request);
+    int (*is_importing)(Engine *engine, const Request *request);
+    void (*end_asking)(Engine *engine);
     int (*end_transaction)(Engine *engine);
     void (*before_direct_call)(Engine *engine, int is_stateful);
     void (*after_direct_call)(Engine *engine, int is_stateful);
@@ -102,6 +104,8 @@ struct Engine {
     const AclRules *acl; /* the permissions of its user; NULL if unrestricted */
     int64_t database_index;
     int readonly;        /* whether it has sent READONLY */
+    int is_asking;       /* whether its previous request was ASKING */
+    int may_import;      /* whether the running request follows ASKING, and has a key in an importing slot */
     int excluded_traits; /* commands with any of these traits go to Python */
     int has_transaction; /* whether it is in MULTI or watches keys */
     int is_queueing;     /* whether it is in MULTI */

@@ -66,7 +66,7 @@ static inline int check_admission(const Engine *engine, const Request *r) {
     if (engine->acl && !acl_allows(engine->acl, r)) return 0;
     if (!r->table) return !command->key_index || command->flags & CMD_SCRIPT;
     ptrdiff_t slot = r->table - engine->call.slots->tables;
-    if (!engine->served[slot] && (!engine->readonly || writes || !engine->readable[slot])) return 0;
+    if (!engine->served[slot] && !engine->may_import && (!engine->readonly || writes || !engine->readable[slot])) return 0;
     if (engine->migrating && engine->migrating[slot]) return 0;
     return command->key_index > 0 || has_single_slot(engine->call.slots, r);
 }
@@ -212,7 +212,8 @@ static inline int execute_top_level(Engine *engine, Request *r, const char *chun
 static int execute_timing_group(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
     Batch *batch = &engine->batch;
     Command *command = batch->requests[from].command;
-    int index = from, last = from + (command->is_quick && !engine->costs.ns ? engine->timing_group : 1);
+    int index = from,
+        last = from + (command->is_quick && !engine->costs.ns && !engine->is_asking ? engine->timing_group : 1);
     size_t largest = 0, stream_start = engine->propagated_bytes;
     do {
         Request *r = &batch->requests[index];
@@ -246,11 +247,24 @@ static int execute_timing_group(Engine *engine, int from, const char *chunk, uin
     return index + engine->is_blocked;
 }
 
+/* Return whether the request after ASKING may be tried natively: it has one key, and neither blocks nor runs others. */
+static int can_follow_asking(const Engine *engine, const Request *r) {
+    const Command *command = r->command;
+    if (engine->is_queueing || !r->table || command->flags & CMD_SCRIPT) return 0;
+    if ((command->traits & (IS_QUEUEABLE | IS_BLOCKING | MAY_REPLICATE | HAS_UNKNOWN_KEYS)) != IS_QUEUEABLE) return 0;
+    return command->key_index > 0 || r->argc == 2;
+}
+
 /* Execute or queue the request at index `from`, perhaps with some that follow. Return the index of the next request. */
 static inline int execute_step(Engine *engine, int from, const char *chunk, uint64_t *start_ticks) {
     const Request *r = &engine->batch.requests[from];
     size_t reply_start = engine->call.out->size;
     if (borrowed.count && r->command != borrowed.command) fill_gaps(0);
+    int is_asking = engine->is_asking;
+    if (is_asking) {
+        if (!can_follow_asking(engine, r)) return from;
+        engine->may_import = engine->hooks.is_importing(engine, r);
+    }
     if (engine->is_queueing && !(r->command->traits & ENDS_TRANSACTION)) {
         int is_queued = can_queue(engine, r) && make_room(engine) && engine->hooks.queue_request(engine, r);
         label_output(engine, reply_start, engine->reveals = REVEALS_NOTHING);
@@ -264,6 +278,11 @@ static inline int execute_step(Engine *engine, int from, const char *chunk, uint
     engine->reveals = r->command->reveals;
     int index = execute_timing_group(engine, from, chunk, start_ticks);
     label_output(engine, reply_start, engine->reveals);
+    if (is_asking) {
+        engine->may_import = 0;
+        if (index > from) engine->hooks.end_asking(engine);
+        return index;
+    }
     if (index > from || !refuse_directly(engine, r)) return index;
     *start_ticks = ticks_now();
     return from + 1;

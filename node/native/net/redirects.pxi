@@ -1,5 +1,5 @@
-# The fast path for the usual MOVED, ASK and CROSSSLOT replies. cluster/routing.py defines them, and decides all other cases:
-# a cluster that is down, an importing slot, several keys in a migrating slot, shard channels, and reads from a replica.
+# The fast path for ASKING and the usual MOVED, ASK and CROSSSLOT replies. cluster/routing.py defines them, and decides all
+# other cases: a cluster that is down, several keys in an open slot, shard channels, and reads from a replica.
 
 
 @cython.final
@@ -10,6 +10,7 @@ cdef class NativeRedirects:
     cdef dict endpoints  # (node ID, the client's IP, whether it uses TLS) -> b" host:port\r\n"
     cdef object step_count, endpoint_type, internal_networks  # what `endpoints` was filled for
     cdef object my_id, migrating, importing, owners
+    cdef bint is_primary
     cdef frozenset shard_channel_commands
     cdef bytes cross_slot_reply
 
@@ -29,8 +30,16 @@ cdef class NativeRedirects:
             self.endpoints.clear()
             self.my_id, self.owners = self.cluster.myself.id, slotmap.owners_by_slot
             self.migrating, self.importing = slotmap.migrating, slotmap.importing
+            self.is_primary = self.cluster.myself.is_primary
             self.step_count, self.endpoint_type, self.internal_networks = step_count, endpoint_type, networks
         return 0
+
+    cdef bint is_importing(self, slot) except -1:
+        """Return whether this node serves a single key of `slot` after ASKING, because it is importing that slot."""
+        self.refresh()
+        if slot not in self.importing or slot in self.migrating:
+            return False
+        return self.is_primary and self.owners[slot] is not None and self.cluster.ok
 
     cdef bint reply(self, Engine *engine, const Request *r) except -1:
         """Append and count the error for a request that this node does not simply serve. Return False if Python decides."""
@@ -89,3 +98,21 @@ cdef bint has_fixed_key_positions(const Command *command) noexcept:
 cdef int redirect_request(Engine *engine, const Request *request) noexcept:
     """Implement `EngineHooks.redirect_request` with `NativeRedirects.reply`. The caller has reserved space for the reply."""
     return (<Dispatcher>engine.dispatcher).redirects.reply(engine, request)
+
+
+cdef int is_importing(Engine *engine, const Request *request) noexcept:
+    """Implement `EngineHooks.is_importing` with `NativeRedirects.is_importing`."""
+    return (<Dispatcher>engine.dispatcher).redirects.is_importing(request.table - engine.call.slots.tables)
+
+
+cdef void end_asking(Engine *engine) noexcept:
+    """End the effect of the current client's ASKING, because the request after it has run."""
+    set_client_flag(&engine.call, (<Dispatcher>engine.dispatcher).service.asking_flag, False)
+
+
+cdef int asking_command(Call *call, Request *r) noexcept:
+    """Fast path for ASKING."""
+    return switch_routing(call, get_dispatcher(call).service.asking_flag, True)
+
+
+register_handler(b"ASKING", asking_command)

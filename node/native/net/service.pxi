@@ -40,7 +40,7 @@ cdef class NativeService:
     cdef int64_t counters_flushed_ms
     cdef int clock  # ID of the system clock that the guard uses
     cdef bint fast_path_allowed  # whether the node's state allows the fast path at all
-    cdef int64_t readonly_flag, queueing_flag, subscribed_flag, tracked_flag  # members of SlowPathFlags
+    cdef int64_t readonly_flag, asking_flag, queueing_flag, subscribed_flag, tracked_flag  # members of SlowPathFlags
     cdef int64_t ignored_flags  # SlowPathFlags.RECORDING_ACCESS: native handlers record key accesses themselves
     cdef bint writes_allowed  # whether write commands may take the fast path
     cdef int64_t read_only_flags  # SlowPathFlags.REPLICA and OUT_OF_MEMORY: reads still take the fast path
@@ -96,6 +96,7 @@ cdef class NativeService:
         self.add_label = add_label
         self.readonly_flag, self.queueing_flag = int(SlowPathFlags.READONLY), int(SlowPathFlags.QUEUEING)
         self.subscribed_flag, self.tracked_flag = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.TRACKED)
+        self.asking_flag = int(SlowPathFlags.ASKING)
         self.ignored_flags = int(SlowPathFlags.RECORDING_ACCESS)
         self.read_only_flags = int(SlowPathFlags.REPLICA | SlowPathFlags.OUT_OF_MEMORY)
         self.out_of_memory_flag = int(SlowPathFlags.OUT_OF_MEMORY)
@@ -544,7 +545,7 @@ cdef class NativeService:
         """Give the engine what follows from the SlowPathFlags of the current client."""
         cdef Engine *engine = self.engine
         engine.readonly, engine.is_queueing = flags & self.readonly_flag != 0, flags & self.queueing_flag != 0
-        engine.is_tracked = flags & self.tracked_flag != 0
+        engine.is_tracked, engine.is_asking = flags & self.tracked_flag != 0, flags & self.asking_flag != 0
         engine.receives_pushes = flags & (self.tracked_flag | self.subscribed_flag) != 0
         engine.excluded_traits = 0
         if engine.receives_pushes:

@@ -34,7 +34,7 @@ _EXCEPTIONS = {
         pfdebug pfselftest lastsave lolwut role xcfgset bf.debug bf.scandump cf.debug cf.scandump
     """,
     "only a primary sends it, and idempotent producers are kept in Python": "xidmprecord",
-    "it changes the state of a connection, which Python owns": "auth quit reset asking",
+    "it changes the state of a connection, which Python owns": "auth quit reset",
     "its hash function comes from a Python package": "digest",
     "no native handler yet: it belongs to a module type, not to a core type": """
         vsetattr vcard vdim vemb vgetattr vinfo vlinks

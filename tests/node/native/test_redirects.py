@@ -10,6 +10,11 @@ from hashslot.node.engine.executor import Executor
 from tests.support.engines.connections import ServedNode
 from tests.support.engines.socketless import ME, OTHER, two_node_cluster
 
+AFTER_ASKING = (
+    "INCR Kn; INCR Kn", "GET K", "DEL Kn", "MGET K Kmissing", "PING", "asking", "GET", "unknown", "GET other",
+    "LPUSH Kl a; asking; INCR Kl; asking; BLPOP Kl 1", "DUMP Kmissing", "SPUBLISH K 1", "MULTI; INCR Kn; GET K; EXEC",
+    "WATCH K; unwatch", "MULTI; DISCARD", "RESET",
+)  # fmt: skip
 REQUESTS = [
     text.replace("K", tag)
     for tag in ("{foo}", "{bar}")
@@ -17,6 +22,7 @@ REQUESTS = [
         "GET K", "GET Kmissing", "MGET K Kmissing", "MGET K other", "MSET K 1 other", "BLPOP K other 1", "SPUBLISH K 1",
         "ZUNION 3 K other", "ZUNION 2 K other", "OBJECT ENCODING Kmissing", "GET K K", "asking", "GET K",
         "SORT K STORE other",
+        *(step for text in AFTER_ASKING for step in ("asking", *text.split("; "), "GET K")),
     )
 ]  # fmt: skip
 CHANGES = (
@@ -38,6 +44,7 @@ def test_replies_and_statistics_equal_those_of_python():
         for change in CHANGES:
             assert not served.connect().execute(change).startswith(b"-")  # SETSLOT replies only after a save.
             replies += client.execute(*REQUESTS).splitlines()
+            replies += map(client.execute, REQUESTS)
         return replies, served.node.stats.errors, served.node.commands.find(b"get").rejected - rejected
 
     expected = run(native=False)
@@ -57,3 +64,14 @@ def test_usual_redirects_need_no_routing_and_follow_a_new_address():
             assert (moved, ask) == (f"-MOVED 12182 {other.address.ip}:{port}", f"-ASK 5061 {other.address.ip}:{port}")
             assert cross_slot.startswith("-CROSSSLOT")
         in_python.assert_not_called()
+
+
+def test_asking_and_one_request_for_an_importing_slot_run_natively():
+    served = ServedNode(native=True, cluster=two_node_cluster())
+    served.connect().execute(CHANGES[4])
+    client, commands = served.connect(), list(map(served.node.commands.find, (b"asking", b"incr", b"del")))
+    before = [command.native_calls for command in commands]
+    assert client.execute("ASKING") == b"+OK\r\n" and served.connect().execute("INCR foo").startswith(b"-MOVED")
+    assert client.execute("INCR foo", "INCR foo").startswith(b":1\r\n-MOVED")
+    assert client.execute("ASKING", "DEL foo", "INFO cluster").startswith(b"+OK\r\n:1\r\n")
+    assert [command.native_calls - calls for command, calls in zip(commands, before, strict=True)] == [2, 1, 1]
