@@ -46,26 +46,26 @@ class TransactionManager:
 
     def watch(self, client: Client, keys: Iterable[bytes]) -> None:
         """Watch `keys` (WATCH): if one of them changes, the client's next EXEC fails."""
-        transaction = self._get_or_create(client)
+        own_keys, index = self._get_or_create(client).watched, client.database.index
         for key in keys:
-            watched = (client.database.index, key)
-            if watched in transaction.watched:
-                continue
-            transaction.watched[watched] = self._has_expired(watched[0], key)
-            self.observed_keys.setdefault(watched, set()).add(client)
+            watched = (index, key)
+            if watched not in own_keys:
+                own_keys[watched] = self._has_expired(index, key)
+                clients = self.observed_keys.setdefault(watched, set())
+                clients.add(client)
         self._observers.set_observing(self, True)
 
     def unwatch(self, client: Client) -> None:
         """Unwatch all keys of `client` (UNWATCH, EXEC, DISCARD or disconnect)."""
         transaction = client.transaction
-        if transaction is None or not transaction.watched:
+        if transaction is None or not (own_keys := transaction.watched):
             return
-        for watched in transaction.watched:
+        for watched in own_keys:
             clients = self.observed_keys[watched]
             clients.discard(client)
             if not clients:
                 del self.observed_keys[watched]
-        transaction.watched.clear()
+        own_keys.clear()
         transaction.touched = False
         if not self.observed_keys:
             self._observers.set_observing(self, False)
@@ -93,7 +93,8 @@ class TransactionManager:
         transaction = client.transaction
         if transaction is None:
             return False
-        for (index, key), was_expired in transaction.watched.items():
+        own_keys = transaction.watched
+        for (index, key), was_expired in own_keys.items():
             if not was_expired and self._has_expired(index, key):
                 return True
         return transaction.touched

@@ -58,6 +58,13 @@ redis.register_function('reserve', function(keys, args)
 end)"""
 
 
+_WEEK = " ".join(f"{{visitors}}:{day}" for day in range(7))
+
+
+def _add_daily_visitors() -> list[str]:
+    return [f"PFADD {key} " + " ".join(f"{day}:{n}" for n in range(20_000)) for day, key in enumerate(_WEEK.split())]
+
+
 def _sort_elements(reply: Any) -> object:
     return sorted(reply) if isinstance(reply, list) else reply
 
@@ -207,6 +214,8 @@ MIXES = {
         "PFADD, SETBIT, PFCOUNT",
         lambda i: [f"PFADD visitors:{i % 10} user:{i}", f"SETBIT active {i * 19 % 100_000} 1", f"PFCOUNT visitors:{i % 10}"],
     ),
+    "weekly-visitors": Mix("PFCOUNT of 7 dense keys", lambda i: [f"PFCOUNT {_WEEK}"], _add_daily_visitors),
+    "merge-visitors": Mix("PFMERGE of 7 dense keys", lambda i: [f"PFMERGE {{visitors}}:week {_WEEK}"], _add_daily_visitors),
     "scan": Mix(
         "SCAN MATCH COUNT 100; 10,000 keys",
         lambda i: ["SCAN 0 MATCH user:1* COUNT 100"],
