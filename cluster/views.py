@@ -207,23 +207,20 @@ def _replica_can_serve(node: NodeView) -> bool:
 
 def _format_node_line(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> str:
     """Return the CLUSTER NODES line for `node`, without a newline."""
+    head, tail = _split_node_line(cluster, node, viewer)
+    return f"{head} {node.ping_sent_ms} {node.pong_received_ms} {tail}"
+
+
+def _split_node_line(cluster: ClusterView, node: NodeView, viewer: ClientProfile) -> tuple[str, str]:
+    """Return the parts of the CLUSTER NODES line for `node` before and after the times of its ping and pong."""
     address = f"{client_ip(node, viewer)}:{client_port(cluster, node, viewer)}@{node.address.bus_port}"
     if node.hostname:
         address += f",{node.hostname}"
-    fields = [
-        node.id,
-        address,
-        format_flags(node.flags),
-        node.primary or "-",
-        str(node.ping_sent_ms),
-        str(node.pong_received_ms),
-        str(node.config_epoch),
-        "connected" if node.connected else "disconnected",
-    ]
+    fields = [str(node.config_epoch), "connected" if node.connected else "disconnected"]
     fields += [format_range(slots) for slots in node.slots]
     if node.flags & NodeFlag.MYSELF:
         fields += format_open_slots(cluster.migrating, cluster.importing)
-    return " ".join(fields)
+    return f"{node.id} {address} {format_flags(node.flags)} {node.primary or '-'}", " ".join(fields)
 
 
 # Command replies ------------------------------------------------------------------------------------------------------
@@ -231,7 +228,14 @@ def _format_node_line(cluster: ClusterView, node: NodeView, viewer: ClientProfil
 
 def format_nodes_reply(cluster: ClusterView, viewer: ClientProfile) -> bytes:
     """Return the CLUSTER NODES reply: one newline-terminated line per node (a verbatim string in RESP3)."""
-    return "".join([_format_node_line(cluster, node, viewer) + "\n" for node in cluster.nodes]).encode()
+    times_ms = [time_ms for node in cluster.nodes for time_ms in (node.ping_sent_ms, node.pong_received_ms)]
+    return build_nodes_template(cluster, viewer) % tuple(times_ms)
+
+
+def build_nodes_template(cluster: ClusterView, viewer: ClientProfile) -> bytes:
+    """Return the CLUSTER NODES reply with `%d` for the times of each node's ping and pong. The rest rarely changes."""
+    lines = [_split_node_line(cluster, node, viewer) for node in cluster.nodes]
+    return "".join([f"{head.replace('%', '%%')} %d %d {tail}\n" for head, tail in lines]).encode()
 
 
 def build_replicas_reply(cluster: ClusterView, viewer: ClientProfile, primary: NodeId) -> list[bytes]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections.abc import Sequence
+from functools import cache
 from itertools import accumulate
 
 from hashslot.node.native.boundary import shared_constant
@@ -30,6 +31,7 @@ def _get_bucket_index(ns: int) -> int:
     return ns if shift <= 0 else (shift << _STEP_BITS) + (ns >> shift)
 
 
+@cache
 def _get_bucket_max_ns(index: int) -> int:
     """Return the longest duration that falls into bucket `index`."""
     shift = (index >> _STEP_BITS) - 1

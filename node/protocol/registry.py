@@ -163,7 +163,9 @@ KEY_DELETE = (KeySpec("RW delete"),)
 KEY_OVERWRITE = (KeySpec("OW update"),)
 
 
-@shared_slots("COMMAND", "handler calls nsec native_calls declined_for_request declined_for_key declined_for_memory")
+@shared_slots(
+    "COMMAND", "handler calls nsec rejected failed native_calls declined_for_request declined_for_key declined_for_memory"
+)
 @dataclass(slots=True, eq=False)
 class Command:
     """One command or subcommand: its handler, metadata and call statistics. Created by `CommandGroup.command`.
@@ -415,6 +417,12 @@ def _sum_call_stats(commands: tuple[Command, ...]) -> tuple[int, int]:
     return sum(map(_CALLS, commands)), sum(map(_NSEC, commands))
 
 
+def _list_used_commands(commands: tuple[Command, ...]) -> list[Command]:
+    """Return those of `commands` that have been called or rejected."""
+    return [command for command in commands if command.calls or command.rejected or command.failed]
+
+
+list_used_commands = prefer_native("list_used_commands", _list_used_commands)
 sum_call_stats = prefer_native("sum_call_stats", _sum_call_stats)
 
 
@@ -519,7 +527,7 @@ class CommandTable:
 
     def list_used(self) -> list[Command]:
         """Return the commands and subcommands that have been called or rejected since startup or CONFIG RESETSTAT."""
-        return [command for command in self._all if command.calls or command.rejected or command.failed]
+        return list_used_commands(self._all)
 
     def reset_stats(self) -> None:
         """Reset the call statistics of all commands."""

@@ -563,3 +563,16 @@ _ENCODERS3: Final[dict[type, Encoder]] = {
 def append_messages(reply: Reply, messages: list[EncodedReply]) -> Reply:
     """Return `reply` followed by the push `messages`, or just `reply` if there are none."""
     return MultiReply([reply, *messages]) if messages else reply
+
+
+def _encode_large_reply(value: Reply, protocol: int, encode: Callable[[Reply], bytes]) -> bytes:
+    """Return `encode(value)`, where `encode` is the encoder of RESP version `protocol`."""
+    return encode(value)
+
+
+_encode_natively = prefer_native("encode_large_reply", _encode_large_reply)
+
+
+def encode_nested(value: Reply, protocol: int) -> bytes:
+    """Encode `value` in RESP version `protocol`. For deeply nested values, the native engine is many times faster."""
+    return _encode_natively(value, protocol, encode3 if protocol == 3 else encode2)

@@ -132,8 +132,15 @@ def info(ctx: Context, args: Args) -> Reply:
 )
 def nodes(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER NODES: reply with one line of text for each node that this node knows."""
-    view = require_cluster(ctx).view()
-    return Verbatim(views.format_nodes_reply(view, redirection.get_viewer(ctx.node.core, ctx.client)))
+    cluster, viewer = require_cluster(ctx), redirection.get_viewer(ctx.node.core, ctx.client)
+    state: list[object] = [dict(cluster.slotmap.migrating), dict(cluster.slotmap.importing)]
+    times_ms: list[int] = []
+    wall_ahead_ms = cluster.gossip.wall_ahead_ms
+    for member in cluster.members.values():
+        ping_ms, pong_ms = member.ping_sent_ms, member.pong_received_ms
+        times_ms += ping_ms and ping_ms + wall_ahead_ms, pong_ms and pong_ms + wall_ahead_ms
+        state += member.config_epoch, member.link is None
+    return Verbatim(build_cached(cluster, state, views.build_nodes_template, viewer) % tuple(times_ms))
 
 
 @subcommand(

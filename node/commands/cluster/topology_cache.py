@@ -7,7 +7,6 @@ is equal. Comparing takes a small part of the time that building the reply does.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from operator import attrgetter
 from typing import Any, TypeVar
 
 from hashslot.cluster.machine import ClusterMachine
@@ -15,7 +14,6 @@ from hashslot.node.protocol.resp import ReusedArray
 
 _T = TypeVar("_T")
 
-_read_topology = attrgetter("id", "address", "flags", "primary", "shard_id", "hostname", "client_address")
 _entries: dict[tuple[Hashable, ...], tuple[object, Any]] = {}
 """The state and the result, by the function and its arguments, which have few combinations."""
 
@@ -26,7 +24,11 @@ def build_cached(cluster: ClusterMachine, other_state: object, build: Callable[.
     The result may depend on the slots, and on the nodes' IDs, addresses, flags and shards. `other_state` must change
     whenever anything else that it depends on does.
     """
-    slotmap, members = cluster.slotmap, [*map(_read_topology, cluster.members.values())]
+    slotmap = cluster.slotmap
+    members = [
+        (each.id, each.address, each.flags, each.primary, each.shard_id, each.hostname, each.client_address)
+        for each in cluster.members.values()
+    ]
     state = (slotmap, slotmap.version, cluster.settings.tls_cluster, other_state, members)
     entry = _entries.get(key := (build, args))
     if entry is None or entry[0] != state:

@@ -131,7 +131,7 @@ def _format_clients_section(node: Node) -> str:
             watched.update(client.transaction.watched)
     return (
         f"connected_clients:{len(node.clients) - replicas}\r\n"
-        f"cluster_connections:{len(node.io.list_bus_links()) if node.clustered else 0}\r\n"
+        f"cluster_connections:{0 if node.cluster is None else 2 * (len(node.cluster.members) - 1)}\r\n"
         f"maxclients:{node.config.maxclients}\r\n"
         f"client_recent_max_input_buffer:{input_max}\r\n"
         f"client_recent_max_output_buffer:{output_max}\r\n"
@@ -463,12 +463,27 @@ def _format_latencystats_section(node: Node) -> str:
     percentiles = node.config.latency_tracking_info_percentiles
     if not node.config.latency_tracking or not percentiles:
         return ""
-    template = ",".join([f"p{format_trimmed_float(percent)}=%.3f" for percent in percentiles])
-    lines = []
-    for command in node.commands.list_used():
-        if command.histogram is not None and command.calls and (times := command.histogram.compute_percentiles(percentiles)):
-            lines.append(f"latency_percentiles_usec_{command.name}:{template % tuple([ns / 1000 for ns in times])}\r\n")
+    lines = [
+        _format_latency_line(command.name, percentiles, *command.histogram.compute_percentiles(percentiles))
+        for command in node.commands.list_used()
+        if command.histogram is not None and command.calls
+    ]
     return "".join(lines)
+
+
+@lru_cache(maxsize=128)
+def _format_latency_line(name: str, percentiles: tuple[float, ...], *times_ns: int) -> str:
+    """Format a line of INFO latencystats from the time at each percentile. Those are rounded, so they rarely change."""
+    if not times_ns:
+        return ""
+    times_us = tuple([ns / 1000 for ns in times_ns])
+    return f"latency_percentiles_usec_{name}:{_build_percentiles_template(percentiles) % times_us}\r\n"
+
+
+@lru_cache(maxsize=1)
+def _build_percentiles_template(percentiles: tuple[float, ...]) -> str:
+    """Return the names of `percentiles`, with `%.3f` for each value."""
+    return ",".join([f"p{format_trimmed_float(percent)}=%.3f" for percent in percentiles])
 
 
 def _format_errorstats_section(node: Node) -> str:
@@ -516,6 +531,8 @@ SECTIONS: dict[str, tuple[str, SectionFormatter]] = {
 _ONLY_BY_NAME = frozenset(("slowpath",))
 """Sections that Redis lacks."""
 _NOT_BY_DEFAULT = frozenset(("commandstats", "latencystats", *_ONLY_BY_NAME))
+_ALL_NAMES = frozenset(("all", "everything"))
+_ALL_SECTIONS = [section for name, section in SECTIONS.items() if name not in _ONLY_BY_NAME]
 _DEFAULT_SECTIONS = [section for name, section in SECTIONS.items() if name not in _NOT_BY_DEFAULT]
 
 
@@ -525,8 +542,10 @@ def _select_sections(names: Sequence[str]) -> list[tuple[str, SectionFormatter]]
         return _DEFAULT_SECTIONS
     if len(names) == 1 and names[0] in SECTIONS:
         return [SECTIONS[names[0]]]
+    if len(names) == 1 and names[0] in _ALL_NAMES:
+        return _ALL_SECTIONS
     wanted = set(names)
-    if wanted & {"all", "everything"}:
+    if wanted & _ALL_NAMES:
         wanted |= SECTIONS.keys() - _ONLY_BY_NAME
     if "default" in wanted:
         wanted |= SECTIONS.keys() - _NOT_BY_DEFAULT

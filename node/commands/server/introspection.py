@@ -15,7 +15,7 @@ from hashslot.node.protocol.changes import NewArity, NewOptions
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.key_flags import find_keys_and_flags
 from hashslot.node.protocol.registry import Args, Command, CommandGroup, CommandTable, Flag, KeySpec
-from hashslot.node.protocol.resp import EncodedReply, OrderedSet, Reply, ReusedArray, encode2, encode3
+from hashslot.node.protocol.resp import EncodedReply, OrderedSet, Reply, ReusedArray, encode_nested
 from hashslot.node.state.context import Context
 from hashslot.node.text.command_syntax import Argument, parse_syntax
 from hashslot.node.text.glob import compile_glob
@@ -91,9 +91,9 @@ def describe_command(command: Command) -> list[object]:
         OrderedSet(list_flag_names(command)),
         *compute_legacy_key_range(command),
         OrderedSet(command.get_categories()),
-        OrderedSet(hint.encode() for hint in command.hints),
-        OrderedSet(describe_key_spec(spec) for spec in command.keys),
-        OrderedSet(describe_command(subcommand) for subcommand in command.subcommands.values()),
+        OrderedSet(map(str.encode, command.hints)),
+        OrderedSet(map(describe_key_spec, command.keys)),
+        OrderedSet(map(describe_command, command.subcommands.values())),
     ]
     return entry[:7] if is_later("7.0.0", command.as_of) else entry
 
@@ -107,7 +107,7 @@ def _describe_once(command: Command | None) -> list[object] | None:
 @cache
 def _encode_info_entry(command: Command, protocol: int) -> bytes:
     """Return the COMMAND INFO entry for `command` in RESP version `protocol`."""
-    return (encode3 if protocol == 3 else encode2)(describe_command(command))
+    return encode_nested(describe_command(command), protocol)
 
 
 @lru_cache(maxsize=2)
@@ -204,8 +204,7 @@ def build_command_docs(command: Command) -> dict[bytes, object]:
 @cache
 def _encode_docs_entry(command: Command, protocol: int) -> bytes:
     """Return the name of `command` and its COMMAND DOCS entry in RESP version `protocol`."""
-    encode = encode3 if protocol == 3 else encode2
-    return encode(command.name.encode()) + encode(build_command_docs(command))
+    return encode_nested(command.name.encode(), protocol) + encode_nested(build_command_docs(command), protocol)
 
 
 def _iter_key_spec_indexes(command: Command) -> Iterator[int]:

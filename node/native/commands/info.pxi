@@ -1,9 +1,46 @@
-# The passes over all commands, clients and histogram buckets that INFO makes.
+# The passes over all commands, clients and histogram buckets that INFO makes, and the encoding of cached replies.
 
 cdef extern from "bridge/counters.h":
     PyObject *get_attribute "attr_get"(object owner, const ClassLayout *layout, int attr)
     bint has_layout "is_instance_of"(ClassLayout *layout, object value)
-    int CLIENT_QUERY_BYTES, CLIENT_IS_REPLICA
+    int CLIENT_QUERY_BYTES, CLIENT_IS_REPLICA, COMMAND_REJECTED, COMMAND_FAILED
+
+cdef extern from "bridge/python_reply.h":
+    bint reply_python_value(Call *call, object value, object encode) except 0
+
+cdef enum:
+    BLOCK_BUCKETS = 32  # a histogram is summed in blocks of this size
+    BLOCKS_MAX = 64
+
+
+def encode_large_reply(value, int protocol, encode):
+    """Return `encode(value)`, like the function of node/protocol/resp.py."""
+    cdef Call call
+    cdef Buffer out
+    memset(&call, 0, sizeof(call))
+    memset(&out, 0, sizeof(out))
+    call.out, call.resp = &out, protocol
+    try:
+        reply_python_value(&call, value, encode)
+        return PyBytes_FromStringAndSize(out.data, out.size)
+    finally:
+        free(out.data)
+
+
+def list_used_commands(tuple commands not None):
+    """Return those of `commands` that have statistics, like the function of node/protocol/registry.py."""
+    cdef list used = []
+    for command in commands:
+        if not has_layout(&COMMAND_CLASS, command):
+            raise TypeError("expected a Command")
+        if is_counted(command, COMMAND_CALLS) or is_counted(command, COMMAND_REJECTED) or is_counted(command, COMMAND_FAILED):
+            used.append(command)
+    return used
+
+
+cdef inline bint is_counted(command, int attr) except -1:
+    """Return whether a counter of `command` is not zero."""
+    return <object>get_attribute(command, &COMMAND_CLASS, attr) != 0
 
 
 def sum_call_stats(tuple commands not None):
@@ -12,8 +49,9 @@ def sum_call_stats(tuple commands not None):
     for command in commands:
         if not has_layout(&COMMAND_CLASS, command):
             raise TypeError("expected a Command")
-        calls += attr_get_int(command, &COMMAND_CLASS, COMMAND_CALLS)
-        ns += attr_get_int(command, &COMMAND_CLASS, COMMAND_NSEC)
+        if is_counted(command, COMMAND_CALLS):
+            calls += attr_get_int(command, &COMMAND_CLASS, COMMAND_CALLS)
+            ns += attr_get_int(command, &COMMAND_CLASS, COMMAND_NSEC)
     return calls, ns
 
 
@@ -34,16 +72,23 @@ def list_busy_clients(clients):
 def find_percentile_buckets(histogram, percentiles):
     """Return the index of the bucket of each of `percentiles`, like the function of node/protocol/histogram.py."""
     cdef const uint64_t *counts = histogram_buckets(histogram)
-    cdef Py_ssize_t i, first = 0, size = len(histogram.counts)
+    cdef Py_ssize_t i, block, size = len(histogram.counts), blocks = size // BLOCK_BUCKETS
+    cdef uint64_t[BLOCKS_MAX] before  # the total of all earlier blocks
     cdef uint64_t total = 0, rank, seen
     cdef double percent
     cdef list indexes = []
-    while first < size and not counts[first]:
-        first += 1
-    for i in range(first, size):
-        total += counts[i]
+    if size % BLOCK_BUCKETS or blocks > BLOCKS_MAX:
+        raise ValueError("unexpected number of buckets")
+    for block in range(blocks):
+        before[block] = total
+        for i in range(BLOCK_BUCKETS):
+            total += counts[block * BLOCK_BUCKETS + i]
     for percent in percentiles if total else ():
-        rank, i, seen = <uint64_t>(percent / 100 * total + 0.5), first, counts[first]
+        rank, block = max(<uint64_t>1, <uint64_t>(percent / 100 * total + 0.5)), blocks - 1
+        while before[block] >= rank:
+            block -= 1
+        i = block * BLOCK_BUCKETS
+        seen = before[block] + counts[i]
         while seen < rank and i + 1 < size:
             i += 1
             seen += counts[i]

@@ -1,4 +1,4 @@
-"""The cached replies of CLUSTER SLOTS, SHARDS and INFO equal freshly built ones after every kind of change."""
+"""The cached replies of CLUSTER SLOTS, SHARDS, NODES and INFO equal freshly built ones after every kind of change."""
 
 from __future__ import annotations
 
@@ -23,14 +23,21 @@ def change_something(rng: random.Random, cluster: ClusterMachine) -> None:
         "flags": member.flags ^ int(rng.choice((NodeFlag.FAIL, NodeFlag.PFAIL, NodeFlag.REPLICA))),
         "primary": rng.choice((None, *others)),
         "shard_id": ShardId(str(number) * 40),
-        "hostname": "h" * number,
+        "hostname": "h%" * number,
         "client_address": ClientAddress(ipv4=f"10.1.0.{number}"),
         "offset": number,
         "config_epoch": number,
+        "ping_sent_ms": number,
+        "pong_received_ms": number,
+        "link": rng.choice((None, object())),
     }
-    field = rng.choice([*changes, "slots", "epoch", "state", "own offset"])
+    field = rng.choice([*changes, "slots", "epoch", "state", "own offset", "clock", "migrating", "importing"])
     if field == "slots":
         cluster.slotmap.assign(1 << rng.randrange(5), rng.choice((None, member.id)))
+    elif field in ("migrating", "importing"):
+        getattr(cluster.slotmap, field)[number] = member.id
+    elif field == "clock":
+        cluster.gossip.wall_ahead_ms += 1
     elif field == "epoch":
         cluster.current_epoch += 1
     elif field == "state":
@@ -57,3 +64,4 @@ def test_replies_follow_every_change(seed: int) -> None:
         assert redis.wire("CLUSTER", "SLOTS", protocol=protocol) == encode(views.build_slots_reply(view, viewer))
         assert redis.wire("CLUSTER", "SHARDS", protocol=protocol) == encode(views.build_shards_reply(view, viewer))
         assert redis.run("CLUSTER", "INFO").text == views.format_info_reply(view, cluster.counters)
+        assert redis.run("CLUSTER", "NODES").text == views.format_nodes_reply(view, viewer)
