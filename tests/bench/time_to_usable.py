@@ -1,15 +1,18 @@
 """Measures how long `hashslot up` takes to make six nodes usable, and their memory, over ten runs. Not a test.
 
-    python -m tests.bench.time_to_usable [RUNS]
+    python -m tests.bench.time_to_usable [RUNS] [--baseline CHECKOUT]
 
 Time runs from the interpreter's start until another process sees `cluster_state:ok` on all six nodes and all replicas
-in sync. Memory is the proportional set size (a page shared by n processes counts 1/n for each).
+in sync. Memory is the proportional set size (a page shared by n processes counts 1/n for each). A built baseline
+takes turns with this checkout. Both have cached bytecode, as after an installation.
 """
 
 from __future__ import annotations
+from tests.support.tools import ROOT
 
 import statistics
-import sys
+import argparse
+import os
 import time
 from pathlib import Path
 
@@ -36,11 +39,11 @@ def proportional_memory_kib(pids: list[int]) -> int:
     return total
 
 
-def measure() -> tuple[float, float, int, int]:
+def measure(root: Path) -> tuple[float, float, int, int]:
     """Launch once. Return the seconds until usable and until reported ready, and the KiB without and with the launcher."""
     port = find_free_port_range(6)
     began = time.monotonic()
-    with UpProcess(port=port, wait=False, interpreter=True) as cluster:
+    with UpProcess(port=port, wait=False, interpreter=True, root=root) as cluster:
         waiting = {one: StatusProbe("127.0.0.1", one) for one in cluster.ports}
         while waiting:
             for one, probe in list(waiting.items()):
@@ -61,15 +64,18 @@ def measure() -> tuple[float, float, int, int]:
 
 
 def main() -> None:
-    runs = int(sys.argv[1]) if len(sys.argv) > 1 else 10
-    print("run   usable   reported  memory of six   with launcher")
-    results = []
-    for run in range(1, runs + 1):
-        results.append(measure())
-        usable_s, reported_s, nodes_kib, all_kib = results[-1]
-        print(f"{run:3}  {usable_s:5.2f} s  {reported_s:6.2f} s  {nodes_kib / 1024:10.1f} MiB  {all_kib / 1024:10.1f} MiB")
-    usable_s, reported_s, nodes_kib, all_kib = (statistics.median(column) for column in zip(*results, strict=True))
-    print(f"median {usable_s:.2f} s  {reported_s:6.2f} s  {nodes_kib / 1024:10.1f} MiB  {all_kib / 1024:10.1f} MiB")
+    parser = argparse.ArgumentParser()
+    parser.add_argument("runs", nargs="?", type=int, default=10)
+    parser.add_argument("--baseline", type=Path)
+    options = parser.parse_args()
+    roots = [options.baseline.resolve(), ROOT] if options.baseline else [ROOT]
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    _, *runs = [list(map(measure, roots)) for _ in range(options.runs + 1)]  # The first run writes the bytecode.
+    print("usable (fastest)  reported  memory of six   with launcher")
+    for root, results in zip(roots, zip(*runs, strict=True), strict=True):
+        usable_s, reported_s, nodes_kib, all_kib = map(statistics.median, zip(*results, strict=True))
+        memory = f"{nodes_kib / 1024:9.1f} MiB  {all_kib / 1024:10.1f} MiB"
+        print(f"{usable_s:.3f} s ({min(results)[0]:.3f})   {reported_s:6.3f} s  {memory}  {root}")
     print(f"bar: usable in under {_BAR_S:.1f} s: {'held' if usable_s < _BAR_S else 'MISSED'}")
 
 

@@ -44,22 +44,22 @@ class UpProcess(ClosedOnExit):
     """One run of `hashslot up`. `node_pids` are the nodes that were running when it became ready.
 
     With `interpreter`, it is started in a new interpreter instead of being forked from one that has already imported
-    hashslot.
+    hashslot. It then runs the code of the checkout `root`.
     """
 
-    def __init__(self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False) -> None:
+    def __init__(self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False, root: Path = ROOT) -> None:
         self.nodes = nodes
         self.port = port or find_free_port_range(max(nodes, 1))
         handle, name = tempfile.mkstemp(prefix="hashslot-up-", suffix=".txt")
         self._output = Path(name)
         os.close(handle)
         command = ["up", "--with-parent", "--port", str(self.port), "--nodes", str(nodes), *options]
-        environment = {"PYTHONPATH": str(ROOT), "COLUMNS": "100"}
+        environment = {"PYTHONPATH": str(root), "COLUMNS": "100"}
         self.process: subprocess.Popen[bytes] | ForkedProcess
         if interpreter:
             with self._output.open("wb") as output:
                 self.process = subprocess.Popen(
-                    [*COMMAND, *command], cwd=ROOT, env={**os.environ, **environment}, stdin=subprocess.DEVNULL,
+                    [*COMMAND, *command], cwd=root, env={**os.environ, **environment}, stdin=subprocess.DEVNULL,
                     stdout=output, stderr=subprocess.STDOUT, start_new_session=True,
                 )  # fmt: skip
         else:
