@@ -13,6 +13,8 @@ ROUND_MS = 1000
 """A quiet node does its periodic work once in this time."""
 BUSY_MS = 2000
 """A node counts as quiet after it has not been busy for this long. By then its AOF is fsynced."""
+FOLLOW_UP_MS = 300
+"""A slow-path request gets every tick for this long. Work that it has started for longer is found at the end."""
 LIGHT_BYTES_PER_MS = 80
 """Up to this much traffic on the fast path leaves a node quiet. The periodic work would cost more than those requests."""
 MODERATE_BYTES_PER_MS = 1000
@@ -33,12 +35,14 @@ class Housekeeping:
         """Ration the work of `node`, whose client `connections` are kept up to date by the caller."""
         self._node, self._connections = node, connections
         self.has_served_in_python = True
-        """Whether a request has taken the slow path since the last tick. A node that has just started counts as busy too."""
+        """Whether a request has taken the slow path since the last tick. Starting the node counts as one."""
         self._unchecked: deque[int] = deque()
         """The IDs of the clients that this round has yet to check."""
         self._traffic = self._dirty = 0
         """The bytes of all connections and the number of changes, as of the last tick."""
         self._has_changes = False
+        self._changed_ms = self._writing_since_ms = 0
+        """The last tick that has seen changes, and the first of their run. A pause or an expired key ends a run."""
         self._expired_keys = self._active_until_ms = self._brief_until_ms = 0
         self.is_brief = False
         """Whether the tick that is due may skip all work but expiry and replication."""
@@ -51,14 +55,21 @@ class Housekeeping:
         new_bytes, self._traffic = traffic - self._traffic, traffic
         self._has_changes, self._dirty = node.rdb_saver.unsaved_changes != self._dirty, node.rdb_saver.unsaved_changes
         elapsed_ms = now_ms - self._ticked_ms
-        is_busy = self.has_served_in_python or new_bytes > LIGHT_BYTES_PER_MS * elapsed_ms
         has_expired, self._expired_keys = stats.expired_keys != self._expired_keys, stats.expired_keys
-        if self.has_served_in_python or has_expired or new_bytes > MODERATE_BYTES_PER_MS * elapsed_ms:
+        if has_expired or new_bytes > MODERATE_BYTES_PER_MS * elapsed_ms:
             self._active_until_ms, self._brief_until_ms = now_ms + BUSY_MS, 0
+        if new_bytes > LIGHT_BYTES_PER_MS * elapsed_ms or (
+            (new_bytes or self._has_changes) and self._must_follow_requests()
+        ):
+            self._busy_until_ms = now_ms + BUSY_MS
+        if self.has_served_in_python:
+            self._follow_up(now_ms + (BUSY_MS if self._has_changes or node.config.appendonly else FOLLOW_UP_MS))
         self.has_served_in_python, self._ticked_ms = False, now_ms
         self.is_brief = now_ms < self._brief_until_ms and not node.flags.mask & ~_STEADY_FLAGS
-        if is_busy or ((new_bytes or self._has_changes) and self._must_follow_requests()):
-            self._busy_until_ms = now_ms + BUSY_MS
+        if has_expired or now_ms - self._changed_ms > BUSY_MS:
+            self._writing_since_ms = now_ms
+        if self._has_changes:
+            self._changed_ms = now_ms
         if now_ms < self._busy_until_ms:
             return True
         if now_ms < self._next_round_ms:
@@ -67,6 +78,11 @@ class Housekeeping:
         if self._has_work_in_progress() or self._has_ttls():
             self._busy_until_ms = self._next_round_ms
         return True
+
+    def _follow_up(self, until_ms: int) -> None:
+        """Do all the work in each tick before `until_ms`, and start a round after the last busy tick."""
+        self._busy_until_ms, self._active_until_ms = max(self._busy_until_ms, until_ms), max(self._active_until_ms, until_ms)
+        self._brief_until_ms = self._next_round_ms = 0
 
     def on_full_tick(self) -> None:
         """Note that the last tick has done all the periodic work, and decide whether the next ones of its round must."""
@@ -79,9 +95,19 @@ class Housekeeping:
         """Return for how long after the last tick no work will be due, unless there is a write or a slow-path request."""
         node = self._node
         # A replica is not notified of the writes that it applies in Python, and its AOF must be fsynced in time.
-        if now_ms < self._busy_until_ms or self._has_changes or node.config.appendonly:
+        if now_ms < self._busy_until_ms or node.config.appendonly or (self._has_changes and self.must_wake_on_write()):
             return 0
         return max(0, self._next_round_ms - now_ms)
+
+    def must_wake_on_write(self) -> bool:
+        """Return whether a write on the fast path must end the sleep of a quiet node, because it may set the first TTL.
+
+        In a long run of writes without one, the next round is soon enough, unless a client could be notified of the expiry.
+        """
+        node = self._node
+        if not self._has_changes or self._ticked_ms - self._writing_since_ms < ROUND_MS:
+            return True
+        return bool(node.config.notify_keyspace_events or node.tracking.clients) or self._has_memory_policy()
 
     def _must_follow_requests(self) -> bool:
         """Return whether the few requests that have taken the fast path since the last tick need every tick."""
@@ -93,8 +119,10 @@ class Housekeeping:
         return bool(config.maxmemory or config.maxmemory_clients or self._node.flags.mask & _RECORDING_ACCESS)
 
     def _has_ttls(self) -> bool:
-        """Return whether any key or hash field can expire."""
+        """Return whether this node may have to expire a key or hash field. A read-only replica does not."""
         node = self._node
+        if node.replication.is_replica and node.config.replica_read_only:
+            return False
         return node.expiry.next_field_expiry_ms != LLONG_MAX or any(database.expires for database in node.databases)
 
     def _has_work_in_progress(self) -> bool:

@@ -525,7 +525,7 @@ class NodeServer:
             log.exception("Internal error in the node's periodic tasks")
             return 0
         idle_ms = self._housekeeping.get_idle_ms(monotonic_ms())
-        if idle_ms and self._native is not None:
+        if idle_ms and self._native is not None and self._housekeeping.must_wake_on_write():
             self._native.call_after_next_write(self._cron.wake)
         return min(idle_ms, self.bus.get_idle_ms()) if idle_ms and self.bus is not None else idle_ms
 

@@ -9,7 +9,14 @@ import pytest
 
 from hashslot.node.net import cron_timer
 from hashslot.node.net.cron_timer import TICK_MS, CronTimer
-from hashslot.node.net.housekeeping import BUSY_MS, LIGHT_BYTES_PER_MS, MODERATE_BYTES_PER_MS, ROUND_MS, Housekeeping
+from hashslot.node.net.housekeeping import (
+    BUSY_MS,
+    FOLLOW_UP_MS,
+    LIGHT_BYTES_PER_MS,
+    MODERATE_BYTES_PER_MS,
+    ROUND_MS,
+    Housekeeping,
+)
 from hashslot.node.state.stats import RateSampler
 from tests.support.engines.fake_time import CLOCK, START_MS, FakeClockLoop
 from tests.support.harness import Harness
@@ -63,7 +70,27 @@ def test_idle_node_works_once_a_second_and_may_sleep_in_between():
 def test_light_traffic_on_the_fast_path_leaves_a_node_quiet():
     ticked = TickedNode()
     assert ticked.count_due(3000, ticked.read) == ticked.count_due(3000, ticked.write) == 3
-    assert not ticked.housekeeping.get_idle_ms(ticked.now_ms)
+
+
+@pytest.mark.parametrize("events", ["", "Ex"])
+def test_run_of_writes_stops_waking_a_node_unless_an_expiry_would_be_published(events):
+    ticked = TickedNode()
+    ticked.harness.run("CONFIG", "SET", "notify-keyspace-events", events)
+    ticked.count_due(ROUND_MS // 2, ticked.write)
+    assert ticked.housekeeping.must_wake_on_write() and not ticked.housekeeping.get_idle_ms(ticked.now_ms)
+    ticked.count_due(ROUND_MS, ticked.write)
+    assert ticked.housekeeping.must_wake_on_write() is bool(events)
+    assert bool(ticked.housekeeping.get_idle_ms(ticked.now_ms)) is not bool(events)
+    ticked.count_due(TICK_MS)
+    assert ticked.housekeeping.must_wake_on_write()
+
+
+@pytest.mark.parametrize(("request_", "count"), [("PING", FOLLOW_UP_MS // TICK_MS + 1), ("CLIENT PAUSE 100000", 10)])
+def test_slow_path_request_without_a_write_is_followed_briefly_unless_it_starts_work(request_, count):
+    ticked = TickedNode()
+    ticked.harness.run(*request_.split())
+    ticked.housekeeping.has_served_in_python = True
+    assert ticked.count_due(ROUND_MS) == count
 
 
 @pytest.mark.parametrize("cause", ["slow path", "traffic"])
@@ -72,6 +99,7 @@ def test_busy_node_uses_every_tick_for_a_while(cause):
     if cause == "traffic":
         ticked.read(LIGHT_BYTES_PER_MS * TICK_MS + 1)
     else:
+        ticked.write()
         ticked.housekeeping.has_served_in_python = True
     assert ticked.count_due(BUSY_MS) == BUSY_MS // TICK_MS
     assert not ticked.housekeeping.get_idle_ms(ticked.now_ms)
@@ -107,6 +135,7 @@ def test_ticks_are_not_brief_with_other_work(request_):
     ticked = TickedNode("SET k v EX 100", "SET soon v PX 1")
     ticked.count_full(TICK_MS)
     ticked.harness.advance(2)
+    ticked.write()
     ticked.harness.run(*request_.split())
     ticked.housekeeping.has_served_in_python = request_ != "GET soon"
     assert ticked.count_full(BUSY_MS) == BUSY_MS // TICK_MS
