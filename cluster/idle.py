@@ -9,19 +9,23 @@ from __future__ import annotations
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover.failover_state import ChallengeStage
 from hashslot.cluster.synchronous.sync_state import RoundPhase
-from hashslot.gossip import cron
-from hashslot.gossip.members import FAIL, HANDSHAKE, MYSELF, NOADDR, PFAIL
+from hashslot.gossip import cron, heartbeats
+from hashslot.gossip.members import MYSELF
 
 MAX_IDLE_MS = 1000
 TIMEOUT_DIVISOR = 15
 """Ticks are at most the node timeout divided by this apart, so that no timeout is noticeably late."""
+STEADY_MAX_IDLE_MS = 2500
+STEADY_TIMEOUT_DIVISOR = 6
+"""The same limits for a steady node (`gossip/heartbeats.py`). Between its rounds, a tick only extends the lease."""
 
 
 def is_waiting(core: ClusterCore) -> bool:
-    """Return whether this node is in any state that a tick may have to end. Takes constant time."""
+    """Return whether this node is in any state that a tick may have to end. Makes no pass over the members."""
     slotmap, gossip, sync = core.slotmap, core.gossip, core.sync
     is_failing_over = core.election.primary or core.manual_failover.deadline_ms or core.succession.former_primary
-    is_moving_slots = slotmap.importing or slotmap.recent_imports or core.unowned_since_ms or core.orphaned_since_ms
+    is_unreleased = slotmap.recent_imports and any(recent.unreleased for recent in slotmap.recent_imports.values())
+    is_moving_slots = slotmap.importing or is_unreleased or core.unowned_since_ms or core.orphaned_since_ms
     is_verifying = gossip.suspects or gossip.pending_fails or gossip.address_claims or core.lease.revalidating_since_ms
     is_replicating = sync.phase is not RoundPhase.IDLE or (sync.is_in_use and sync.ticked_offset != core.stream_end)
     is_challenging = core.challenge.stage is not ChallengeStage.WATCHING
@@ -33,15 +37,15 @@ def find_idle_until_ms(core: ClusterCore, now_ms: int) -> int:
     members, timeout_ms = core.gossip.members.all_members, core.settings.node_timeout_ms
     if is_waiting(core) or len(members) >= cron.LARGE_CLUSTER_SIZE or _awaits_replica(core):
         return 0
+    if core.gossip.is_steady:
+        return min(core.gossip.next_round_ms, now_ms + min(STEADY_MAX_IDLE_MS, timeout_ms // STEADY_TIMEOUT_DIVISOR))
     until_ms, period_ms = now_ms + min(MAX_IDLE_MS, timeout_ms // TIMEOUT_DIVISOR), cron.ping_period_ms(core.gossip)
     # In a small cluster, the time of each ping decides how soon a vanished host is noticed.
     keeps_schedule = period_ms == timeout_ms // cron.PINGS_PER_TIMEOUT
     for member in members:
         if member.flags & MYSELF:
             continue
-        is_meeting = member.meet_sent_ms and member.inbound_link is None
-        is_unanswered = 0 < member.ping_sent_ms < now_ms or is_meeting or member.lease_blocked_until_ms
-        if is_unanswered or member.flags & (HANDSHAKE | NOADDR | PFAIL | FAIL) or member.link is None:
+        if 0 < member.ping_sent_ms < now_ms or heartbeats.needs_attention(member):
             return 0
         if keeps_schedule and not member.ping_sent_ms:
             until_ms = min(until_ms, member.pong_received_ms + period_ms)

@@ -205,6 +205,9 @@ class ClusterMachine(ClusterCore):
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
         """Process one bus event (a message, a link change or a timer tick), and return the effects to apply in order."""
+        if self._is_idle() and isinstance(event, MessageReceived) and self.gossip.repeats_known_state(event):
+            self.gossip.step(event, now_ms)
+            return self._finish_routine_step(now_ms)
         is_tick = isinstance(event, Tick)
         if is_tick and self._must_announce_role:
             self._must_announce_role = False
@@ -259,9 +262,25 @@ class ClusterMachine(ClusterCore):
             self.history.set_origin(DataOrigin.LIVE)
         self.refresh_slot_tables()
         self.step_count += 1
-        if self.idle_until_ms and (self.outbox.needs_persist or idle.is_waiting(self)):
+        if self.outbox.needs_persist or idle.is_waiting(self):
             self.idle_until_ms = 0
+            self.gossip.disturb(now_ms)
         return self.outbox.finish()
+
+    def _is_idle(self) -> bool:
+        """Return whether the last step has left nothing to wait for. Sync statuses may have news at any time."""
+        return self.idle_until_ms > 0 and not self.sync.is_in_use
+
+    def _finish_routine_step(self, now_ms: int) -> list[Effect]:
+        """Like `_finish_step`, after a write, an acknowledgement or a ping without news.
+
+        On an idle node these only affect write confirmation, so `step_count` stays the same.
+        """
+        outbox = self.outbox
+        if not self._is_idle() or outbox.needs_persist or outbox.needs_state_update or idle.is_waiting(self):
+            return self._finish_step(now_ms)
+        write_confirmation.after_event(self, now_ms)
+        return outbox.finish()
 
     def check_lease(self, now_ms: int) -> list[Effect]:
         """Ping or query other nodes now, if needed to renew the lease or confirm writes, and return the effects.
@@ -288,7 +307,7 @@ class ClusterMachine(ClusterCore):
         `self.stream_end` must be the replication offset after the writes.
         """
         write_confirmation.on_writes(self, now_ms)
-        return self._finish_step(now_ms)
+        return self._finish_routine_step(now_ms)
 
     def on_getack_sent(self) -> None:
         """Store the replication offset at the end of the REPLCONF GETACK that was just sent to the replicas.
@@ -312,7 +331,7 @@ class ClusterMachine(ClusterCore):
         This may confirm pending writes, so that their replies can be sent. Returns the effects.
         """
         write_confirmation.on_replica_ack(self, ip, port, offset, now_ms)
-        return self._finish_step(now_ms)
+        return self._finish_routine_step(now_ms)
 
     @property
     def reply_deadline_ms(self) -> int | None:
@@ -335,6 +354,11 @@ class ClusterMachine(ClusterCore):
         """
         return write_confirmation.next_request_ms(self)
 
+    @property
+    def postponed_confirmation_ms(self) -> int | None:
+        """The time at which a caller that skips ticks must call `check_lease`, to confirm the last writes. Or None."""
+        return write_confirmation.postponed_request_ms(self) if self.idle_until_ms else None
+
     def new_link_id(self) -> LinkId:
         """Allocate the ID for an accepted connection, to be passed in `LinkAccepted`."""
         return self.gossip.new_link_id()
@@ -353,6 +377,7 @@ class ClusterMachine(ClusterCore):
         self.sync.must_announce |= settings.sync_eligible != self.settings.sync_eligible
         self.sync.is_in_use |= settings.sync_eligible
         self.settings, self.idle_until_ms = settings, 0
+        self.gossip.disturb(now_ms)
         self.gossip.timeout_ms = settings.node_timeout_ms
         self.gossip.learns_own_ip = not settings.announce_ip
         self.refresh_myself()
@@ -376,7 +401,7 @@ class ClusterMachine(ClusterCore):
         had_data, self._had_data = self._had_data, self.myself.is_replica and self.advertised_offset > 0
         if self._had_data and not had_data:
             self.gossip.broadcast_pong(now_ms)
-        return self._finish_step(now_ms)
+        return self._finish_routine_step(now_ms)
 
     def on_writes_paused(self, offset: int, now_ms: int) -> list[Effect]:
         """Send this paused primary's replication `offset` to the replica that requested a manual failover.

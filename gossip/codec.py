@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable
 from struct import Struct
 from struct import error as StructError
 
+from msgspec.structs import replace
+
 from hashslot.gossip.extensions import MAX_EXTENSIONS, decode_extensions, encode_extensions
 from hashslot.gossip.fields import CodecError, decode_id, decode_ip, encode_id, encode_ip, expect_length
 from hashslot.gossip.ids import ID_LENGTH
@@ -60,6 +62,8 @@ _PUBLISH = Struct(">II")
 _LIGHT_PUBLISH = Struct(">4sIH2xH2xII")
 _MODULE = Struct(">QIB")
 
+_OFFSET_START, _OFFSET_END = 32, 40
+"""The position of the replication offset in the header."""
 _NO_ID = bytes(ID_LENGTH)
 _LIGHT_KINDS = tuple(int(kind) | LIGHT_TYPE_FLAG for kind in PUBLISH_TYPES)
 _SHARDED_TYPE_BYTE = bytes([MessageType.PUBLISHSHARD])
@@ -157,6 +161,36 @@ def decode(frame: bytes) -> Message:
         message_flags(flag_bits),
     )
     return decode_body(header, frame, kind, count, extensions)
+
+
+class LinkDecoder:
+    """Decodes the frames of one link, and recognizes a repetition of its last ping without gossip."""
+
+    __slots__ = ("_frame", "_ping")
+
+    def __init__(self) -> None:
+        """Create a decoder that has seen no frame."""
+        self._frame = b""
+        self._ping: Ping | None = None
+
+    def decode(self, frame: bytes) -> Message:
+        """Like the function `decode`."""
+        message = decode(frame)
+        if isinstance(message, Ping) and not message.gossip and len(frame) < 2 * HEADER_BYTES:
+            self._frame, self._ping = frame, message
+        return message
+
+    def recognize(self, data: bytes) -> Ping | None:
+        """Return what `decode` would, if `data` differs from that ping at most in its replication offset. Otherwise None."""
+        known, ping = self._frame, self._ping
+        if ping is None or len(data) != len(known):
+            return None
+        if data != known:
+            if not data.startswith(known[:_OFFSET_START]) or not data.endswith(known[_OFFSET_END:]):
+                return None
+            header = replace(ping.header, offset=int.from_bytes(data[_OFFSET_START:_OFFSET_END], "big"))
+            self._frame, self._ping = data, replace(ping, header=header)
+        return self._ping
 
 
 def _decode_ping(header: BusHeader, frame: bytes, kind: int, count: int, extensions: int) -> Message:

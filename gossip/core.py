@@ -1,7 +1,7 @@
 """The state of the cluster bus, and the actions that its rules share: connecting, sending and changing members.
 
-The rules are functions of a `GossipCore` in `cron.py`, `handshake.py`, `inbound.py`, `verification.py`, `gossip_section.py`
-and `hostnames.py`. `machine.py` passes each event to them.
+The rules are functions of a `GossipCore` in `cron.py`, `heartbeats.py`, `handshake.py`, `inbound.py`, `verification.py`,
+`gossip_section.py` and `hostnames.py`. `machine.py` passes each event to them.
 """
 
 from __future__ import annotations
@@ -109,6 +109,17 @@ class GossipCore:
         """When the last tick ran, or when this node last noticed that it had been suspended."""
         self.caught_up_ms = 0
         """All messages that had arrived by this time have been processed, so timeouts up to this time can be trusted."""
+        self.is_steady = False
+        """Nothing has changed or gone wrong for a while, so this node only sends heartbeats (`heartbeats.py`)."""
+        self.disturbed_ms = myself.created_ms
+        self.next_round_ms = 0
+        """When a steady node sends its next heartbeats."""
+        self.gossiped_ms = 0
+        """When a heartbeat last asked for gossip."""
+
+    def disturb(self, now_ms: int) -> None:
+        """End the steady state, so that all members are pinged at the full rate and with gossip for a while."""
+        self.is_steady, self.disturbed_ms, self.next_round_ms = False, now_ms, 0
 
     @property
     def handshake_timeout_ms(self) -> int:

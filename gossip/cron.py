@@ -8,7 +8,7 @@ other nodes.
 
 from __future__ import annotations
 
-from hashslot.gossip import handshake, verification
+from hashslot.gossip import handshake, heartbeats, verification
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId
@@ -37,18 +37,24 @@ def tick(gossip: GossipCore, now_ms: int) -> None:
     if now_ms - gossip.ticked_ms > gossip.timeout_ms // 2:
         adjust_after_suspend(gossip, now_ms)
     gossip.ticked_ms = gossip.caught_up_ms = now_ms
-    _check_members(gossip, now_ms)
+    period_ms, is_large = ping_period_ms(gossip), len(gossip.members) >= LARGE_CLUSTER_SIZE
+    if is_large:
+        gossip.disturb(now_ms)  # Here gossip saves more pings than it costs.
+    else:
+        heartbeats.update_steady_state(gossip, period_ms, now_ms)
+    _check_members(gossip, period_ms, now_ms)
+    if gossip.is_steady and now_ms >= gossip.next_round_ms:
+        heartbeats.send_round(gossip, period_ms, now_ms)
     if gossip.pending_fails or gossip.address_claims:
         verification.tick(gossip, now_ms)
-    if len(gossip.members) >= LARGE_CLUSTER_SIZE:
+    if is_large:
         _ping_round_robin(gossip, now_ms)
-    if gossip.ticks % TICKS_PER_RANDOM_PING == 0:
+    if not gossip.is_steady and gossip.ticks % TICKS_PER_RANDOM_PING == 0:
         _ping_random_member(gossip, now_ms)
 
 
-def _check_members(gossip: GossipCore, now_ms: int) -> None:
+def _check_members(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
     """Keep in contact with each other member, report those that have just timed out, and drop expired handshakes."""
-    period_ms = ping_period_ms(gossip)
     suspects: dict[NodeId, Member] = {}
     new_suspects: list[Member] = []
     overdue: list[Member] = []
@@ -87,7 +93,7 @@ def _check_member(gossip: GossipCore, member: Member, period_ms: int, now_ms: in
         is_late = now_ms - member.ping_sent_ms + member.prior_silence_ms > timeout_ms // 2
         return is_late and _handle_overdue_ping(gossip, member, now_ms)
     is_due = now_ms - member.pong_received_ms > period_ms or now_ms - member.acked_ping_ms > timeout_ms
-    if is_due and member.link is not None:
+    if is_due and not gossip.is_steady and member.link is not None:
         gossip.send_ping(member.link, MessageType.PING, now_ms)
     if link is not None and len(link.pending_pings) > 1 and now_ms - link.pending_pings[0] > timeout_ms // 2:
         gossip.drop_link(link)  # PONGs have been lost, so the next ones cannot be matched to their PINGs.
@@ -116,6 +122,7 @@ def ping_period_ms(gossip: GossipCore) -> int:
 
     In a large cluster this is half the node timeout, as in Redis, and gossip makes most of those pings unnecessary.
     Gossip reports whole seconds, however, so with a short node timeout the period is three quarters of it.
+    For a steady node, it is the time between two rounds of heartbeats.
     """
     timeout_ms, count = gossip.timeout_ms, len(gossip.members)
     if count >= LARGE_CLUSTER_SIZE:

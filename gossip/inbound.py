@@ -66,8 +66,10 @@ def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None
         else:
             # Before the PONG, so that the sender learns of a newer claim before its lease is renewed.
             gossip.cluster.on_unverified_ping(sender, header, link, now_ms)
-        _send_pong(gossip, link, sender, now_ms)
+        is_heartbeat = gossip.is_steady and not message.gossip and sender is not None and sender.is_hashslot
+        _send_pong(gossip, link, sender, now_ms, with_gossip=not is_heartbeat)
     if sender is None:
+        gossip.disturb(now_ms)  # The gossip of other members may introduce it.
         return
     if message.type is MessageType.PING:
         ip = header.ip or link.remote_ip
@@ -75,7 +77,7 @@ def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None
             address = Address(ip, header.port, header.bus_port, header.secondary_port)
             if address != sender.address:
                 verification.on_unverified_address(gossip, sender, address, now_ms)
-    if link.member is sender:
+    if message.gossip and link.member is sender:
         gossip_section.process_liveness_only(gossip, message.gossip, now_ms)
     extensions = message.extensions
     if (
@@ -87,7 +89,7 @@ def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None
         verification.request_verification(gossip, sender, now_ms)
 
 
-def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms: int) -> None:
+def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms: int, *, with_gossip: bool = True) -> None:
     """Answer a PING on `link`, unless that would renew the lease of a primary that this node has voted to replace.
 
     In that case the PONG is only counted in `link.pongs_owed`, and `send_owed_pongs` sends it later.
@@ -99,7 +101,7 @@ def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms:
         # An impostor that pings from another address must not delay the member's failover.
         if link.member is sender or link.remote_ip == sender.address.ip:
             sender.last_pong_sent_ms = now_ms
-    gossip.send_ping(link, MessageType.PONG, now_ms)
+    gossip.send_ping(link, MessageType.PONG, now_ms, with_gossip=with_gossip)
 
 
 def send_owed_pongs(gossip: GossipCore, link: BusLink, now_ms: int) -> None:

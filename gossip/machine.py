@@ -49,13 +49,19 @@ class Gossip(GossipCore):
         elif isinstance(event, Tick):
             self.ticks += 1
             cron.tick(self, now_ms)
-        elif isinstance(event, LinkOpened):
+        else:
+            self.disturb(now_ms)
+            self._on_link_event(event, now_ms)
+
+    def _on_link_event(self, event: LinkOpened | LinkAccepted | LinkClosed, now_ms: int) -> None:
+        """Record that a link has been opened, accepted or closed."""
+        if isinstance(event, LinkOpened):
             self._on_link_opened(event, now_ms)
         elif isinstance(event, LinkAccepted):
             self.links[event.link] = BusLink(
                 event.link, True, now_ms, remote_ip=event.remote_ip, local_ip=event.local_ip, opened=True
             )
-        elif isinstance(event, LinkClosed):
+        else:
             self._on_link_closed(event, now_ms)
 
     def _on_link_opened(self, event: LinkOpened, now_ms: int) -> None:
@@ -131,6 +137,13 @@ class Gossip(GossipCore):
             return False
         link.last_received_ms = now_ms
         return True
+
+    def repeats_known_state(self, event: MessageReceived) -> bool:
+        """Return whether the message is a member's ping whose header has no news, except for the replication offset."""
+        link, message = self.links.get(event.link), event.message
+        if link is None or link.member is None or not isinstance(message, Ping):
+            return False
+        return not verification.has_unverified_changes(link.member, message.header)
 
     def _on_message(self, event: MessageReceived, now_ms: int) -> None:
         """Count a message received on the bus, and apply it as far as its link's state allows (`link_rules.py`)."""

@@ -136,6 +136,17 @@ def next_request_ms(core: ClusterCore) -> int | None:
     )
 
 
+def postponed_request_ms(core: ClusterCore) -> int | None:
+    """Return when to send the GETACK for writes that came too soon after the last one, or None if there are none.
+
+    A later write usually sends it first. Otherwise it leaves just early enough to spare the pings to other voters.
+    """
+    confirmation = core.confirmation
+    if confirmation.unconfirmed_since_ms is None or confirmation.required_offset is not None:
+        return None
+    return max(confirmation.unconfirmed_since_ms, confirmation.getack_sent_ms) + _base_window_ms(core) * 6 // 10
+
+
 def _voter_fallback_ms(core: ClusterCore) -> int:
     """Return how long to wait for the replicas to confirm a write before also pinging other primaries to confirm it.
 

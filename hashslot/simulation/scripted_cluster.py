@@ -59,7 +59,7 @@ class ScriptedCluster:
                 0,
                 bitmap(node.primary or node.id),
                 node.primary,
-                message_flags=MessageFlag.EXTENSIONS,
+                message_flags=MessageFlag.EXTENSIONS | MessageFlag.HASHSLOT,
             )
             for node in saved.nodes
             if node.id != layout[0].id
@@ -125,8 +125,10 @@ class ScriptedCluster:
         """Return gossip entries about a few random members, to put in a PING or PONG that a stub peer sends.
 
         Each entry's last-PONG time is borrowed from the member table of the one fully simulated node, so that its age
-        is realistic.
+        is realistic. Heartbeats have no entries.
         """
+        if self.cluster.gossip.is_steady:
+            return ()
         everyone = self.cluster.gossip.members.all_members
         entries = []
         for member in self._random.sample(everyone, self._gossip_count):

@@ -12,11 +12,19 @@ from msgspec.structs import replace
 
 from hashslot.cluster import events
 from hashslot.cluster.failover.failover_state import ReplicationLinkState
+from hashslot.cluster.failover.lease import SUSPEND_THRESHOLD_MS
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.views import EndpointType, LinkView
-from hashslot.gossip.codec import decode, decode_light_messages, encode, encode_light_messages, frame_length
+from hashslot.gossip.codec import (
+    HEADER_BYTES,
+    LinkDecoder,
+    decode_light_messages,
+    encode,
+    encode_light_messages,
+    frame_length,
+)
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import Message
@@ -98,6 +106,7 @@ class _BusConnection(NodeConnection):
         self.created_ms = clock.wall_ns() // 1_000_000
         self._bus = bus
         self._buffer = bytearray()
+        self._decoder = LinkDecoder()
         self._pending_writes: list[bytes] = []
         self.delayed_input: DelayedInput | None = None
         """Set once a test has made this node slow."""
@@ -125,7 +134,7 @@ class _BusConnection(NodeConnection):
 
     def data_received(self, data: bytes) -> None:
         """Handle a chunk of input now or, if a test has made this node slow, after its latency."""
-        if (latency_ms := self._bus.latency_ms) or self.delayed_input:
+        if (latency_ms := self._bus.faults.latency_ms) or self.delayed_input:
             self.delayed_input = self.delayed_input or DelayedInput(asyncio.get_running_loop(), self._on_input)
             self.delayed_input.add(data, latency_ms)
         else:
@@ -137,8 +146,12 @@ class _BusConnection(NodeConnection):
         An incomplete message stays buffered. A malformed one closes the connection.
         """
         buffer = self._buffer
-        if not buffer and not (data := self._bus.deliver_light_messages(self.id, data)):
-            return
+        if not buffer:
+            if len(data) >= HEADER_BYTES and (ping := self._decoder.recognize(data)) is not None:
+                self._bus.on_message(self, ping, len(data))
+                return
+            if not (data := self._bus.deliver_light_messages(self.id, data)):
+                return
         is_split = bool(buffer)
         buffer += data
         try:
@@ -147,7 +160,7 @@ class _BusConnection(NodeConnection):
                     return
                 frame = bytes(memoryview(buffer)[:length])
                 del buffer[:length]
-                self._bus.on_message(self, decode(frame), length)
+                self._bus.on_message(self, self._decoder.decode(frame), length)
                 if not self.is_open:
                     return
                 if is_split:  # The frame that the last chunk has split is complete, and a run of messages may follow.
@@ -185,7 +198,8 @@ class ClusterBus:
         self._transports = transports
         self._loop = transports.loop
         self._nodes_conf = nodes_conf.absolute()
-        directory = node.fault_injection.directory
+        self.faults = node.fault_injection
+        directory = self.faults.directory
         self._needs_fsync = directory is None or not directory.is_temporary
         self._guard = guard
         assert node.replication.synchronous is not None
@@ -200,6 +214,10 @@ class ClusterBus:
         """The error that prevented saving nodes.conf. Once it is set, nothing more is sent."""
         self.on_tick_needed: Callable[[], None] = lambda: None
         """Called after each step that leaves the state machine in need of the next tick."""
+        self._applied_step = -1
+        """The state machine's `step_count` when the node was last brought up to date."""
+        self._applied_confirmation: tuple[int | None, ...] = ()
+        self._confirmation_timer: asyncio.TimerHandle | None = None
         self._handlers: dict[type, Callable[..., None]] = {
             events.SendMessage: self._send,
             events.SendLightMessages: self._send_light_messages,
@@ -253,8 +271,11 @@ class ClusterBus:
         cluster, replication = self._cluster, self._node.replication
         if monotonic_ms() >= cluster.idle_until_ms or self._unsynced_ms is not None:
             return True
+        if get_wall_clock_offset_ms() - cluster.gossip.wall_ahead_ms > SUSPEND_THRESHOLD_MS:
+            return True  # The machine may have been paused, which only a tick notices.
         if replication.replica_side is None:
-            return cluster.sync.is_in_use and cluster.sync.ticked_offset != replication.offset
+            has_first_data = replication.offset > 0 and not cluster.offset
+            return has_first_data or (cluster.sync.is_in_use and cluster.sync.ticked_offset != replication.offset)
         return replication.replica_side.is_connected != cluster.replication_link.connected or not cluster.offset
 
     def get_idle_ms(self) -> int:
@@ -335,8 +356,10 @@ class ClusterBus:
         The state machine is first given the current replication offset.
         """
         self._cluster.stream_end = self._node.replication.offset
-        with suppress(OSError):  # `apply_effects` has logged the error and is shutting down.
+        try:
             self.apply_effects(transition(monotonic_ms()))
+        except OSError:  # `apply_effects` has logged the error and is shutting down.
+            return
 
     def apply_effects(self, effects: Sequence[events.Effect]) -> None:
         """Perform the cluster state machine's `effects` (send, connect, save and so on) in order.
@@ -352,18 +375,45 @@ class ClusterBus:
         try:
             for effect in effects:
                 self._handlers[type(effect)](effect)
-            self._node.on_slots_changed()
-            self._synchronous.refresh()
-            self._guard.refresh()
-            if not self._cluster.idle_until_ms:
-                self.on_tick_needed()
-            if self._cluster.are_writes_stalled is not self._node.pause.writes_unconfirmed:
-                self._node.pause.pause_while_unconfirmed(self._cluster.are_writes_stalled)
+            self._update_node()
         except OSError as error:
             log.critical("Fatal: can't update cluster config file %s: %s", self._nodes_conf, error.strerror)
             self._node.io.shut_down(exit_status=1)
             self._failed = error
             raise
+
+    def _update_node(self) -> None:
+        """Bring the node up to date with the state machine. After a routine step, only write confirmation can differ."""
+        node, cluster = self._node, self._cluster
+        state = cluster.confirmation
+        confirmation = (
+            state.unconfirmed_since_ms,
+            state.required_offset,
+            state.getack_sent_ms,
+            state.voters_pinged_ms,
+            state.stalled,
+        )
+        is_same, self._applied_confirmation = confirmation == self._applied_confirmation, confirmation
+        if cluster.step_count != self._applied_step or node.migrations.is_polling:
+            self._applied_step = cluster.step_count
+            node.on_slots_changed()
+            self._synchronous.refresh()
+            if not cluster.idle_until_ms:
+                self.on_tick_needed()
+        elif is_same:
+            return
+        self._guard.refresh()
+        self._schedule_confirmation()
+        if cluster.are_writes_stalled is not node.pause.writes_unconfirmed:
+            node.pause.pause_while_unconfirmed(cluster.are_writes_stalled)
+
+    def _schedule_confirmation(self) -> None:
+        """Keep a timer running while the state machine postpones a REPLCONF GETACK that no tick would send in time."""
+        due_ms, timer = self._cluster.postponed_confirmation_ms, self._confirmation_timer
+        if timer is not None:
+            timer.cancel()
+        delay_s = None if due_ms is None else max(1, due_ms - monotonic_ms()) / 1000
+        self._confirmation_timer = None if delay_s is None else self._loop.call_later(delay_s, self.check_lease)
 
     # Links --------------------------------------------------------------------------------------------------------
 
@@ -416,27 +466,18 @@ class ClusterBus:
                 link.abort()
             return
         header = getattr(message, "header", None)
-        if (
-            self._node.fault_injection.unreachable
-            and header is not None
-            and header.sender in self._node.fault_injection.unreachable
-        ):
+        if self.faults.unreachable and header is not None and header.sender in self.faults.unreachable:
             link.abort()
             return
         self.step(events.MessageReceived(link.id, message))
 
-    @property
-    def latency_ms(self) -> int:
-        """How long a test delays this node's input."""
-        return self._node.fault_injection.latency_ms
-
     def apply_network_faults(self) -> None:
         """Close the links from the nodes that a test has made unreachable, and release input that is no longer delayed."""
         for link in list(self._links.values()):
-            if link.delayed_input and not self.latency_ms:
+            if link.delayed_input and not self.faults.latency_ms:
                 link.delayed_input.release()
             member = self._cluster.member_of_link(link.id)
-            if not link.outgoing and member is not None and member.id in self._node.fault_injection.unreachable:
+            if not link.outgoing and member is not None and member.id in self.faults.unreachable:
                 link.abort()
 
     def _connect(self, effect: events.Connect) -> None:
@@ -451,8 +492,8 @@ class ClusterBus:
         if link is None:
             return
         message = effect.message
-        if self._encoded is None or self._encoded[0] is not message:
-            self._encoded = (message, encode(message))  # A broadcast is encoded only once.
+        if self._encoded is None or self._encoded[0] != message:
+            self._encoded = (message, encode(message))  # A broadcast, or a run of heartbeats, is encoded only once.
         self._cluster.outbox.count_bytes(message, len(self._encoded[1]))
         link.write(self._encoded[1])
 

@@ -1,11 +1,15 @@
-"""A node may skip ticks while it is idle (`cluster/idle.py`). That must not delay a failover or raise a suspicion."""
+"""Skipped ticks (`cluster/idle.py`) and pings (`gossip/heartbeats.py`) must not delay a failover or raise a suspicion."""
 
 from __future__ import annotations
+
+from collections import Counter
 
 import pytest
 
 from hashslot.cluster import events
 from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.gossip.heartbeats import is_watched
+from hashslot.gossip.messages import MessageType
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
 
@@ -60,3 +64,61 @@ def test_manual_failover_is_not_late(ticks):
     world, _, replica = start(0)
     replica.apply_effects(replica.cluster.operations.failover(FailoverMode.DEFAULT, replica.now_ms))
     assert world.run_until(lambda: replica.cluster.myself.is_voter, 300)
+
+
+def list_steady(world):
+    return [node for node in world.list_running_nodes() if node.cluster.gossip.is_steady]
+
+
+def test_steady_nodes_ping_often_only_among_voters_and_within_a_shard(ticks):
+    world, _, _ = start(0)
+    sent = []
+    world.before_send = lambda node, link, ping: sent.append((node.cluster.myself, node.cluster.member_of_link(link), ping))
+    world.run(2 * TIMEOUT_MS)
+    pings = Counter((sender, receiver) for sender, receiver, ping in sent if ping.type is MessageType.PING)
+    assert len(pings) == 30 and sum(is_watched(*pair) for pair in pings) == 12
+    assert all(15 <= count <= 17 if is_watched(*pair) else 3 <= count <= 6 for pair, count in pings.items())
+    assert 0 < sum(bool(ping.gossip) for _, _, ping in sent) <= 2 * 2 * 6
+
+
+def test_redis_nodes_always_get_gossip():
+    world, gossip = CheckedWorld(1), []
+    *_, redis = world.start_planned_cluster(6, 1)
+    redis.behaves_like_redis = True
+    world.run_until(lambda: len(list_steady(world)) == 6, 5000)
+
+    def record(node, link, ping):
+        if node.cluster.member_of_link(link).id == redis.id:
+            gossip.append(ping.gossip)
+
+    world.before_send = record
+    world.run(2000)
+    assert gossip and all(gossip)
+
+
+def test_late_answer_restores_the_full_rate_before_an_election(ticks):
+    world, primary, replica = start(1)
+    primary.pause()
+    world.run(TIMEOUT_MS * 3 // 4)
+    assert not list_steady(world)
+    world.run(TIMEOUT_MS // 4)
+    for voter in world.nodes[1:3]:
+        assert world.now_ms - voter.cluster.members[replica.id].offset_updated_ms < TIMEOUT_MS * 3 // 4
+    primary.resume()
+    world.run_until(lambda: len(list_steady(world)) == 6, 2 * TIMEOUT_MS)
+
+
+def test_silent_replica_is_failed_within_one_and_a_half_timeouts(ticks):
+    world, _, replica = start(2)
+    replica.pause()
+    assert world.run_until(lambda: world.is_seen_by_all_as(replica, "fail"), TIMEOUT_MS * 3 // 2 + 500) >= TIMEOUT_MS
+
+
+def test_news_spreads_through_a_steady_cluster_at_the_full_rate(ticks):
+    world, primary, _ = start(3)
+    _, epoch, effects = primary.cluster.operations.bump_epoch(primary.now_ms)
+    primary.apply_effects(effects)
+    world.run_until(lambda: all(node.cluster.current_epoch == epoch for node in world.nodes), TIMEOUT_MS // 4)
+    world.run_until(lambda: len(list_steady(world)) == 6, TIMEOUT_MS)
+    world.meet([primary, *world.start_new_nodes(1)])
+    world.run_until(lambda: world.are_fully_meshed(world.nodes), TIMEOUT_MS // 2)

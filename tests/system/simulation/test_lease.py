@@ -244,7 +244,7 @@ def test_writes_cause_no_extra_pings_in_a_healthy_cluster() -> None:
 
 
 def test_high_latency_does_not_delay_every_write() -> None:
-    world, _, client = start_cluster_with_writer(5053)
+    world, _, client = start_cluster_with_writer(5056)
     world.set_network_faults(NetworkFaults(delay_ms=(100, 120)))
     client.write_continuously(5000)
     world.run(6000)

@@ -1,0 +1,73 @@
+"""The pings of a *steady* node: one that has seen no change and no trouble for a while.
+
+Frequent pings between all members spread news and start timeouts early. Without news, only some of them matter. A lease
+and the failure of a primary are decided among the voters, and a failover within the shard. So a steady node keeps the
+rate only for those members, which it *watches*, and pings the others about every half node timeout, as Redis does.
+
+It sends these *heartbeats* together, so that it wakes once per round. Between hashslot nodes they and their answers have
+no gossip section, so each repeats the last and need not be decoded. Once per node timeout, one member is
+asked for gossip, in case this node has missed something.
+
+Any change or late answer ends the steady state. A failure therefore has the full rate back long before its timeout.
+"""
+
+from __future__ import annotations
+
+from hashslot.gossip.core import GossipCore
+from hashslot.gossip.detector import count_reports
+from hashslot.gossip.members import FAIL, HANDSHAKE, NOADDR, PFAIL, Member
+from hashslot.gossip.messages import MessageType
+
+SETTLE_PERIODS = 2
+MIN_SETTLE_MS = 1000
+"""A node becomes steady `SETTLE_PERIODS` ping periods after the last disturbance, but no sooner than this."""
+
+_UNHEALTHY = HANDSHAKE | NOADDR | PFAIL | FAIL
+
+
+def update_steady_state(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
+    """Decide at a tick whether this node is steady. `period_ms` is the ping period."""
+    if gossip.members.blacklist or _has_troubled_member(gossip, now_ms - period_ms // 2, now_ms):
+        gossip.disturb(now_ms)
+    gossip.is_steady = now_ms - gossip.disturbed_ms > max(SETTLE_PERIODS * period_ms, MIN_SETTLE_MS)
+
+
+def _has_troubled_member(gossip: GossipCore, late_ms: int, now_ms: int) -> bool:
+    """Return whether a member needs attention, is reported as failing, or has not answered a ping from before `late_ms`."""
+    for member in gossip.members.others():
+        link = member.link
+        if link is None or needs_attention(member) or 0 < member.ping_sent_ms < late_ms:
+            return True
+        if not link.opened or (link.pending_pings and link.pending_pings[0] < late_ms):
+            return True
+        if member.failure_reports and count_reports(member, now_ms, gossip.timeout_ms):
+            return True
+    return False
+
+
+def needs_attention(member: Member) -> bool:
+    """Return whether `member` is joining, unconnected or failing, or this node has voted to replace it."""
+    is_meeting = member.meet_sent_ms and member.inbound_link is None
+    return bool(member.flags & _UNHEALTHY or member.link is None or is_meeting or member.lease_blocked_until_ms)
+
+
+def is_watched(myself: Member, member: Member) -> bool:
+    """Return whether `myself` pings `member` in every round: both are voters, or they are in one shard."""
+    return (myself.primary or myself) is (member.primary or member) or (myself.is_voter and member.is_voter)
+
+
+def send_round(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
+    """Ping the watched members, and the others whose turn is nearest to this round.
+
+    Rounds fall on multiples of `period_ms`. Voters whose clocks agree thus time a silent primary from the same moment, and
+    its failure does not wait for the last of them.
+    """
+    gossip.next_round_ms = now_ms + period_ms - now_ms % max(period_ms, 1)
+    stale_ms = now_ms - (gossip.timeout_ms - period_ms) // 2
+    others, asked = list(gossip.members.others()), None
+    if others and now_ms - gossip.gossiped_ms >= gossip.timeout_ms:
+        gossip.gossiped_ms, asked = now_ms, others[int(gossip.random.random() * len(others))]
+    for member in others:
+        is_due = member is asked or member.acked_ping_ms < stale_ms or is_watched(gossip.myself, member)
+        if is_due and member.link is not None and not member.ping_sent_ms:
+            gossip.send_ping(member.link, MessageType.PING, now_ms, with_gossip=member is asked or not member.is_hashslot)

@@ -1,0 +1,25 @@
+"""A repeated heartbeat is recognized without decoding, and nothing else is."""
+
+from hashslot.gossip.codec import LinkDecoder, decode, encode
+from hashslot.gossip.messages import BusHeader, Extensions, MessageType, NodeFlag, Ping
+
+HEADER = BusHeader("a" * 40, 7000, 17000, NodeFlag.PRIMARY, offset=5)
+FRAME = encode(Ping(MessageType.PING, HEADER, extensions=Extensions("host")))
+
+
+def test_only_one_whole_repetition_is_recognized():
+    decoder = LinkDecoder()
+    assert decoder.recognize(FRAME) is None
+    assert decoder.decode(FRAME) is decoder.recognize(FRAME)
+    assert decoder.recognize(FRAME * 2) is decoder.recognize(FRAME[:-1]) is None
+
+
+def test_only_the_offset_may_differ():
+    decoder, offsets = LinkDecoder(), set()
+    decoder.decode(FRAME)
+    for index, byte in enumerate(FRAME):
+        changed = FRAME[:index] + bytes([byte ^ 128]) + FRAME[index + 1 :]
+        if (ping := decoder.recognize(changed)) is not None:
+            assert ping == decode(changed)
+            offsets.add(ping.header.offset)
+    assert offsets == {5 ^ 128 << 8 * index for index in range(8)}
