@@ -1,6 +1,6 @@
 """One real node among hundreds of scripted peers, to measure its bus traffic without simulating all the others.
 
-In a healthy large cluster all nodes behave alike, so the peers mirror the real node. For each PING that it sends, it
+In a healthy cluster, nodes of one role behave alike, so the peers mirror the real node. For each PING that it sends, it
 receives one, and the peers' gossip about third nodes is as old as its own knowledge.
 """
 
@@ -31,16 +31,20 @@ class ScriptedCluster:
     stop sending.
     """
 
-    def __init__(self, count: int, *, replicas: int = 1, timeout_ms: int = 2000, seed: int = 1) -> None:
+    def __init__(
+        self, count: int, *, replicas: int = 1, timeout_ms: int = 2000, seed: int = 1, is_replica: bool = False
+    ) -> None:
         """Simulate `count` nodes of which only the first runs the real state machine, to measure its bus traffic.
 
         The others are stubs that ping it and answer its pings. `replicas` is per primary, and `timeout_ms` is the node
-        timeout.
+        timeout. The real node is a primary, unless `is_replica` is set.
         """
         random = self._random = Random(f"{seed} crowd")
         layout = plan_topology(
             [Address(f"10.0.{index // 250}.{index % 250 + 1}", PORT, BUS_PORT) for index in range(count)], replicas, random
         )
+        if is_replica:
+            layout = layout[::-1]
         saved = build_saved_state(layout, layout[0].id)
         settings = MachineSettings(port=PORT, bus_port=BUS_PORT, node_timeout_ms=timeout_ms)
         self.now_ms = _NOW_MS
