@@ -17,6 +17,7 @@ from hashslot.node.base.version import HASHSLOT_VERSION, MODULES_SINCE, is_later
 from hashslot.node.commands.server.memory_report import build_memory_report
 from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.node.native.choice import FALLBACK_REASON
+from hashslot.node.protocol.registry import Command
 from hashslot.node.protocol.resp import ReusedArray
 from hashslot.node.settings.compound_types import format_trimmed_float
 from hashslot.node.state.client import WatchedKey, list_busy_clients
@@ -433,14 +434,31 @@ def _format_modules_section(node: Node) -> str:
 
 def _format_commandstats_section(node: Node) -> str:
     """Format INFO commandstats: calls, time and failures for each command that has been used."""
-    lines = []
+    return _format_used_commands(node, _format_calls_line)
+
+
+_command_lines: dict[object, dict[Command, tuple[object, str]]] = {}
+"""For each formatter of `_format_used_commands`: each command's last line, and the state that it was formatted from."""
+
+
+def _format_used_commands(node: Node, format_line: Callable[..., str], *args: object) -> str:
+    """Join `format_line(command, *args)` for all used commands. Many have not been called since the previous INFO."""
+    known, lines = _command_lines.setdefault(format_line, {}), []
     for command in node.commands.list_used():
-        usec = command.nsec // 1000
-        lines.append(
-            f"cmdstat_{command.name}:calls={command.calls},usec={usec},usec_per_call={usec / (command.calls or 1):.2f},"
-            f"rejected_calls={command.rejected},failed_calls={command.failed}\r\n"
-        )
+        state, entry = (command.calls, command.nsec, command.rejected, command.failed, args), known.get(command)
+        if entry is None or entry[0] != state:
+            entry = known[command] = state, format_line(command, *args)
+        lines.append(entry[1])
     return "".join(lines)
+
+
+def _format_calls_line(command: Command) -> str:
+    """Format the line of `command` in INFO commandstats."""
+    usec = command.nsec // 1000
+    return (
+        f"cmdstat_{command.name}:calls={command.calls},usec={usec},usec_per_call={usec / (command.calls or 1):.2f},"
+        f"rejected_calls={command.rejected},failed_calls={command.failed}\r\n"
+    )
 
 
 def _format_slowpath_section(node: Node) -> str:
@@ -463,21 +481,20 @@ def _format_latencystats_section(node: Node) -> str:
     percentiles = node.config.latency_tracking_info_percentiles
     if not node.config.latency_tracking or not percentiles:
         return ""
-    lines = [
-        _format_latency_line(command.name, percentiles, *command.histogram.compute_percentiles(percentiles))
-        for command in node.commands.list_used()
-        if command.histogram is not None and command.calls
-    ]
-    return "".join(lines)
+    return _format_used_commands(node, _format_latency_line, percentiles)
+
+
+def _format_latency_line(command: Command, percentiles: tuple[float, ...]) -> str:
+    """Format the line of `command` in INFO latencystats, or "" if none of its calls has been timed."""
+    if command.histogram is not None and command.calls and (times_ns := command.histogram.compute_percentiles(percentiles)):
+        return f"latency_percentiles_usec_{command.name}:{_format_percentiles(percentiles, *times_ns)}\r\n"
+    return ""
 
 
 @lru_cache(maxsize=128)
-def _format_latency_line(name: str, percentiles: tuple[float, ...], *times_ns: int) -> str:
-    """Format a line of INFO latencystats from the time at each percentile. Those are rounded, so they rarely change."""
-    if not times_ns:
-        return ""
-    times_us = tuple([ns / 1000 for ns in times_ns])
-    return f"latency_percentiles_usec_{name}:{_build_percentiles_template(percentiles) % times_us}\r\n"
+def _format_percentiles(percentiles: tuple[float, ...], *times_ns: int) -> str:
+    """Format the time at each of `percentiles`. The histogram rounds those, so they rarely change."""
+    return _build_percentiles_template(percentiles) % tuple([ns / 1000 for ns in times_ns])
 
 
 @lru_cache(maxsize=1)
