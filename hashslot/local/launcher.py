@@ -46,7 +46,7 @@ from hashslot.local.node_options import (
 from hashslot.local.readiness import ReadinessCheck
 from hashslot.local.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.node.access.launcher_login import CONTROL_USER
-from hashslot.node.assembly.node import warm_command_reply
+from hashslot.node.assembly.node import preload_commands, warm_command_reply
 from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
 from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.base.subprocesses import (
@@ -397,6 +397,8 @@ class Launcher(NodeSupervisor):
         with suppress(ImportError):
             import uvloop  # noqa: F401  Imported once here, for all children.
         preload_engine()
+        if can_fork_without_exec():
+            preload_commands(self.settings)
         if self.settings.enable_rehearse_command and self.is_clustered and can_fork_without_exec():
             warm_command_reply(self.settings)  # Tests restart nodes often, and each new client asks for it.
         # Keep shared pages from being copied. A child would otherwise write to them when the type cache releases names,

@@ -48,7 +48,7 @@ from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.key_migration import KeyMigrator
 from hashslot.node.migration.setslot_batch import SetslotBatch
 from hashslot.node.migration.slot_cleaner import SlotCleaner
-from hashslot.node.native.choice import NATIVE
+from hashslot.node.native.choice import NATIVE, prefer_native
 from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
@@ -108,6 +108,12 @@ def _build_command_table(config: Config) -> CommandTable:
     elif groups is not GROUPS:
         table = CommandTable(groups)
     return table.with_renames(renames)
+
+
+def preload_commands(config: Config) -> None:
+    """Give the native engine the usual commands, if nodes with `config` have those, so that forked nodes need not."""
+    if _build_command_table(config) is COMMANDS:
+        prefer_native("preload_commands", lambda table: None)(COMMANDS)
 
 
 def warm_command_reply(config: Config) -> None:

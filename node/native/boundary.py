@@ -30,7 +30,9 @@ def shared_slots(prefix: str, slots: str, *, is_created_in_c: bool = False) -> C
 
     def check(cls: _Class) -> _Class:
         """Check that `cls` has the slots, and return it."""
-        existing = {name for name in dir(cls) if isinstance(getattr(cls, name, None), MemberDescriptorType)}
+        existing = {
+            name for base in cls.__mro__ for name, value in vars(base).items() if type(value) is MemberDescriptorType
+        }
         if missing := [name for name in slots.split() if name not in existing]:
             raise ImportError(
                 f"C uses the slot {cls.__name__}.{missing[0]}, which does not exist. Rename it in both places."

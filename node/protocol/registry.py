@@ -232,7 +232,7 @@ class Command:
 
     def __post_init__(self) -> None:
         """Precompute what the executor needs for each request: the allowed argument counts, and where the keys are."""
-        self.is_constant_time = bool(self.flags & Flag.FAST) or self.name == "set"
+        self.is_constant_time = Flag.FAST in self.flags or self.name == "set"
         self.reveals = self._choose_label()
         self.min_args = abs(self.arity)
         self.max_args = self.arity if self.arity > 0 else 1 << 62
@@ -251,11 +251,11 @@ class Command:
 
     def _choose_label(self) -> Reveals:
         """Return the value of `reveals`."""
-        if self.flags & Flag.PUBSUB:
+        if Flag.PUBSUB in self.flags:
             return Reveals.NOTHING
-        if self.flags & Flag.READONLY or self.name in _UNFLAGGED_READS:
+        if Flag.READONLY in self.flags or self.name in _UNFLAGGED_READS:
             return Reveals.READ
-        if self.flags & (Flag.WRITE | Flag.MAY_REPLICATE) or self.name == "exec":
+        if Flag.WRITE in self.flags or Flag.MAY_REPLICATE in self.flags or self.name == "exec":
             return Reveals.WRITE
         return Reveals.READ if self.keys or self.find_keys is not None else Reveals.NOTHING
 
@@ -360,7 +360,7 @@ class CommandGroup:
                 name=name,
                 handler=handler,
                 arity=arity,
-                flags=flags | (Flag.MOVABLEKEYS if has_movable_keys else Flag.NONE),
+                flags=flags | Flag.MOVABLEKEYS if has_movable_keys else flags,
                 group=self.name,
                 since=since,
                 summary=summary,

@@ -8,17 +8,17 @@ takes turns with this checkout. Both have cached bytecode, as after an installat
 """
 
 from __future__ import annotations
-from tests.support.tools import ROOT
 
-import statistics
 import argparse
 import os
+import statistics
 import time
 from pathlib import Path
 
 from hashslot.local.probe import StatusProbe
 from tests.support.processes.ports import find_free_port_range
 from tests.support.processes.up import UpProcess
+from tests.support.tools import ROOT
 
 _BAR_S = 1.0
 

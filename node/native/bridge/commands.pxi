@@ -66,6 +66,14 @@ cdef frozenset SIMPLE_STORE_COMMANDS = frozenset("""
 cdef object choose_direct_call, counts_as_access  # Python functions; their modules import the engine
 cdef object borrowed_commands = None  # the CommandTable whose commands the native table borrows
 cdef object loaded_commands = None  # the same, once all of them have been loaded
+cdef object preloaded_commands = None  # the same, if `preload_commands` has loaded them and no node has used them
+
+
+def preload_commands(commands):
+    """Load the `CommandTable` `commands` for the next node, so that each node that this process forks need not."""
+    global preloaded_commands
+    load_command_metadata(commands)
+    preloaded_commands = commands
 
 
 cdef int load_command_metadata(commands) except -1:
@@ -73,9 +81,12 @@ cdef int load_command_metadata(commands) except -1:
 
     A command that has been renamed or disabled, or that the emulated version lacks, is left to Python.
     """
-    global borrowed_commands, loaded_commands
+    global borrowed_commands, loaded_commands, preloaded_commands
     global WRITE_FLAG, READONLY_FLAG, MAY_REPLICATE_FLAG, NOSCRIPT_FLAG, BLOCKING_FLAG, UNQUEUEABLE_FLAGS, DENYOOM_FLAG
     global choose_direct_call, counts_as_access
+    is_preloaded, preloaded_commands = commands is preloaded_commands, None
+    if is_preloaded:
+        return 0
     from hashslot.node.engine.direct_calls import choose_direct_call
     from hashslot.node.protocol.registry import Flag
     from hashslot.node.memory.key_access import counts_as_access

@@ -1,5 +1,7 @@
 # The passes over all commands, clients and histogram buckets that INFO makes, and the encoding of cached replies.
 
+from cpython.tuple cimport PyTuple_GET_ITEM
+
 cdef extern from "bridge/counters.h":
     PyObject *get_attribute "attr_get"(object owner, const ClassLayout *layout, int attr)
     bint has_layout "is_instance_of"(ClassLayout *layout, object value)
@@ -11,6 +13,8 @@ cdef extern from "bridge/python_reply.h":
 cdef enum:
     BLOCK_BUCKETS = 32  # a histogram is summed in blocks of this size
     BLOCKS_MAX = 64
+
+cdef object PYTHON_ZERO = 0
 
 
 def encode_large_reply(value, int protocol, encode):
@@ -27,31 +31,42 @@ def encode_large_reply(value, int protocol, encode):
         free(out.data)
 
 
+cdef inline PyObject *borrow_command(tuple commands, Py_ssize_t index) except NULL:
+    """Return one of `commands` without changing its reference count, which would unshare its page after a fork."""
+    cdef PyObject *command = PyTuple_GET_ITEM(commands, index)
+    if not has_layout(&COMMAND_CLASS, <object>command):
+        raise TypeError("expected a Command")
+    return command
+
+
+cdef inline int64_t read_counter(PyObject *command, int attr) noexcept:
+    """Return a counter of `command`. Most are zero."""
+    if get_attribute(<object>command, &COMMAND_CLASS, attr) == <PyObject *>PYTHON_ZERO:
+        return 0
+    return attr_get_int(<object>command, &COMMAND_CLASS, attr)
+
+
 def list_used_commands(tuple commands not None):
     """Return those of `commands` that have statistics, like the function of node/protocol/registry.py."""
     cdef list used = []
-    for command in commands:
-        if not has_layout(&COMMAND_CLASS, command):
-            raise TypeError("expected a Command")
-        if is_counted(command, COMMAND_CALLS) or is_counted(command, COMMAND_REJECTED) or is_counted(command, COMMAND_FAILED):
-            used.append(command)
+    cdef PyObject *command
+    cdef Py_ssize_t i
+    for i in range(len(commands)):
+        command = borrow_command(commands, i)
+        if read_counter(command, COMMAND_CALLS) or read_counter(command, COMMAND_REJECTED) or read_counter(command, COMMAND_FAILED):
+            used.append(<object>command)
     return used
-
-
-cdef inline bint is_counted(command, int attr) except -1:
-    """Return whether a counter of `command` is not zero."""
-    return <object>get_attribute(command, &COMMAND_CLASS, attr) != 0
 
 
 def sum_call_stats(tuple commands not None):
     """Return the calls and the nanoseconds of `commands` in total, like the function of node/protocol/registry.py."""
     cdef int64_t calls = 0, ns = 0
-    for command in commands:
-        if not has_layout(&COMMAND_CLASS, command):
-            raise TypeError("expected a Command")
-        if is_counted(command, COMMAND_CALLS):
-            calls += attr_get_int(command, &COMMAND_CLASS, COMMAND_CALLS)
-            ns += attr_get_int(command, &COMMAND_CLASS, COMMAND_NSEC)
+    cdef PyObject *command
+    cdef Py_ssize_t i
+    for i in range(len(commands)):
+        command = borrow_command(commands, i)
+        calls += read_counter(command, COMMAND_CALLS)
+        ns += read_counter(command, COMMAND_NSEC)
     return calls, ns
 
 

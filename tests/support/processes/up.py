@@ -47,7 +47,9 @@ class UpProcess(ClosedOnExit):
     hashslot. It then runs the code of the checkout `root`.
     """
 
-    def __init__(self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False, root: Path = ROOT) -> None:
+    def __init__(
+        self, *options: str, nodes: int = 6, port: int = 0, wait: bool = True, interpreter: bool = False, root: Path = ROOT
+    ) -> None:
         self.nodes = nodes
         self.port = port or find_free_port_range(max(nodes, 1))
         handle, name = tempfile.mkstemp(prefix="hashslot-up-", suffix=".txt")
