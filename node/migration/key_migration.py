@@ -36,6 +36,8 @@ from hashslot.node.types import VALUE_TYPES
 from hashslot.node.types.hash import Hash
 
 NOT_A_PRIMARY = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
+_SHORT_PAYLOAD_BYTES = 16 * 1024
+"""A request with a payload up to this size is yielded in one piece."""
 
 
 class MigrateFailure(Enum):
@@ -188,7 +190,7 @@ class MigrateBatch:
             version = self.request.options.version  # Never drop the fields' expiry times.
         options = self.request.options
         for chunk in dump_chunks(value, options if options.version == version else replace(options, version=version)):
-            if payload or not chunk:
+            if not chunk or len(payload) > 1:
                 yield b""
             if chunk:
                 payload.append(chunk)
@@ -198,9 +200,9 @@ class MigrateBatch:
         head = b"*%d\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (4 + self.request.replace, len(name), name, len(key), key)
         ttl = b"%d" % ttl_ms
         self._awaiting_reply.append(_SentPayload(key, version, payload[0][0], VALUE_TYPES[type(value)].name, refusal))
-        yield head + b"$%d\r\n%b\r\n$%d\r\n" % (len(ttl), ttl, size)
-        yield from payload
-        yield b"\r\n$7\r\nREPLACE\r\n" if self.request.replace else b"\r\n"
+        tail = b"\r\n$7\r\nREPLACE\r\n" if self.request.replace else b"\r\n"
+        parts = [head + b"$%d\r\n%b\r\n$%d\r\n" % (len(ttl), ttl, size), *payload, tail]
+        yield from parts if size > _SHORT_PAYLOAD_BYTES else [b"".join(parts)]
 
     def on_reply(self, line: bytes) -> bool:
         """Record the target's reply `line` (without CRLF) to the oldest unanswered request, as a success or an error.

@@ -29,6 +29,7 @@ _COLLECTION_COST, _SMALL_BYTES_PER_COST = 16, 64
 """The cost of a small value, in small strings: `_COLLECTION_COST`, its size, and 1 per `_SMALL_BYTES_PER_COST` bytes."""
 _CHUNK_COST, _CHUNK_BYTES_PER_COST = 8, 12
 """The cost of a chunk of a large value: `_CHUNK_COST`, plus 1 per `_CHUNK_BYTES_PER_COST` bytes."""
+_NATIVE_BYTES_PER_COST = 128
 _EMPTY_CHUNK_COST = 512
 """The cost of a step of encoding that has no output yet."""
 
@@ -165,10 +166,21 @@ class SlotSnapshot:
                 if cursor.done:
                     self.close()
                 elif cursor.batch:
+                    budget -= self._write_strings_natively(budget)
                     keys = cursor.slots[cursor.slot]
                     self._large_keys = [key for key in cursor.batch if is_large(keys[key])]
                     budget -= len(cursor.batch)
         self.paused_slot = cursor.slot if self._queue or self._large_keys else -1
+
+    def _write_strings_natively(self, budget: int) -> int:
+        """The fast path of `_write_small_keys`, for the strings of a new batch."""
+        cursor = self._cursor
+        if not isinstance(cursor, SlotCursor) or cursor.table_snapshot is None:
+            return 0
+        size_max, bytes_max = sizes.LARGE_ELEMENTS * sizes.BYTES_PER_ELEMENT, budget * _NATIVE_BYTES_PER_COST
+        requests = cursor.table_snapshot.encode_strings(cursor.slot, cursor.batch, size_max, bytes_max, _KEYS_PER_MSET)
+        self._output += requests
+        return _CHUNK_COST + sum(map(len, requests)) // _NATIVE_BYTES_PER_COST
 
     def _start_large_value(self, key: bytes) -> None:
         """Begin encoding the large value at `key`; later calls of `step` output it chunk by chunk.

@@ -147,6 +147,8 @@ class Keyspace:
         self, cursor: int, count: int, only_slot: int | None = ..., hidden: Collection[int] = ...
     ) -> tuple[int, list[bytes]]:
         """Return the next cursor (0 at the end) and about `count` keys, starting at `cursor`."""
+    def delete_small_values(self, slot: int, keys: list[bytes]) -> list[bytes]:
+        """Delete those `keys` of `slot` whose value is no Python object, and return the others."""
     def find_expired(self, now_ms: int, visits_max: int) -> list[bytes]:
         """Return the expired keys among the next `visits_max` keys with an expiry time, resuming after the previous call."""
     def get_access_clock(self, key: bytes) -> int:
@@ -207,6 +209,10 @@ class KeyspaceSnapshot:
         """Mark the next key as visited and return it with its value and expiry time; () to retry, None at the end."""
     def pending_keys_in_slot(self, slot: int, count: int) -> list[bytes]:
         """Return up to `count` unvisited keys of `slot`, continuing after the previous call. Return [] if there are none."""
+    def encode_strings(
+        self, slot: int, batch: dict[bytes, None], size_max: int, bytes_max: int, keys_per_mset: int
+    ) -> list[bytes]:
+        """Return MSET and SET requests for the short strings among the keys `batch`, and remove those from it."""
     def enable_early_writes(self, save_options: tuple[bool, int, int, int], with_access_info: bool) -> None:
         """Make native handlers encode pending keys themselves before changing them."""
     def take_early_writes(self) -> tuple[bytes, int] | None:
@@ -303,6 +309,8 @@ class ReplicationApplier:
     def __init__(self, service: NativeService) -> None: ...
     def __call__(self, client: object, data: bytes, start: int) -> int:
         """Apply the commands in `data` from offset `start`."""
+    def apply_import(self, client: object, data: bytes) -> int:
+        """Apply and propagate the first commands in `data` from the source of a slot migration, and return their size."""
 
 class PrimaryStream:
     """Reads the replication stream, and applies and acknowledges it without Python while `client` is set."""

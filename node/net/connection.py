@@ -292,19 +292,17 @@ class Connection(asyncio.Protocol):
         It may if no request or reply is queued or partly parsed, and the client is in no state, such as MULTI, that
         needs Python.
         """
-        client, parser = self.client, self._parser
-        has_backlog = (
-            self._ordered_replies or self._pending_requests or self.client.blocked_on or self._delayed_output is not None
-        )
+        client = self.client
+        is_special = client.slow_path_flags & ~client.native_safe_flags or client.reply_skip
+        return not is_special and self._delayed_output is None and self.is_between_requests
+
+    @property
+    def is_between_requests(self) -> bool:
+        """Whether all input so far has been run and answered, and the connection is neither closing nor partitioned."""
+        parser = self._parser
+        has_backlog = self._ordered_replies or self._pending_requests or self.client.blocked_on
         parser_is_busy = parser.pending_bytes or parser.error is not None or self._delayed_input
-        return not (
-            client.slow_path_flags & ~client.native_safe_flags
-            or client.closing
-            or client.reply_skip
-            or has_backlog
-            or parser_is_busy
-            or self._partition
-        )
+        return not (self.client.closing or has_backlog or parser_is_busy or self._partition)
 
     def serve(self, requests: list[Args]) -> bool:
         """Run `requests`, which the native engine parsed but cannot handle, in Python, and send their replies.

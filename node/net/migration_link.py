@@ -10,7 +10,7 @@ import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import hiredis
 
@@ -33,6 +33,9 @@ from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
 from hashslot.node.state.scheduler import BUDGET_NS, Scheduler
+
+if TYPE_CHECKING:
+    from hashslot.node.net.native_import import NativeImport
 
 _WRITE_HIGH_BYTES = 1 << 20
 _RECEIVE_BYTES = 32 * 1024
@@ -68,6 +71,11 @@ class MigrationLinks:
         self._migrations = migrations
         self._migrations.network = self
         self._migrations.clock_ms = monotonic_ms
+        self._native: NativeImport | None = None
+
+    def attach_native(self, native: NativeImport) -> None:
+        """Let the native engine apply the commands of imports."""
+        self._native = native
 
     # Exports ------------------------------------------------------------------------------------------------------
 
@@ -95,7 +103,7 @@ class MigrationLinks:
             if sock is not None:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
             transport.set_protocol(
-                _ImportLink(connection, self._core.io.scheduler, self._migrations, self._is_stream_congested)
+                _ImportLink(connection, self._core.io.scheduler, self._migrations, self._is_stream_congested, self._native)
             )
 
     # Control requests -------------------------------------------------------------------------------------------------
@@ -169,12 +177,13 @@ class _ImportLink(asyncio.Protocol):
         scheduler: Scheduler,
         migrations: SlotMigrations,
         is_stream_congested: Callable[[], bool],
+        native: NativeImport | None = None,
     ) -> None:
         """Wrap `connection`, which carries an incoming slot migration, so that it yields to clients after each read.
 
         The bytes received are counted in `migrations`.
         """
-        self._connection = connection
+        self._connection, self._native = connection, native
         self._scheduler, self._is_stream_congested = scheduler, is_stream_congested
         self._migrations = migrations
         self._unread = UnreadInput(connection.transport)
@@ -199,11 +208,26 @@ class _ImportLink(asyncio.Protocol):
             return 1
         end_ns = clock.work_ns() + BUDGET_NS
         while self._unapplied and not transport.is_closing():
-            data, self._unapplied = self._unapplied[:_APPLIED_BYTES], self._unapplied[_APPLIED_BYTES:]
-            self._connection.data_received(data)
+            if not self._apply_piece():
+                transport.resume_reading()
+                return None
             if clock.work_ns() >= end_ns:
                 break
         return 0
+
+    def _apply_piece(self) -> bool:
+        """Run the next few commands, or pass the connection a part of a long one. Return False if more must arrive first."""
+        connection, native, size = self._connection, self._native, None
+        if native is not None and connection.is_between_requests:
+            if applied := native.apply(connection.client, self._unapplied):
+                self._unapplied = self._unapplied[applied:]
+                return True
+            if (size := native.measure_requests(self._unapplied, _APPLIED_BYTES)) == 0:
+                return False
+        size = size or _APPLIED_BYTES
+        data, self._unapplied = self._unapplied[:size], self._unapplied[size:]
+        connection.data_received(data)
+        return True
 
     def pause_writing(self) -> None:
         """Notify the wrapped client connection that the transport's write buffer is full."""

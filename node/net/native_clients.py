@@ -45,8 +45,8 @@ class NativeClients:
         clock_id = time.CLOCK_MONOTONIC if clock.CLOCK is None else clock.CLOCK
         self._service = core.NativeService(node, server.loop, server.guard, server.send_stream, served, readable, clock_id)
         self._service.epoch_ns = clock.EPOCH_NS
-        self._applier = core.ReplicationApplier(self._service)
-        node.replication.attach_native(self._applier)
+        self.applier = core.ReplicationApplier(self._service)
+        node.replication.attach_native(self.applier)
         self.owns_sockets = sys.platform == "linux"
         self._acceptors: list[SocketAcceptor] = []
         if self.owns_sockets:
@@ -86,7 +86,7 @@ class NativeClients:
 
     def create_primary_stream(self, connection: object, fd: int) -> core.PrimaryStream:
         """Return a native reader for the socket `fd` of this replica's `connection` to its primary."""
-        return core.PrimaryStream(self._poller, self._applier, connection, fd)
+        return core.PrimaryStream(self._poller, self.applier, connection, fd)
 
     def adopt_tls_client(self, sock: socket.socket, tls: TlsSession, received: bytes, unsent: bytes) -> None:
         """Hand a client's socket to the native engine after its TLS handshake.

@@ -99,7 +99,9 @@ class NodeServer:
             self.bus = ClusterBus(self.node, transports, nodes_conf or Path("nodes.conf"), self.guard)
         self._migrate_pool = MigrateConnectionPool(node.core, node.key_transit, node.memory.transfers, transports)
         self._peer_pool = PeerPool(node.core, node.memory.working, transports)
-        MigrationLinks(node.core, node.migrations, transports, self._peer_pool, self.connections, self._is_stream_congested)
+        migration_links = MigrationLinks(
+            node.core, node.migrations, transports, self._peer_pool, self.connections, self._is_stream_congested
+        )
         self._debug_sessions = DebugSessions(self.node, self.connections)
         self.restart = False
         self.exit_status = 0
@@ -109,8 +111,10 @@ class NodeServer:
         self._native = None
         if NATIVE:
             from hashslot.node.net.native_clients import NativeClients
+            from hashslot.node.net.native_import import NativeImport
 
             self._native = NativeClients(self)
+            migration_links.attach_native(NativeImport(node.core, self._native.applier, self.send_stream))
         self._delayed_connections: list[Connection] = []
         self._link: ReplicaLink | None = None
         self._lazy_free = self.node.memory.lazy_free
@@ -640,5 +644,5 @@ def _now_ms() -> int:
 def preload_engine() -> None:
     """Import the modules that the engine would import when it is first used, so that forked nodes share them."""
     if NATIVE:
-        for name in ("types.native_entries", "memory.native_memory", "net.native_clients"):
+        for name in ("types.native_entries", "memory.native_memory", "net.native_clients", "net.native_import"):
             import_module(f"hashslot.node.{name}")

@@ -9,6 +9,8 @@ from __future__ import annotations
 from array import array
 from collections.abc import Sequence
 
+from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.cluster.slots import bits_to_ranges
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.keyspace.database import Database
 from hashslot.node.protocol.parser import InlineRequest
@@ -84,9 +86,10 @@ class SlotStats:
         """
         if not self.enabled:
             return
-        for slot in range(SLOT_COUNT):
-            if self._bytes_in[slot] and not slots >> slot & 1:
-                self._cpu_ns[slot] = self._bytes_in[slot] = self._bytes_out[slot] = 0
+        for first, last in bits_to_ranges(ALL_SLOTS & ~slots):
+            zeros = array(self._cpu_ns.typecode, [0]) * (last + 1 - first)
+            for counters in (self._cpu_ns, self._bytes_in, self._bytes_out):
+                counters[first : last + 1] = zeros
 
     def get_metrics(self, slots: Sequence[int]) -> dict[bytes, list[int]]:
         """Return a mapping from each CLUSTER SLOT-STATS metric name to its values, in the order of `slots`.

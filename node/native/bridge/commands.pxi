@@ -51,6 +51,7 @@ cdef tuple STATEFUL_GROUPS = ("cluster", "connection", "pubsub", "transactions")
 # The traits that follow from a command's name. NOT_WHILE_SUBSCRIBED is inverted here, because nearly all commands have it.
 cdef dict NAMED_TRAITS = {
     "multi": IS_MULTI,
+    "restore-asking": IMPLIES_ASKING,
     "exec": IS_EXEC | ENDS_TRANSACTION | IS_REFUSED_IN_PYTHON,
     "discard": ENDS_TRANSACTION | IS_REFUSED_IN_PYTHON,
     **dict.fromkeys(("echo", "ping", "publish", "spublish", "time", "unwatch"), IS_QUEUEABLE),

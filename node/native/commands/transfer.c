@@ -106,7 +106,7 @@ static int propagate_restore(Call *call, const Request *r, const Entry *value, i
     return ok && (expire_at < 0 || propagate_arg(call, "ABSTTL", 6));
 }
 
-/* Fast path for RESTORE. Declines for IDLETIME and FREQ, and if the expiry time has passed. */
+/* Fast path for RESTORE and RESTORE-ASKING. Declines for IDLETIME and FREQ, and if the expiry time has passed. */
 static int restore_command(Call *call, Request *r) {
     KeyRef key;
     int64_t time_ms;
@@ -132,6 +132,7 @@ static const HandlerSpec HANDLERS[] = {
     {"COPY", copy_command, CMD_WRITE},
     {"DUMP", dump_command, CMD_READ},
     {"RESTORE", restore_command, CMD_WRITE},
+    {"RESTORE-ASKING", restore_command, CMD_WRITE},
     {0},
 };
 REGISTER_HANDLERS(HANDLERS)

@@ -1,4 +1,4 @@
-# The fast path for applying a primary's replication stream on a replica.
+# The fast path for applying a primary's replication stream on a replica, and the keys of an atomic slot migration.
 
 cdef enum:
     APPLY_BYTES_MAX = 1 << 15  # bytes applied per call, plus at most one batch: a few tenths of a millisecond
@@ -11,11 +11,12 @@ cdef class ReplicationApplier:
 
     cdef NativeService service
     cdef int64_t ignored_flags  # slow-path flags that are expected on a replica and on its primary's client
+    cdef int64_t import_flags  # those of them that are expected during an import
     cdef Buffer discarded_replies
 
     def __init__(self, NativeService service):
         from hashslot.node.state.client import SlowPathFlags as U
-        self.service = service
+        self.service, self.import_flags = service, U.FROM_PRIMARY | U.RECORDING_ACCESS
         self.ignored_flags = int(
             U.FROM_PRIMARY | U.REPLICA | U.STALE | U.PAUSED | U.TOO_FEW_REPLICAS | U.SAVE_FAILED | U.AOF_FAILED
             | U.RECORDING_ACCESS
@@ -36,6 +37,26 @@ cdef class ReplicationApplier:
         cdef size_t offset = self.apply(client, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), start, NULL)
         self.notify_clients()
         return offset
+
+    def apply_import(self, client, bytes data):
+        """Apply and propagate the first commands in `data` from the source of a slot migration, and return their size.
+
+        Declines transactions, and everything while the node is in any special state or its keys are observed.
+        """
+        cdef NativeService service = self.service
+        cdef Engine *engine = service.engine
+        if service.observers or not self.is_allowed(client, self.ignored_flags & ~self.import_flags):
+            return 0
+        service.refresh()
+        service.select_primary(client, &self.discarded_replies)
+        engine.excluded_traits |= IS_MULTI | MAY_REPLICATE
+        engine.call.propagates, service.feed.database = service.feed.propagates, client.database
+        service.is_primary_selected = True
+        cdef size_t size = self.apply(client, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), 0, NULL)
+        engine.has_propagated = False
+        service.flush_to_python()
+        service.refresh()
+        return size
 
     cdef bint is_allowed(self, client, int64_t forbidden_flags) except -1:
         """Return whether the state of the node and of `client` allows the fast path, and has none of `forbidden_flags`."""

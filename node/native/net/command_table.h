@@ -58,6 +58,7 @@ enum {
     REPORTS_STORES_IN_PYTHON = 1 << 17, /* n, o and c */
     REPORTS_MISSES_IN_PYTHON = 1 << 18, /* m */
     REPORTS_FIELDS_IN_PYTHON = 1 << 19, /* h, with the names of the fields */
+    IMPLIES_ASKING = 1 << 20,
 };
 
 /* Stands for a name that only Python can resolve or reject. */

@@ -9,6 +9,7 @@ enum {
     BATCH_SIZE = 32, /* requests parsed at a time, unless that would split a transaction */
     BATCH_MAX = 256,
     BATCH_ARGS_MAX = 4096,
+    REQUEST_ARGS_MAX = 16384, /* for the first request of a batch: twice what a script can unpack */
     KEY_STATES_MAX = 64,
     MULTI_AND_EXEC_BYTES = 29, /* the size of those two requests */
     /* A client with more unsent bytes is not served further in this iteration: it may not be reading. */
@@ -24,7 +25,7 @@ typedef struct {
     int count;
     enum ParseStatus status; /* why parsing stopped; meaningful only if `count` is 0 */
     size_t missing;          /* if INCOMPLETE: the bytes still missing from the current argument, or 0 if unknown */
-    Slice arguments[BATCH_ARGS_MAX];
+    Slice arguments[REQUEST_ARGS_MAX];
 } Batch;
 
 /* The duration in ticks and the request and reply sizes in bytes: of one request, or the thresholds for logging one. */

@@ -276,10 +276,12 @@ static inline int execute_step(Engine *engine, int from, const char *chunk, uint
         if (index > from) return index;
     }
     engine->reveals = r->command->reveals;
+    if (r->command->traits & IMPLIES_ASKING && r->table && !engine->served[r->table - engine->call.slots->tables])
+        engine->may_import = engine->hooks.is_importing(engine, r);
     int index = execute_timing_group(engine, from, chunk, start_ticks);
+    engine->may_import = 0;
     label_output(engine, reply_start, engine->reveals);
     if (is_asking) {
-        engine->may_import = 0;
         if (index > from) engine->hooks.end_asking(engine);
         return index;
     }

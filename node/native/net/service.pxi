@@ -51,7 +51,7 @@ cdef class NativeService:
     cdef uint64_t *slot_ns  # the first of them
     cdef int64_t only_database  # the only database with keys, where native eviction is allowed; -1 if there are several
     cdef int evict_policy
-    cdef bint is_primary_selected  # `PrimaryStream` has left the engine set up for itself; clients need a refresh
+    cdef bint is_primary_selected  # the engine is still as `select_primary` has left it, so clients need a refresh
     cdef bint is_recording  # whether requests are added to `recent_requests`
     cdef bint in_iteration, send_scheduled
     cdef bint needs_event_loop  # whether Python code has run or been scheduled in this iteration

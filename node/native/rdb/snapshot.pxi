@@ -95,6 +95,36 @@ cdef class KeyspaceSnapshot:
             found.append(entry_to_key(bucket_entry(bucket[0])))
         return found
 
+    def encode_strings(self, uint32_t slot, dict batch not None, size_t size_max, Py_ssize_t bytes_max, int keys_per_mset):
+        """Return MSET and SET requests for the strings of up to `size_max` bytes among the keys `batch` of `slot`.
+
+        They are marked as visited, and removed from `batch`. Stops after about `bytes_max` bytes.
+        """
+        cdef list requests = [], mset = [b"MSET"]
+        cdef char[20] digits
+        cdef uint64_t *bucket
+        cdef Entry *e
+        cdef bytes key, value
+        for key in list(batch):
+            if bytes_max <= 0:
+                break
+            bucket = table_find(self.keyspace.slots.tables + slot, hash_bytes(key, len(key)), key, len(key))
+            e = NULL if bucket == NULL else bucket_entry(bucket[0])
+            if e == NULL or entry_kind(e) > INTEGER or entry_value_size(e) > size_max:
+                continue
+            value = entry_to_value(e) if entry_kind(e) == STRING else digits[: format_int64(digits, entry_to_value(e))]
+            if e.meta & HAS_EXPIRY:
+                requests.append(encode_request([b"SET", key, value, b"PXAT", digits[: format_int64(digits, entry_expiry(e))]]))
+            else:
+                mset += key, value
+            if len(mset) > 2 * keys_per_mset:
+                requests.append(encode_request(mset))
+                del mset[1:]
+            bucket[0] = bucket[0] & ~self.bit | self.keyspace.slots.visited_bits & self.bit
+            bytes_max -= len(key) + len(value) + 32
+            del batch[key]
+        return requests + [encode_request(mset)] if len(mset) > 1 else requests
+
     cdef RdbOptions make_options(self, tuple save_options, bint with_access_info):
         """Convert the arguments of `encode_keys` to C options."""
         cdef RdbOptions options

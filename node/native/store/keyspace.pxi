@@ -585,6 +585,25 @@ cdef class Keyspace(KeyTables):
         """Iterate over all keys except those in the slots in `hidden`."""
         return KeyIterator(self, 0, self.slots.count, hidden, 0)
 
+    def delete_small_values(self, uint32_t slot, list keys not None):
+        """Delete those `keys` of `slot` whose value is no Python object, without notifying snapshots. Return the others."""
+        cdef Table *table = self.slots.tables + slot
+        cdef list others = []
+        cdef uint64_t *bucket
+        cdef uint64_t hash
+        cdef Entry *e
+        cdef bytes key
+        for key in keys:
+            hash = hash_bytes(key, len(key))
+            bucket = table_find(table, hash, key, len(key))
+            e = NULL if bucket == NULL else bucket_entry(bucket[0])
+            if e == NULL or entry_kind(e) == OBJECT:
+                others.append(key)
+            else:
+                table_remove(&self.slots, table, hash, bucket)
+                entry_free(e)
+        return others
+
     def find_expired(self, int64_t now_ms, int visits_max):
         """Return the expired keys among the next `visits_max` keys with an expiry time, resuming after the previous call."""
         cdef list found = []

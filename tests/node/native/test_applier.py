@@ -23,7 +23,7 @@ def test_large_transaction_takes_effect_at_its_last_byte(chunk_bytes, extra):
     primary.fake_loop.run_pending()
     node, reader = replica.stage.node, ClientTransport(replica.stage)
     assert node.replication.replica_side.client is not None
-    requests = [b"MULTI", b"RPUSH q" + b" x" * 4900, b"RPUSH q" + b" x" * 100, extra, *[b"RPUSH q y"] * 1000, b"EXEC"]
+    requests = [b"MULTI", b"RPUSH q" + b" x" * 17000, b"RPUSH q" + b" x" * 5000, extra, *[b"RPUSH q y"] * 1000, b"EXEC"]
     stream, start = b"".join(encode_request(request.split()) for request in requests), node.replication.offset
     earlier_calls = node.commands.find(b"rpush").native_calls
     for position in range(0, len(stream), chunk_bytes):
@@ -34,7 +34,7 @@ def test_large_transaction_takes_effect_at_its_last_byte(chunk_bytes, extra):
         primary.fake_loop.run_pending()
     reader.protocol.data_received(b"LLEN q\r\n")
     primary.fake_loop.run_pending()
-    assert reader.take() == b":6000\r\n" and node.replication.backlog.read_from(start + 1) == stream
+    assert reader.take() == b":23000\r\n" and node.replication.backlog.read_from(start + 1) == stream
     assert node.commands.find(b"rpush").native_calls - earlier_calls == (0 if extra == b"SELECT 0" else 1002)
 
 
