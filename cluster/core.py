@@ -193,6 +193,11 @@ class ClusterCore:
         member.config_epoch = epoch
         self.outbox.mark_changed(update_state=False)
 
+    def set_slot_owners(self, bits: int, member: Member | None) -> None:
+        """The part of `assign_slots` that changes the slot map and the members' counts. It requests no save."""
+        for node in self.slotmap.assign(bits, None if member is None else member.id):
+            self.members[node].slot_count = self.slotmap.count(node)
+
     def assign_slots(self, bits: int, member: Member | None) -> None:
         """Make `member` the owner of the slots in the bitmask `bits`, or unassign them if it is None.
 
@@ -202,8 +207,7 @@ class ClusterCore:
             return
         is_first_slot = member is not None and not member.slot_count
         is_unchanged = member is not None and not bits & ~self.slotmap.bits(member.id)
-        for node in self.slotmap.assign(bits, None if member is None else member.id):
-            self.members[node].slot_count = self.slotmap.count(node)
+        self.set_slot_owners(bits, member)
         # A slot stops migrating when it leaves this shard and stops importing when it arrives. A replica mirrors its
         # primary's open slots.
         is_own_shard = member is not None and member in (self.myself, self.shard_primary(self.myself))

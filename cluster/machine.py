@@ -23,7 +23,7 @@ from hashslot.cluster.failover import (
 )
 from hashslot.cluster.failover.failover_state import DataOrigin, ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
-from hashslot.cluster.resharding import unowned_slots
+from hashslot.cluster.resharding import pacing, unowned_slots
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries, sync_waits
@@ -231,6 +231,7 @@ class ClusterMachine(ClusterCore):
         voting.tick(self, now_ms)
         lease.check_and_renew(self, now_ms)
         write_confirmation.request_confirmation(self, now_ms)
+        pacing.tick(self, now_ms)
         claims.expire_recent_imports(self, now_ms)
         unowned_slots.claim_unowned_slots(self, now_ms)
         if self.sync.is_in_use:

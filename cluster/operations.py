@@ -18,6 +18,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DataDropped, Effect, Level
 from hashslot.cluster.failover import lease, manual_failover, restarts
 from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.resharding import pacing
 from hashslot.cluster.resharding.migration_events import OwnershipStatus
 from hashslot.cluster.resharding.migration_job import MigrationJob
 from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, slots_to_bits
@@ -64,7 +65,6 @@ class ClusterOperations:
         """
         self._core = core
         self._finish_step = finish_step
-        self._must_broadcast_import = False
 
     def _require_member(self, node: str, error: str = "ERR Unknown node {}") -> Member:
         """Return the member with the ID `node`.
@@ -247,6 +247,11 @@ class ClusterOperations:
         is_own = core.slot_owner(request.slot) is core.shard_primary(core.myself)
         return request.action is (SlotAction.IMPORTING if is_own else SlotAction.MIGRATING)
 
+    def is_foreign_move(self, request: SetSlotRequest) -> bool:
+        """Return whether `request` only informs this shard of a move between others, so that no reply has to wait for it."""
+        member = self._core.members.get(NodeId(request.node)) if request.action is SlotAction.NODE else None
+        return member is not None and member.is_primary and pacing.is_foreign_move(self._core, request.slot, member)
+
     def validate_setslot(
         self, request: SetSlotRequest, has_keys_in_slot: bool, *, from_primary: bool = False
     ) -> Member | None:
@@ -321,6 +326,9 @@ class ClusterOperations:
         """
         member = self.validate_setslot(request, has_keys_in_slot, from_primary=from_primary)
         slotmap = self._core.slotmap
+        if member is not None and self.is_foreign_move(request):
+            pacing.record_foreign_move(self._core, request.slot, member, now_ms)
+            return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self._finish_step(now_ms)
         if member is None:
             slotmap.close_slot(request.slot)
         elif request.action is SlotAction.NODE:
@@ -333,12 +341,8 @@ class ClusterOperations:
         return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self.finish_setslot_batch(now_ms)
 
     def finish_setslot_batch(self, now_ms: int) -> list[Effect]:
-        """Finish a batch of `set_slot` calls: announce any imported slots to all members, and return the
-        deferred effects.
-        """
-        if self._must_broadcast_import:
-            self._must_broadcast_import = False
-            self._core.gossip.broadcast_pong(now_ms)
+        """Finish a batch of `set_slot` calls: announce imported slots if that is due, and return the deferred effects."""
+        pacing.announce_if_due(self._core, now_ms)
         return self._finish_step(now_ms)
 
     def close_open_slots(self, now_ms: int) -> list[Effect]:
@@ -379,7 +383,7 @@ class ClusterOperations:
         if imported:
             if epochs.bump_config_epoch_if_needed(core):
                 core.outbox.log(Level.NOTICE, f"configEpoch updated after importing slot {slot}")
-            self._must_broadcast_import = True
+            core.slotmap.news.has_imports = True
 
     def _require_migration_peer(self, node: str) -> Member:
         """Return the member named in SETSLOT MIGRATING or IMPORTING.

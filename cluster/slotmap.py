@@ -85,6 +85,15 @@ class RecentImport(Struct):
         return self.unreleased | self.released
 
 
+class SlotNews(Struct):
+    """The results of SETSLOT NODE that have yet to be announced or saved. See `resharding/pacing.py`."""
+
+    has_imports: bool = False
+    announced_ms: int = 0
+    announced_epoch: int = -1
+    unsaved_since_ms: int = 0
+
+
 class SlotMap:
     """The owner of each slot (at most one), and the state of this node's slot migrations."""
 
@@ -110,6 +119,7 @@ class SlotMap:
         """Source -> slots received by SETSLOT NODE, kept until the source's shard can no longer claim them."""
         self.recent_exports: dict[NodeId, int] = {}
         """Target -> slots given away by SETSLOT NODE, as bits. See `unowned_slots.py`."""
+        self.news = SlotNews()
         self.unclaimed = 0
         """The slots, as bits, that their owner has stopped claiming. They stay assigned to it until another node claims
         them."""

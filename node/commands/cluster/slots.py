@@ -148,7 +148,8 @@ def setslot(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SETSLOT: mark a slot as importing, migrating or stable, or set its owner.
 
     The checks run in Redis's order: the node's role, then the slot, then the other arguments. As in Valkey 8, replicas
-    apply the change before the primary does, so that a replica that is promoted during a migration can continue it.
+    apply the change before the primary does, so that a replica that is promoted during a migration can continue it. A move
+    between other shards waits neither for the replicas nor for nodes.conf.
     """
     cluster = require_cluster(ctx)
     from_primary = ctx.client.is_primary
@@ -166,15 +167,19 @@ def setslot(ctx: Context, args: Args) -> Reply:
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
     timeout_ms = _parse_setslot_timeout(args, options_index)
-    if from_primary:
+    is_foreign = operations.is_foreign_move(order)
+    if from_primary and not is_foreign:
         return _apply_setslot_batched(ctx, order, obeying=True)
     replicas = ctx.node.replication.primary_side.online_replicas
-    replicas_support_it = bool(replicas) and all(peer.capabilities.setslot for peer in replicas)
+    replicas_support_it = not from_primary and bool(replicas) and all(peer.capabilities.setslot for peer in replicas)
     if replicas_support_it:
         ctx.node.propagator.propagate(ctx.database, args[:options_index])
-    if not ctx.may_block:
+    if is_foreign or not ctx.may_block:
         return run_cluster_operation(
-            ctx, lambda: operations.set_slot(order, _has_keys_in_slot(ctx, slot), ctx.node.io.monotonic_ms())
+            ctx,
+            lambda: operations.set_slot(
+                order, _has_keys_in_slot(ctx, slot), ctx.node.io.monotonic_ms(), from_primary=from_primary
+            ),
         )
     return (
         _apply_setslot_after_replicas(ctx, order, len(replicas), timeout_ms)
