@@ -213,7 +213,7 @@ class Executor:
         if client.slow_path_flags & _REPLY_OFF:
             data = b""
         else:
-            data = client.encode(error) if client.reply_skip else encode_error(text)
+            data = client.encode(error) if client.reply_skip or client.is_primary else encode_error(text)
         return add_label(data, error.reveals) if self._replication.held_replies.is_synchronous else data
 
     def _label_in_multi(self, client: Client, transaction: Transaction, reply: bytes) -> bytes:

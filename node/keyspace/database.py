@@ -184,6 +184,11 @@ class Database:
         if type(value) is Hash and value.expiries is not None:
             self.schedule_field_expiry(key, value)
 
+    def delete_small_values(self, slot: int, keys: list[bytes]) -> list[bytes]:
+        """Delete those `keys` of `slot` that the native engine can simply free, and return the others."""
+        data: Any = self.data
+        return keys if self.walkers or isinstance(data, DictKeyspace) else list(data.delete_small_values(slot, keys))
+
     def unhide_slots(self, slots: Iterable[int]) -> None:
         """Make the keys of `slots` visible to clients, after a slot migration had hidden them during their transfer.
 

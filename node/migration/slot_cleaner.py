@@ -17,7 +17,6 @@ from hashslot.cluster.failover import restarts
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
 from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.clients.transactions import TransactionManager
-from hashslot.node.native.choice import NATIVE
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.search.state import SearchState
@@ -142,7 +141,7 @@ class SlotCleaner:
             keys = list(islice(context.keys, count))
             for start in range(0, len(keys), _KEYS_PER_COMMAND):
                 batch = keys[start : start + _KEYS_PER_COMMAND]
-                for key in database.data.delete_small_values(slot, batch) if NATIVE and not database.walkers else batch:
+                for key in database.delete_small_values(slot, batch):
                     context.discard(key)
                 self._propagator.propagate(database, [b"UNLINK", *batch])
             self._watches.touch_migrated_keys(keys)

@@ -7,6 +7,8 @@ from msgspec.structs import replace
 from hashslot.cluster.events import Tick
 from hashslot.cluster.slots import key_slot
 from hashslot.node.engine.executor import Executor
+from hashslot.node.persistence.payload import dump_chunks
+from hashslot.node.protocol.resp import encode_request
 from tests.support.engines.connections import ServedNode
 from tests.support.engines.socketless import ME, OTHER, two_node_cluster
 
@@ -75,3 +77,15 @@ def test_asking_and_one_request_for_an_importing_slot_run_natively():
     assert client.execute("INCR foo", "INCR foo").startswith(b":1\r\n-MOVED")
     assert client.execute("ASKING", "DEL foo", "INFO cluster").startswith(b"+OK\r\n:1\r\n")
     assert [command.native_calls - calls for command, calls in zip(commands, before, strict=True)] == [2, 1, 1]
+
+
+def test_restore_asking_runs_natively_only_in_an_own_or_importing_slot():
+    served = ServedNode(native=True, cluster=two_node_cluster())
+    client, command = served.connect(), served.node.commands.find(b"restore-asking")
+    request, before = encode_request([b"RESTORE-ASKING", b"foo", b"0", b"".join(dump_chunks(b"v"))]), command.native_calls
+    client.send(request)
+    assert client.take().startswith(b"-MOVED")
+    served.connect().execute(CHANGES[4])
+    client.send(request + encode_request([b"GET", b"foo"]) + request)
+    assert [line.split()[0] for line in client.take().splitlines()] == [b"+OK", b"-MOVED", b"-BUSYKEY"]
+    assert command.native_calls == before + 1
