@@ -17,7 +17,7 @@ FOLLOW_UP_MS = 300
 """A slow-path request gets every tick for this long. Work that it has started for longer is found at the end."""
 LIGHT_BYTES_PER_MS = 80
 """Up to this much traffic on the fast path leaves a node quiet. The periodic work would cost more than those requests."""
-MODERATE_BYTES_PER_MS = 1000
+MODERATE_BYTES_PER_MS = 10_000
 """Up to this much, a node that has nothing else to do only expires keys and replicates in the ticks within a round."""
 CHECKS_PER_ROUND = 10
 """Every connection is checked once in this many calls of `check_connections`."""
