@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from difflib import get_close_matches
 
 from hashslot.node.settings.config import BY_NAME
 from hashslot.node.settings.config_file import OBSOLETE_SETTINGS
@@ -28,6 +27,8 @@ def find_nearest_option(name: str, own_names: Iterable[str]) -> str:
     alias = _OPTION_ALIASES.get(name)
     if alias in known:
         return "password" if alias == "requirepass" and "password" in known else alias
+    from difflib import get_close_matches  # Imported late, because a correct command line does not need it.
+
     return next(iter(get_close_matches(name, sorted(known), 1)), "")
 
 

@@ -8,7 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hashslot.client.options import TlsOptions
 from hashslot.local.certificates import CA_FILE, CERT_FILE, KEY_FILE, ensure_certificates
 
 if TYPE_CHECKING:
@@ -82,4 +81,6 @@ def build_client_context(files: Mapping[str, str], key_password: str) -> ssl.SSL
 
     Raises: OSError if a certificate or key cannot be loaded.
     """
+    from hashslot.client.options import TlsOptions  # Imported late, because it delays a start without TLS.
+
     return TlsOptions(files, "authority", key_password).context  # The user's certificates may be for other host names.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,7 +12,10 @@ import pytest
 
 from hashslot.cluster.views import LinkView
 from hashslot.gossip.ids import NodeId
+from hashslot.node.commands.server.introspection import describe_command
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import encode2, encode3
 from hashslot.node.state.client import Client
 from tests.support.engines.connections import ServedNode
 from tests.support.harness import START_MS, Harness
@@ -212,3 +216,25 @@ def test_average_ttl_of_a_large_database_is_at_most_a_second_old() -> None:
     for key in range(100):
         redis.run("SET", key, 1, "PX", 7)
     assert "avg_ttl=7," in get_info_fields(redis, "keyspace")["db0"]
+
+
+def test_command_statistics_follow_each_counter_and_the_percentiles() -> None:
+    redis = Harness()
+    redis.run("CONFIG", "RESETSTAT")
+    for calls in (1, 2):
+        redis.run("ECHO", "a")
+        assert get_info_fields(redis, "commandstats")["cmdstat_echo"].startswith(f"calls={calls},")
+    with pytest.raises(CommandError):
+        redis.run("ECHO")
+    assert "rejected_calls=1," in get_info_fields(redis, "commandstats")["cmdstat_echo"]
+    for percent in (10, 20):
+        redis.run("CONFIG", "SET", "latency-tracking-info-percentiles", percent)
+        assert get_info_fields(redis, "latencystats")["latency_percentiles_usec_echo"].startswith(f"p{percent}=")
+
+
+@pytest.mark.parametrize(("protocol", "encode"), [(2, encode2), (3, encode3)])
+def test_cached_reply_to_command_has_the_usual_encoding(protocol: int, encode: Callable[[object], bytes]) -> None:
+    redis = Harness()
+    redis.run("HELLO", protocol)
+    entries = list(map(describe_command, redis.node.commands.list_described()))
+    assert redis.wire("COMMAND", protocol=protocol) == encode(entries)
