@@ -489,25 +489,28 @@ class ClusterMachine(ClusterCore):
 
     def publish(self, messages: list[ChannelMessage], sharded: bool) -> list[Effect]:
         """Forward published `messages` to all other nodes, or only to this shard if `sharded`. Return the effects."""
+        light_links, full_links = self.list_publish_links(sharded)
+        full = [Publish(self.build_header(), *message, sharded) for message in messages] if full_links else []
+        for link in full_links:
+            for message in full:
+                self.outbox.send(link, message)
+        if light_links:
+            self.outbox.put(SendLightMessages(light_links, messages, sharded))
+        return self.outbox.finish()
+
+    def list_publish_links(self, sharded: bool) -> tuple[list[LinkId], list[LinkId]]:
+        """Return the links on which `publish` sends messages with a light header, and those that need a full one."""
         receivers = self.gossip.members.all_members
         if sharded:
             # Just after a failover, a replica may still be listed under the old primary. Redis 7.0 has no shard IDs.
             primary, shard_id = self.shard_primary(self.myself), self.myself.shard_id
             receivers = [each for each in receivers if each.shard_id == shard_id or primary in (each, each.primary)]
-        light_links, full = [], list[Publish]()
+        light_links, full_links = list[LinkId](), list[LinkId]()
         for member in receivers:
-            if member.link is None or member.flags & (HANDSHAKE | MYSELF):
-                continue
-            # A light header has no sender field, so the link must already have carried a full header.
-            if member.flags & LIGHT_HEADER and member.link.opened:
-                light_links.append(member.link.id)
-                continue
-            full = full or [Publish(self.build_header(), *message, sharded) for message in messages]
-            for message in full:
-                self.outbox.send(member.link.id, message)
-        if light_links:
-            self.outbox.put(SendLightMessages(light_links, messages, sharded))
-        return self.outbox.finish()
+            if member.link is not None and not member.flags & (HANDSHAKE | MYSELF):
+                # A light header has no sender field, so the link must already have carried a full header.
+                (light_links if member.flags & LIGHT_HEADER and member.link.opened else full_links).append(member.link.id)
+        return light_links, full_links
 
     # Callbacks from the gossip layer (`gossip.interfaces.ClusterLayer`) -----------------------------------------------
 

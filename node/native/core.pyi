@@ -312,6 +312,20 @@ class ReplicationApplier:
     def apply_import(self, client: object, data: bytes) -> int:
         """Apply and propagate the first commands in `data` from the source of a slot migration, and return their size."""
 
+class NativeBus:
+    """Encodes, sends, decodes and delivers the messages of PUBLISH and SPUBLISH."""
+
+    def __init__(
+        self, service: NativeService, find_transports: Callable[[bool], list[asyncio.Transport] | None]
+    ) -> None: ...
+    def create_reader(self, receive_in_python: Callable[[bytes], None]) -> BusReader: ...
+
+class BusReader:
+    """Delivers the messages that arrive on one bus connection, from `allow` until Python next gets input."""
+
+    def allow(self, link: object) -> None: ...
+    def __call__(self, data: bytes) -> None: ...
+
 class PrimaryStream:
     """Reads the replication stream, and applies and acknowledges it without Python while `client` is set."""
 

@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -42,6 +43,9 @@ from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.config import Config
 from hashslot.node.state.client import SlowPathFlags
+
+if TYPE_CHECKING:
+    from hashslot.node.native.core import NativeBus
 
 _UNKNOWN_PEER_FRAME_MAX = 64 * 1024
 """The maximum frame size on a link that is not yet known to belong to a member. Even a large cluster's pings are smaller."""
@@ -110,6 +114,9 @@ class _BusConnection(NodeConnection):
         self._pending_writes: list[bytes] = []
         self.delayed_input: DelayedInput | None = None
         """Set once a test has made this node slow."""
+        self._reader = None if bus.native is None else bus.native.create_reader(self.data_received)
+        if self._reader is not None:
+            vars(self)["data_received"] = self._reader
 
     def on_open(self) -> None:
         """Report the new connection to the cluster state machine, and send the data queued while connecting."""
@@ -130,6 +137,8 @@ class _BusConnection(NodeConnection):
         if self.delayed_input is not None:
             self.delayed_input.take()
             self.delayed_input = None
+        self._reader = None  # It forms a cycle with this object.
+        vars(self).pop("data_received", None)
         self._bus.on_link_lost(self)
 
     def data_received(self, data: bytes) -> None:
@@ -151,6 +160,8 @@ class _BusConnection(NodeConnection):
                 self._bus.on_message(self, ping, len(data))
                 return
             if not (data := self._bus.deliver_light_messages(self.id, data)):
+                if self._reader is not None and not self.delayed_input and (link := self._bus.gossip_links.get(self.id)):
+                    self._reader.allow(link)
                 return
         is_split = bool(buffer)
         buffer += data
@@ -205,6 +216,8 @@ class ClusterBus:
         assert node.replication.synchronous is not None
         self._synchronous = node.replication.synchronous
         self._links: dict[int, _BusConnection] = {}
+        self.gossip_links = self._cluster.gossip.links
+        self.native: NativeBus | None = None
         self._listeners: list[asyncio.Server] = []
         self._resolver = HostnameResolver(self._loop, self._on_hostname_resolved)
         self._encoded: tuple[Message, bytes] | None = None
@@ -242,6 +255,10 @@ class ClusterBus:
         )
         for name in _WATCHED_SETTINGS:
             node.config.on_change(name, self._on_setting_changed)
+
+    def attach_native(self, native: NativeBus) -> None:
+        """Let the native engine deliver the pub/sub messages that arrive on new links."""
+        self.native = native
 
     async def start(self) -> None:
         """Listen on the cluster bus port, write nodes.conf, and run the cluster state machine's periodic work once.
@@ -496,6 +513,13 @@ class ClusterBus:
             self._encoded = (message, encode(message))  # A broadcast, or a run of heartbeats, is encoded only once.
         self._cluster.outbox.count_bytes(message, len(self._encoded[1]))
         link.write(self._encoded[1])
+
+    def find_publish_transports(self, sharded: bool) -> list[asyncio.Transport] | None:
+        """Return the transports for pub/sub messages until the next step, or None unless all take a light header."""
+        light_links, full_links = self._cluster.list_publish_links(sharded)
+        if full_links or self._failed is not None:
+            return None
+        return [self._links[link].transport for link in light_links if link in self._links]
 
     def _send_light_messages(self, effect: events.SendLightMessages) -> None:
         """Encode pub/sub messages once, and write them to those of their links that still exist."""

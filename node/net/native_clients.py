@@ -47,6 +47,8 @@ class NativeClients:
         self._service.epoch_ns = clock.EPOCH_NS
         self.applier = core.ReplicationApplier(self._service)
         node.replication.attach_native(self.applier)
+        if server.bus is not None:
+            server.bus.attach_native(core.NativeBus(self._service, server.bus.find_publish_transports))
         self.owns_sockets = sys.platform == "linux"
         self._acceptors: list[SocketAcceptor] = []
         if self.owns_sockets:

@@ -14,7 +14,7 @@ class Broadcaster:
     def __init__(self, cluster: ClusterMachine | None, io: NodeIO, replication: Replication) -> None:
         """Create the broadcaster. `cluster` is None on a standalone server."""
         self._cluster, self._io, self._replication = cluster, io, replication
-        self._held_count = 0
+        self.held_count = 0
         """The number of messages that wait for a commit."""
 
     def broadcast(self, channel: bytes, message: bytes, sharded: bool, *, is_atomic: bool) -> None:
@@ -30,19 +30,19 @@ class Broadcaster:
 
         def release(is_committed: bool) -> None:
             """Send the held message, unless it may announce a write that is lost."""
-            self._held_count -= 1
+            self.held_count -= 1
             if is_committed or not is_atomic:
                 self._io.apply_effects(cluster.publish([(channel, message)], sharded))
 
-        if self._held_count or (is_atomic and held.is_synchronous and cluster.myself.is_primary):
-            self._held_count += 1
+        if self.held_count or (is_atomic and held.is_synchronous and cluster.myself.is_primary):
+            self.held_count += 1
             self._io.call_soon(lambda: held.call_when_released(self._replication.offset, release))
         else:
             self._io.apply_effects(cluster.publish([(channel, message)], sharded))
 
     def broadcast_all(self, messages: list[ChannelMessage], sharded: bool) -> None:
         """Like `broadcast`, for several messages that no transaction or script has published."""
-        if self._held_count or self._cluster is None:
+        if self.held_count or self._cluster is None:
             for message in messages:
                 self.broadcast(*message, sharded, is_atomic=False)
         else:

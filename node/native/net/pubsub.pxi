@@ -22,6 +22,7 @@ cdef class NativePubSub:
     cdef list cluster_nodes  # None outside cluster mode
     cdef list outgoing  # the (channel, message) pairs that have yet to be sent to the other nodes
     cdef bint is_outgoing_sharded
+    cdef NativeBus bus  # None if Python sends them
     cdef Buffer message  # the encoded message that is being delivered
     cdef Buffer channel  # the channel of the notification that is being published
     cdef object buffering_client  # the client whose own messages `end_buffering` will send, or None
@@ -89,7 +90,9 @@ cdef class NativePubSub:
         if self.outgoing:
             try:
                 messages, self.outgoing = self.outgoing, []
-                self.dispatcher.node.broadcaster.broadcast_all(messages, self.is_outgoing_sharded)
+                if self.bus is None or not self.bus.send(messages, self.is_outgoing_sharded):
+                    self.dispatcher.service.needs_event_loop = True
+                    self.dispatcher.node.broadcaster.broadcast_all(messages, self.is_outgoing_sharded)
             except Exception:
                 log.exception("Internal error while forwarding pub/sub messages")
 
@@ -221,7 +224,7 @@ cdef class NativePubSub:
 # Handlers ------------------------------------------------------------------------------------------------------------------
 
 cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
-    """Fast path for PUBLISH and SPUBLISH. Python forwards the message to the other nodes of a cluster."""
+    """Fast path for PUBLISH and SPUBLISH."""
     if (<Engine *>call).dispatcher == NULL or buffer_reserve(call.out, 24) == NULL:
         return DECLINED
     cdef Dispatcher dispatcher = get_dispatcher(call)
@@ -233,7 +236,7 @@ cdef int publish_generic(Call *call, Request *r, bint sharded) noexcept:
     if dispatcher.pubsub.cluster_nodes is None:
         call.rewritten_count = 1
     elif len(dispatcher.pubsub.cluster_nodes) > 1:
-        dispatcher.service.needs_event_loop = True
+        dispatcher.service.needs_event_loop |= is_atomic
         dispatcher.pubsub.forward(&r.argv[1], &r.argv[2], sharded, is_atomic)
     return reply_integer(call, count)
 

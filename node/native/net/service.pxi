@@ -289,6 +289,7 @@ cdef class NativeService:
         """
         cdef Py_ssize_t earlier_count = len(self.pending_links)
         cdef bint stream_sent = (self.engine.stream.size or self.feed.has_unsent) and self.feed.send_directly(self)
+        self.dispatcher.pubsub.flush_outgoing()
         if may_continue and (stream_sent or self.feed.is_flushed()) and self.can_defer_flush():
             self.sender.send_or_hold(self.take_pending_links())
             if not self.needs_event_loop:
