@@ -572,7 +572,7 @@ class ReplicaSide:
         if client.transaction is None:
             if transaction is not None:  # The native engine may have queued some of them.
                 self._transaction_commands += [queued for _, queued in transaction.requests or ()]
-            self._replication.forward(b"".join(self._transaction_bytes), self._transaction_commands)
+            self._replication.forward(self._transaction_bytes, self._transaction_commands)
             self._transaction_bytes.clear()
             self._transaction_commands.clear()
 

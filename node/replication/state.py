@@ -281,17 +281,18 @@ class Replication:
         if self.is_feeding and not self.offset and self.replica_side is None:
             self._append(_PING)
 
-    def forward(self, data: bytes, commands: Sequence[Args] = ()) -> None:
-        """On a replica, pass `data`, commands from the primary that were applied, to the backlog, sub-replicas and AOF.
+    def forward(self, parts: Sequence[bytes], commands: Sequence[Args] = ()) -> None:
+        """On a replica, pass `parts`, commands from the primary that were applied, to the backlog, sub-replicas and AOF.
 
-        This advances the replication offset. `commands` is `data` in parsed form (one command, or a whole transaction);
+        This advances the replication offset. `commands` is `parts` in parsed form (one command, or a whole transaction);
         if given, sub-replicas that do not support those commands are disconnected.
         """
         if commands:
             level, command = highest_required_level(commands)
             if level > FeatureLevel.FIELD_EXPIRY:
-                self._require_level(level, command, self.stream_database, len(data))
-        self._append(data)
+                self._require_level(level, command, self.stream_database, sum(map(len, parts)))
+        for data in parts:  # Joining those of a large transaction would cost more in page faults than applying them.
+            self._append(data)
 
     @property
     def replica_count(self) -> int:

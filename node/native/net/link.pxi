@@ -240,6 +240,11 @@ cdef class NativeTransport:
             self.disconnect(None)
         return 0
 
+    cdef int write_now(self, data) except -1:
+        """Send `data` after all earlier output, without waiting for the end of the iteration."""
+        self.append_output(data)
+        return self.flush()
+
     cdef int flush(self) except -1:
         """Send as much as the socket accepts now."""
         raise NotImplementedError
@@ -299,10 +304,10 @@ cdef class NativeTransport:
     def write(self, data):
         if self.closing or self.ended or not len(data):
             return
-        self.append_output(data)
         if self.unbuffered:
-            self.flush()
+            self.write_now(data)
             return
+        self.append_output(data)
         self.service.schedule_send(self)
         if self.out.size - self.sent > self.high_water and not self.writing_paused:
             self.writing_paused = True

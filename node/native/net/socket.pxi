@@ -113,6 +113,11 @@ cdef class SocketTransport(NativeTransport):
             self.check_water_marks()
         return 0
 
+    cdef int write_now(self, data) except -1:
+        if type(data) is bytes and len(data) > HIGH_WATER and not self.out.size and self.is_drained():
+            return self.send_stream(data, len(data))  # what the socket takes is not copied
+        return NativeTransport.write_now(self, data)
+
     cdef bint can_read_ahead(self) noexcept:
         """Return whether the socket may be read before the clients ahead of it have been served."""
         return self.reading and not self.input.size and not self.is_deferred and not self.is_held
