@@ -273,14 +273,14 @@ class ClusterMachine(ClusterCore):
         return self.idle_until_ms > 0 and not self.sync.is_in_use
 
     def _finish_routine_step(self, now_ms: int) -> list[Effect]:
-        """Like `_finish_step`, after a write, an acknowledgement or a ping without news.
+        """Like `_finish_step`, after a new offset, an acknowledgement or a ping without news.
 
         On an idle node these only affect write confirmation, so `step_count` stays the same.
         """
         outbox = self.outbox
         if not self._is_idle() or outbox.needs_persist or outbox.needs_state_update or idle.is_waiting(self):
             return self._finish_step(now_ms)
-        write_confirmation.after_event(self, now_ms)
+        write_confirmation.check_majority(self, now_ms)
         return outbox.finish()
 
     def check_lease(self, now_ms: int) -> list[Effect]:
@@ -308,7 +308,7 @@ class ClusterMachine(ClusterCore):
         `self.stream_end` must be the replication offset after the writes.
         """
         write_confirmation.on_writes(self, now_ms)
-        return self._finish_routine_step(now_ms)
+        return self.outbox.finish() if self._is_idle() else self._finish_step(now_ms)
 
     def on_getack_sent(self) -> None:
         """Store the replication offset at the end of the REPLCONF GETACK that was just sent to the replicas.
@@ -357,7 +357,7 @@ class ClusterMachine(ClusterCore):
 
     @property
     def postponed_confirmation_ms(self) -> int | None:
-        """The time at which a caller that skips ticks must call `check_lease`, to confirm the last writes. Or None."""
+        """The time at which a caller that skips ticks must call `on_writes` again, to confirm the last writes. Or None."""
         return write_confirmation.postponed_request_ms(self) if self.idle_until_ms else None
 
     def new_link_id(self) -> LinkId:

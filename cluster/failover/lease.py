@@ -132,7 +132,8 @@ def serves_until_ms(core: ClusterCore) -> int | None:
         return None
     if core.lease.revalidating_since_ms:
         return 0
-    is_outdated = any(core.members[node].lease_blocked_until_ms for node in core.votes)  # A vote can end the lease.
+    # A vote can end the lease.
+    is_outdated = core.votes and any(core.members[node].lease_blocked_until_ms for node in core.votes)
     return expiry_ms(core) if core.lease.until_ms is None or is_outdated else core.lease.until_ms
 
 

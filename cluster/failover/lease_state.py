@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import Member
 
 
 class Lease(Struct):
@@ -33,11 +34,23 @@ class Lease(Struct):
     """Node that an UPDATE named as the owner of this primary's slots during revalidation -> when."""
 
 
+class ConfirmationBasis(Struct, frozen=True):
+    """What write confirmation needs to know about the members, so that a write causes no pass over them."""
+
+    candidates: list[Member]
+    """The replicas that must acknowledge."""
+    base_window_ms: int
+    majority_ms: int
+    """A majority has answered pings that were sent at this time, and possibly later ones."""
+
+
 class WriteConfirmation(Struct):
     """A primary's record of which of its writes are confirmed. Offsets are replication offsets in bytes."""
 
+    basis: ConfirmationBasis | None = None
+    """Set by a write that needs confirmation, and kept until the next step that may change the members or settings."""
     last_event_ms: int = 0
-    """When the machine last processed an event."""
+    """When the machine last finished such a step."""
     unconfirmed_since_ms: int | None = None
     """When the oldest unconfirmed write was acknowledged. None if all writes are confirmed."""
     getack_sent_ms: int = 0

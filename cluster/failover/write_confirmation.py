@@ -42,6 +42,7 @@ from __future__ import annotations
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, RequestReplicaAcks
 from hashslot.cluster.failover import lease
+from hashslot.cluster.failover.lease_state import ConfirmationBasis
 from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER, Member
@@ -92,9 +93,8 @@ def window_ms(core: ClusterCore) -> int:
 
     This is normally 100 to 250 ms, and longer on a slow network or in a large cluster.
     """
-    return max(
-        _base_window_ms(core), min(ROUND_TRIPS * min(core.confirmation.round_trips_ms), core.settings.node_timeout_ms // 2)
-    )
+    base_ms, network_ms = _base_window_ms(core), ROUND_TRIPS * min(core.confirmation.round_trips_ms)
+    return base_ms if network_ms <= base_ms else max(base_ms, min(network_ms, core.settings.node_timeout_ms // 2))
 
 
 def _base_window_ms(core: ClusterCore) -> int:
@@ -102,6 +102,8 @@ def _base_window_ms(core: ClusterCore) -> int:
 
     This is a twentieth of the node timeout, clamped to 100 to 250 ms, but at least 2 ms per other voter in a majority.
     """
+    if (basis := core.confirmation.basis) is not None:
+        return basis.base_window_ms
     wanted_ms = min(max(core.settings.node_timeout_ms // WINDOW_DIVISOR, MIN_WINDOW_MS), MAX_BASE_WINDOW_MS)
     return max(wanted_ms, PER_VOTER_MS * (quorum(core.slotmap.owner_count) - 1))
 
@@ -124,7 +126,7 @@ def next_request_ms(core: ClusterCore) -> int | None:
     """
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None:
-        return 0 if core.ok and is_needed(core, confirmation.last_event_ms) else None
+        return 0 if core.ok and (confirmation.basis is not None or is_needed(core, confirmation.last_event_ms)) else None
     voters_ms = max(
         confirmation.unconfirmed_since_ms + _voter_fallback_ms(core),
         confirmation.voters_pinged_ms + window_ms(core) // PING_WAIT_DIVISOR,
@@ -163,11 +165,22 @@ def on_writes(core: ClusterCore, now_ms: int) -> None:
 
     The request is a REPLCONF GETACK to the replicas and, if they are late, pings to other primaries.
     """
-    if core.confirmation.unconfirmed_since_ms is None and is_needed(core, now_ms):
-        majority_ms = lease.expiry_ms(core) - core.settings.node_timeout_ms
-        is_silent = now_ms - majority_ms > cron.ping_period_ms(core.gossip) + SILENCE_MARGIN_MS
-        core.confirmation.unconfirmed_since_ms = majority_ms if is_silent else now_ms
+    confirmation = core.confirmation
+    if confirmation.unconfirmed_since_ms is None:
+        basis, silent_ms = confirmation.basis, now_ms - cron.ping_period_ms(core.gossip) - SILENCE_MARGIN_MS
+        if basis is None or basis.majority_ms < silent_ms:
+            basis = confirmation.basis = _build_basis(core, now_ms)
+        if basis is not None:
+            confirmation.unconfirmed_since_ms = basis.majority_ms if basis.majority_ms < silent_ms else now_ms
     request_confirmation(core, now_ms)
+
+
+def _build_basis(core: ClusterCore, now_ms: int) -> ConfirmationBasis | None:
+    """Collect what write confirmation needs to know about the members, or return None if writes need none."""
+    if not is_needed(core, now_ms):
+        return None
+    majority_ms = lease.expiry_ms(core) - core.settings.node_timeout_ms
+    return ConfirmationBasis(failover_candidates(core, now_ms), _base_window_ms(core), majority_ms)
 
 
 def request_confirmation(core: ClusterCore, now_ms: int) -> None:
@@ -183,8 +196,9 @@ def request_confirmation(core: ClusterCore, now_ms: int) -> None:
         return
     if confirmation.required_offset is None and now_ms - confirmation.getack_sent_ms >= _base_window_ms(core) // 2:
         _request_acks(core, now_ms)
-    _check_majority(core, now_ms)
-    _ping_voters_if_late(core, now_ms)
+    if now_ms > confirmation.unconfirmed_since_ms:
+        check_majority(core, now_ms)
+        _ping_voters_if_late(core, now_ms)
 
 
 def request_final_acks(core: ClusterCore, now_ms: int) -> None:
@@ -233,7 +247,7 @@ def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: i
     confirmation = core.confirmation
     if confirmation.required_offset is None or offset < confirmation.required_offset:
         return
-    candidates = failover_candidates(core, now_ms)
+    candidates = failover_candidates(core, now_ms) if confirmation.basis is None else confirmation.basis.candidates
     at_address = (
         replica
         for replica in candidates
@@ -249,22 +263,22 @@ def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: i
 
 
 def after_event(core: ClusterCore, now_ms: int) -> None:
-    """Mark this primary's pending writes as confirmed if a majority has answered a later ping. Called after every event.
+    """Mark this primary's pending writes as confirmed if a majority has answered a later ping. Called after a full step.
 
     If no replica could replace this primary any more, stop tracking the writes instead.
     """
     confirmation = core.confirmation
-    confirmation.last_event_ms = now_ms
+    confirmation.last_event_ms, confirmation.basis = now_ms, None
     if confirmation.unconfirmed_since_ms is None and confirmation.required_offset is None:
         return
     if is_needed(core, now_ms):
-        _check_majority(core, now_ms)
+        check_majority(core, now_ms)
     else:
         confirmation.unconfirmed_since_ms = confirmation.required_offset = None
         confirmation.stalled = False
 
 
-def _check_majority(core: ClusterCore, now_ms: int) -> None:
+def check_majority(core: ClusterCore, now_ms: int) -> None:
     """Mark as confirmed the writes made before the latest ping that a majority of the voters has answered.
 
     Does nothing until the replicas are late in acknowledging the writes, because the check is expensive in a large

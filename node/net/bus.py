@@ -430,7 +430,7 @@ class ClusterBus:
         if timer is not None:
             timer.cancel()
         delay_s = None if due_ms is None else max(1, due_ms - monotonic_ms()) / 1000
-        self._confirmation_timer = None if delay_s is None else self._loop.call_later(delay_s, self.check_lease)
+        self._confirmation_timer = None if delay_s is None else self._loop.call_later(delay_s, self.report_writes)
 
     # Links --------------------------------------------------------------------------------------------------------
 
