@@ -29,7 +29,7 @@ _OLD_MODULES: dict[str, tuple[str, dict[str, str]]] = {
     "gossip.ids": ("hashslot.gossip.ids", {}),
     "gossip.messages": ("hashslot.gossip.messages", {}),
     "node.simulation.cluster": ("hashslot.simulation.cluster", {"Cluster": "SimulatedCluster"}),
-    "node.simulation.crowd": ("hashslot.simulation.scripted_cluster", {"Crowd": "ScriptedCluster"}),
+    "node.simulation.crowd": ("hashslot.simulation.scripted_cluster", {"Crowd": "AveragedCluster"}),
     "node.simulation.keys": (
         "hashslot.simulation.keys",
         {"function_in": "load_function", "keys": "load_key_weights", "zipf": "zipf_weights"},

@@ -15,6 +15,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.codec import encode
+from hashslot.gossip.cron import LARGE_CLUSTER_SIZE
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import BusHeader, GossipEntry, MessageFlag, MessageType, NodeFlag, Ping
 from hashslot.gossip.pings import GOSSIP_DIVISOR, MAX_GOSSIP_ENTRIES, MIN_GOSSIP_ENTRIES, build_gossip_entry
@@ -142,3 +143,26 @@ class ScriptedCluster:
             known_s = max(other.pong_received_ms, self.now_ms - self.cluster.gossip.timeout_ms) // 1000
             entries.append(build_gossip_entry(member, 0)._replace(ping_sent_s=0, pong_received_s=known_s))
         return tuple(entries)
+
+
+class AveragedCluster(ScriptedCluster):
+    """A scripted cluster whose counts are those of the average node. Unless it is large, replicas send fewer pings."""
+
+    def __init__(self, count: int, *, replicas: int = 1, timeout_ms: int = 2000, seed: int = 1) -> None:
+        """Simulate a primary among scripted peers and, if the roles differ, a replica among others."""
+        super().__init__(count, replicas=replicas, timeout_ms=timeout_ms, seed=seed)
+        self._replica_share = replicas / (replicas + 1)
+        self._replica: ScriptedCluster | None = None
+        if replicas and count < LARGE_CLUSTER_SIZE:
+            self._replica = ScriptedCluster(count, replicas=replicas, timeout_ms=timeout_ms, seed=seed, is_replica=True)
+            self._replica.silent = self.silent
+
+    def run(self, duration_ms: int) -> None:
+        """Advance both simulations by `duration_ms`, and count their traffic by each role's share of the nodes."""
+        messages, size = self.messages, self.size
+        super().run(duration_ms)
+        if (replica := self._replica) is not None:
+            replica.messages, replica.size = messages, size
+            replica.run(duration_ms)
+            self.messages += round((replica.messages - self.messages) * self._replica_share)
+            self.size += round((replica.size - self.size) * self._replica_share)

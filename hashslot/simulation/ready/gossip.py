@@ -1,7 +1,7 @@
 """How much cluster bus traffic does a node send, from 6 to 1,000 nodes?
 
 All nodes are healthy and there are no clients, so the traffic consists of pings and pongs, counted in encoded bytes.
-Above 30 nodes, one real node runs among scripted peers that mirror its behavior.
+Above 30 nodes, one real node of each role runs among scripted peers that mirror its behavior.
 """
 
 from __future__ import annotations
@@ -9,11 +9,10 @@ from __future__ import annotations
 from typing import Any
 
 from hashslot.gossip.codec import encode
-from hashslot.gossip.cron import LARGE_CLUSTER_SIZE
 from hashslot.gossip.messages import Message
 from hashslot.simulation.cluster import SimulatedCluster
 from hashslot.simulation.nodes import SimNode
-from hashslot.simulation.scripted_cluster import ScriptedCluster
+from hashslot.simulation.scripted_cluster import AveragedCluster
 from hashslot.simulation.values import parse_duration_ms
 
 CHART = {"y": "sent_kb", "x": "nodes", "by": "node_timeout"}
@@ -37,20 +36,6 @@ class TrafficMeter:
         self.size += self._last[1]
 
 
-def estimate_traffic(nodes: int, replicas: int, timeout_ms: int, seed: int) -> tuple[float, float]:
-    """Return the messages and bytes that the average node sends in `MEASURED_TIMEOUTS`, from one node of each role."""
-    messages = size = 0.0
-    # In a large cluster, both roles ping every member at the same rate.
-    weights = {False: 1, True: replicas} if replicas and nodes < LARGE_CLUSTER_SIZE else {False: 1}
-    for is_replica, weight in weights.items():
-        scripted = ScriptedCluster(nodes, replicas=replicas, timeout_ms=timeout_ms, seed=seed, is_replica=is_replica)
-        scripted.run(2 * timeout_ms)
-        scripted.reset()
-        scripted.run(MEASURED_TIMEOUTS * timeout_ms)
-        messages, size = messages + weight * scripted.messages, size + weight * scripted.size
-    return messages / sum(weights.values()), size / sum(weights.values())
-
-
 def scenario(
     seed: int,
     nodes: int = (6, 12, 30, 60, 100, 300, 1000),  # type: ignore[assignment]
@@ -64,7 +49,11 @@ def scenario(
     timeout_ms = parse_duration_ms(node_timeout)
     measured_ms = MEASURED_TIMEOUTS * timeout_ms
     if nodes > MAX_FULLY_SIMULATED_NODES:
-        messages, size = estimate_traffic(nodes, replicas, timeout_ms, seed)
+        scripted = AveragedCluster(nodes, replicas=replicas, timeout_ms=timeout_ms, seed=seed)
+        scripted.run(2 * timeout_ms)
+        scripted.reset()
+        scripted.run(measured_ms)
+        messages, size = float(scripted.messages), float(scripted.size)
     else:
         cluster = SimulatedCluster(seed, nodes=nodes, replicas=replicas, node_timeout=timeout_ms, writes=0, tells=False)
         meter = cluster.before_send = TrafficMeter()

@@ -20,6 +20,7 @@ from hashslot.simulation.cli import simulate
 from hashslot.simulation.keys import load_key_weights
 from hashslot.simulation.placement import SCHEMES, HashedKeys, jump_hash
 from hashslot.simulation.ready import gossip, hot_key, placement, what_if
+from hashslot.simulation.scripted_cluster import AveragedCluster
 from hashslot.simulation.slot_loads import fetch_slot_loads, read_slot_loads
 from hashslot.simulation.values import ScenarioError
 from tests.support.processes.up import UpProcess
@@ -94,9 +95,12 @@ def test_client_caching_formula_matches_a_random_simulation() -> None:
 
 
 def test_node_among_scripted_peers_sends_as_much_as_in_a_full_cluster() -> None:
-    _, size = gossip.estimate_traffic(30, 1, 2000, 1)
+    crowd = AveragedCluster(30, timeout_ms=2000)
+    crowd.run(4000)
+    crowd.reset()
+    crowd.run(8000)
     whole = gossip.scenario(1, nodes=30, node_timeout=2000, replicas=1)
-    assert size / (gossip.MEASURED_TIMEOUTS * 2000) == pytest.approx(whole["sent_kb"], rel=0.15)
+    assert crowd.size / 8000 == pytest.approx(whole["sent_kb"], rel=0.15)
 
 
 def test_what_if_uses_the_planner_of_rebalance() -> None:
