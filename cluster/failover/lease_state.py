@@ -5,7 +5,6 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.members import Member
 
 
 class Lease(Struct):
@@ -37,8 +36,6 @@ class Lease(Struct):
 class ConfirmationBasis(Struct, frozen=True):
     """What write confirmation needs to know about the members, so that a write causes no pass over them."""
 
-    candidates: list[Member]
-    """The replicas that must acknowledge."""
     base_window_ms: int
     majority_ms: int
     """A majority has answered pings that were sent at this time, and possibly later ones."""

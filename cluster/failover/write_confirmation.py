@@ -180,7 +180,7 @@ def _build_basis(core: ClusterCore, now_ms: int) -> ConfirmationBasis | None:
     if not is_needed(core, now_ms):
         return None
     majority_ms = lease.expiry_ms(core) - core.settings.node_timeout_ms
-    return ConfirmationBasis(failover_candidates(core, now_ms), _base_window_ms(core), majority_ms)
+    return ConfirmationBasis(_base_window_ms(core), majority_ms)
 
 
 def request_confirmation(core: ClusterCore, now_ms: int) -> None:
@@ -247,7 +247,7 @@ def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: i
     confirmation = core.confirmation
     if confirmation.required_offset is None or offset < confirmation.required_offset:
         return
-    candidates = failover_candidates(core, now_ms) if confirmation.basis is None else confirmation.basis.candidates
+    candidates = failover_candidates(core, now_ms)
     at_address = (
         replica
         for replica in candidates
