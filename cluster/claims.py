@@ -29,6 +29,8 @@ from hashslot.gossip.messages import SLOT_BITMAP_BYTES, BusHeader, Update
 
 SETSLOT_REPLICATION_TIMEOUT_MS = 2000
 """Default for how long a primary waits for its replicas to acknowledge a SETSLOT (the command's TIMEOUT option)."""
+OUTBIDS_MAX = 3
+"""A stale claim ends once it is outbid. A source that raises its epoch this often is defending the slots itself."""
 
 
 def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> None:
@@ -45,6 +47,8 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
             if core.slotmap.recent_imports and sender is core.myself.primary:
                 # Our primary has given these imported slots away again.
                 core.slotmap.forget_imports(previous_claim & ~claimed)
+            if sender.verified_header is not None and (recent := core.slotmap.recent_imports.get(sender.id)) is not None:
+                recent.reclaimed = (recent.reclaimed | recent.bits & ~previous_claim) & claimed
             apply_claim(core, sender, header.config_epoch, claimed, claimed & ~previous_claim)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
@@ -114,6 +118,7 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
     if contested and sync_queries.is_deposed(core, claimant):
         _outbid_deposed_primary(core, claimant, epoch, contested)
         return
+    _yield_reclaimed_slots(core, claimant, epoch)
     defended = contested & _slots_imported_from(core, claimant)
     if defended:
         _defend_imported_slots(core, claimant, epoch, defended)
@@ -210,6 +215,20 @@ def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId)
     if claimant.id == source or shard is None:
         return claimant.id == source
     return shard == core.members[source].shard_id and shard != core.myself.shard_id
+
+
+def _yield_reclaimed_slots(core: ClusterCore, claimant: Member, epoch: int) -> None:
+    """Stop defending imported slots that their source, `claimant`, has evidently taken back with SETSLOT NODE.
+
+    Otherwise both nodes would serve them, and raise their epochs without end. As in Redis, the later command wins.
+    """
+    recent = core.slotmap.recent_imports.get(claimant.id)
+    if recent is None or not core.myself.is_primary or epoch <= core.myself.config_epoch or not core.can_bump_epoch:
+        return
+    recent.outbid_count = recent.outbid_count + 1 if recent.reclaimed else 0
+    if recent.outbid_count >= OUTBIDS_MAX:
+        recent.outbid_count = 0
+        core.slotmap.forget_imports(recent.reclaimed)
 
 
 def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, defended: int) -> None:

@@ -369,6 +369,8 @@ class ClusterOperations:
         if source is None and old_owner is not None and member is core.shard_primary(myself) is not old_owner:
             source = old_owner.id  # A failover has cleared this node's importing mark.
         imported = member is myself and source is not None
+        if imported and old_owner is not None and core.slotmap.recent_exports.get(old_owner.id, 0) >> slot & 1:
+            core.gossip.push_state(old_owner, now_ms)  # It must see the release, to tell the new claim from a stale one.
         if member is core.shard_primary(myself) and source is not None:
             core.slotmap.record_import(1 << slot, source, now_ms)
         elif old_owner is core.shard_primary(myself) is not member:

@@ -75,6 +75,10 @@ class RecentImport(Struct):
     """When the source last released a slot."""
     imported_ms: int = 0
     """When the last slot was imported."""
+    reclaimed: int = 0
+    """The slots, as bits, that the source itself has claimed again after releasing them."""
+    outbid_count: int = 0
+    """How often it has since claimed them in a higher epoch than this node's."""
 
     @property
     def bits(self) -> int:
@@ -254,6 +258,7 @@ class SlotMap:
         for source, recent in list(self.recent_imports.items()):
             recent.unreleased &= ~bits
             recent.released &= ~bits
+            recent.reclaimed &= ~bits
             if not recent.bits:
                 del self.recent_imports[source]
 

@@ -317,3 +317,22 @@ def test_forged_claim_from_a_non_member_changes_nothing() -> None:
     world.run(5000)
     assert [(world.get_slot_owners(node), node.cluster.current_epoch) for node in nodes] == before
     assert all(forger.id not in node.cluster.members for node in nodes)
+
+
+@pytest.mark.parametrize("pause_ms", [10, 1500])
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_source_that_is_told_to_take_a_slot_back_does_not_outbid_the_target_forever(pause_ms: int, is_marked: bool) -> None:
+    world = CheckedWorld(5, checks_owners=False)
+    nodes = source, target, _ = world.create_cluster_by_meet(3)
+    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    target.apply_effects(set_slot_importing(target.cluster.operations, 7, source.id, world.now_ms))
+    source.apply_effects(set_slot_migrating(source.cluster.operations, 7, target.id, world.now_ms))
+    target.apply_effects(set_slot_node(target.cluster.operations, 7, target.id, False, world.now_ms))
+    world.run_until(lambda: owner_names(world, source, 7) == target.name, 1000)
+    world.run(pause_ms)
+    assert target.cluster.slotmap.recent_imports
+    if is_marked:
+        source.apply_effects(set_slot_importing(source.cluster.operations, 7, target.id, world.now_ms))
+    source.apply_effects(set_slot_node(source.cluster.operations, 7, source.id, False, world.now_ms))
+    world.run_until(lambda: {owner_names(world, node, 7) for node in nodes} == {source.name}, 1000)
+    assert source.cluster.current_epoch < 100
