@@ -235,6 +235,8 @@ class GossipCore:
         self.drop_link(member.link)
         self.drop_link(member.inbound_link)
         self.members.remove(member)
+        for other in self.members:
+            other.has_gossiped = False
         self.suspects.pop(member.id, None)
         self.outbox.mark_changed()
 

@@ -66,8 +66,8 @@ def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None
         else:
             # Before the PONG, so that the sender learns of a newer claim before its lease is renewed.
             gossip.cluster.on_unverified_ping(sender, header, link, now_ms)
-        is_heartbeat = gossip.is_steady and not message.gossip and sender is not None and sender.is_hashslot
-        _send_pong(gossip, link, sender, now_ms, with_gossip=not is_heartbeat)
+        is_heartbeat = not message.gossip and sender is not None and sender.is_hashslot and sender.has_gossiped
+        _send_pong(gossip, link, sender, now_ms, with_gossip=not (gossip.is_steady and is_heartbeat))
     if sender is None:
         gossip.disturb(now_ms)  # The gossip of other members may introduce it.
         return
@@ -78,6 +78,7 @@ def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None
             if address != sender.address:
                 verification.on_unverified_address(gossip, sender, address, now_ms)
     if message.gossip and link.member is sender:
+        sender.has_gossiped = True
         gossip_section.process_liveness_only(gossip, message.gossip, now_ms)
     extensions = message.extensions
     if (

@@ -294,6 +294,7 @@ class Gossip(GossipCore):
         if message.extensions.sync is not None:
             self.cluster.on_verified_sync_status(sender, header, message.extensions.sync, now_ms)
         self.cluster.on_verified_ping(sender, header, link, now_ms)
+        sender.has_gossiped |= bool(message.gossip)
         gossip_section.process_gossip(self, sender, message.gossip, now_ms)
         gossip_section.process_extensions(self, sender, message, now_ms)
         verification.on_verified_header(self, sender, link, header, now_ms)

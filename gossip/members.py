@@ -158,6 +158,8 @@ class Member(Struct, eq=False):
     """When this node *sent* the latest PING that the member has answered. This node's lease is based on it."""
     verify_sent_ms: int = 0
     """When the pending verification PING was sent. 0 if none is pending."""
+    has_gossiped: bool = False
+    """It has sent gossip since a member was last removed. Otherwise it may know no node that it could gossip about."""
     verify_again: bool = False
     """Another verification PING must follow the pending one."""
     unverified_messages: list[tuple[Message, BusLink, int]] = field(default_factory=list)

@@ -8,6 +8,7 @@ import pytest
 
 from hashslot.cluster import events
 from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.gossip import gossip_section
 from hashslot.gossip.heartbeats import is_watched
 from hashslot.gossip.messages import MessageType
 from hashslot.simulation.nodes import SimNode
@@ -122,3 +123,20 @@ def test_news_spreads_through_a_steady_cluster_at_the_full_rate(ticks):
     world.run_until(lambda: len(list_steady(world)) == 6, TIMEOUT_MS)
     world.meet([primary, *world.start_new_nodes(1)])
     world.run_until(lambda: world.are_fully_meshed(world.nodes), TIMEOUT_MS // 2)
+
+
+def test_node_that_knows_only_one_steady_member_learns_of_the_others(ticks, monkeypatch):
+    """Its pings have no gossip, but are no heartbeats."""
+    world, process = CheckedWorld(1, timeout_ms=3000), gossip_section.process_gossip
+    nodes = world.start_new_nodes(3)
+    nodes[0].apply_effects(nodes[0].cluster.operations.add_slots(range(16384), world.now_ms))
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            gossip_section,
+            "process_gossip",
+            lambda gossip, *rest: gossip is nodes[2].cluster.gossip or process(gossip, *rest),
+        )
+        world.meet(nodes)
+        world.run(5000)
+    assert nodes[0].cluster.gossip.is_steady and len(nodes[2].cluster.members) == 2
+    world.run_until(lambda: world.are_fully_meshed(nodes), 3000)
