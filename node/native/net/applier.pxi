@@ -61,6 +61,8 @@ cdef class ReplicationApplier:
     cdef bint is_allowed(self, client, int64_t forbidden_flags) except -1:
         """Return whether the state of the node and of `client` allows the fast path, and has none of `forbidden_flags`."""
         cdef NativeService service = self.service
+        if service.is_batch_in_use:  # a request such as REPLICAOF NO ONE is applying the rest of the stream
+            return False
         cdef int64_t flags = attr_get_int(client, &CLIENT_CLASS, CLIENT_SLOW_PATH_FLAGS) | <int64_t>service.flags.mask
         if flags & service.measured_flag and service.node.slot_stats.counters is not None:
             flags &= ~service.measured_flag

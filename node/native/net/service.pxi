@@ -52,6 +52,7 @@ cdef class NativeService:
     cdef int64_t only_database  # the only database with keys, where native eviction is allowed; -1 if there are several
     cdef int evict_policy
     cdef bint is_primary_selected  # the engine is still as `select_primary` has left it, so clients need a refresh
+    cdef bint is_batch_in_use  # a client's requests are running, so code that they call must not parse others
     cdef bint is_recording  # whether requests are added to `recent_requests`
     cdef bint in_iteration, send_scheduled
     cdef bint needs_event_loop  # whether Python code has run or been scheduled in this iteration
@@ -647,7 +648,11 @@ cdef class NativeService:
                     link.missing = batch.missing
                     break
                 return consumed + self.pass_bytes_to_python(link, chunk + consumed, size - consumed)
-            consumed = self.serve_batch(link, chunk)
+            self.is_batch_in_use = True
+            try:
+                consumed = self.serve_batch(link, chunk)
+            finally:
+                self.is_batch_in_use = False
             self.dispatcher.relieve_indexer()
             now = ticks_now()
             self.out_of_time = now > slice_end or link.out.size > REPLY_BYTES_MAX

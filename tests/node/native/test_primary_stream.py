@@ -6,6 +6,7 @@ import signal
 import socket
 import sys
 import time
+from pathlib import Path
 
 import hiredis
 import pytest
@@ -136,3 +137,15 @@ def test_stalled_replica_reads_the_send_queue_of_a_killed_primary_before_it_ackn
         replica.kill(signal.SIGCONT)
     replica.until(lambda: replica.info()["master_link_status"] == "down", "disconnected")
     assert replica.execute("LLEN", "q") == 50
+
+
+def test_promotion_applies_the_rest_of_the_stream_once_and_leaves_its_pipeline_intact(primary, replica):
+    with socket.create_connection((replica.host, replica.port), 20) as client, client.makefile("rb") as replies:
+        client.sendall(encode("PING"))
+        replies.readline()
+        replica.kill(signal.SIGSTOP)
+        replica.until(lambda: ") T " in Path(f"/proc/{replica.process.pid}/stat").read_text(), "stopped")
+        primary.send(encode(*["SELECT 0"] * 2000, *["INCR n"] * 20))  # This takes several slices.
+        client.sendall(encode("REPLICAOF NO ONE", "GET n", "QUIT"))
+        replica.kill(signal.SIGCONT)
+        assert [replies.readline() for _ in range(5)] == [b"+OK\r\n", b"$2\r\n", b"20\r\n", b"+OK\r\n", b""]
