@@ -4,7 +4,8 @@ The source and the target, with their replicas, save each step before they go on
 only soon, as if the bus had been a little slower:
 
 - The target announces an import at once if it has a new config epoch, or has announced none for `PERIOD_MS`. Later ones
-  share an announcement. Until the source has released a slot, `claims.py` defends it as usual.
+  share an announcement. Until the source has released a slot, `claims.py` defends it as usual. A target with
+  a Redis or Valkey replica announces every import, because its replicas may not receive SETSLOT.
 - A shard that is not involved saves a SETSLOT NODE within `PERIOD_MS`. If it crashes before, the target's next ping
   repeats the news. A move that adds or removes a voter is saved at once.
 """
@@ -37,7 +38,8 @@ def record_foreign_move(core: ClusterCore, slot: int, new_owner: Member, now_ms:
 def announce_if_due(core: ClusterCore, now_ms: int) -> None:
     """Announce the slots that this node has imported since the last time, unless they can wait for more."""
     news, epoch = core.slotmap.news, core.myself.config_epoch
-    if news.has_imports and (epoch != news.announced_epoch or now_ms - news.announced_ms >= PERIOD_MS):
+    is_due = epoch != news.announced_epoch or now_ms - news.announced_ms >= PERIOD_MS
+    if news.has_imports and (is_due or not all(replica.is_hashslot for replica in core.myself.replicas)):
         news.has_imports, news.announced_epoch, news.announced_ms = False, epoch, now_ms
         core.gossip.broadcast_pong(now_ms)
 

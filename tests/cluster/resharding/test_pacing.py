@@ -4,6 +4,7 @@ import pytest
 
 from hashslot.cluster.events import Persist, SendMessage
 from hashslot.cluster.resharding.pacing import PERIOD_MS
+from hashslot.gossip.members import Member
 from tests.support.checked_world import CheckedWorld
 from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating, set_slot_node
 
@@ -51,3 +52,9 @@ def test_crash_before_the_announcement_and_the_save_undoes_no_move(victims):
     world.run_until(world.has_converged, 60_000)
     owners = {node.cluster.get_shard_name(node.cluster.slot_owner(slot)) for node in world.nodes for slot in SLOTS}
     assert owners == {primaries[1].cluster.shard_name}
+
+
+def test_each_import_is_announced_if_a_replica_of_the_target_may_not_receive_setslot(monkeypatch):
+    monkeypatch.setattr(Member, "is_hashslot", False)
+    world, (_, target, _), effects = reshard(1)
+    assert sum(isinstance(effect, SendMessage) for effect in effects[target]) == len(SLOTS) * (len(world.nodes) - 1)
