@@ -169,12 +169,13 @@ class ClusterOperations:
 
         If `hard`, also reset the epochs and take new node and shard IDs.
 
-        Raises: ClusterError if this node is a primary that holds keys (`has_keys`).
+        Raises: ClusterError if this node is a primary that holds keys (`has_keys`), or may lack those of a replica.
         """
         core = self._core
         myself = core.myself
         if myself.is_primary and has_keys:
             raise ClusterError("ERR CLUSTER RESET can't be called with master nodes containing keys")
+        self._check_may_unassign(ALL_SLOTS)
         if myself.is_replica:
             roles.become_primary(core, new_shard=True)
             core.outbox.put(DataDropped())
@@ -212,19 +213,31 @@ class ClusterOperations:
 
     def del_slots(self, slots: Iterable[int], now_ms: int) -> list[Effect]:
         """CLUSTER DELSLOTS: mark `slots` as unassigned in this node's table."""
-        self._core.assign_slots(slots_to_bits(slots), None)
+        bits = slots_to_bits(slots)
+        self._check_may_unassign(bits)
+        self._core.assign_slots(bits, None)
         return self._finish_step(now_ms)
 
     def flush_slots(self, has_keys: bool, now_ms: int) -> list[Effect]:
         """CLUSTER FLUSHSLOTS: unassign all of this node's slots.
 
-        Raises: ClusterError if the node holds any key (`has_keys`).
+        Raises: ClusterError if the node holds any key (`has_keys`), or may lack those of a replica.
         """
         core = self._core
         if has_keys:
             raise ClusterError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
+        self._check_may_unassign(ALL_SLOTS)
         core.assign_slots(core.slotmap.bits(core.myself.id), None)
         return self._finish_step(now_ms)
+
+    def _check_may_unassign(self, bits: int) -> None:
+        """Raise ClusterError if the slots `bits` include one that this restarted primary must keep for a replica."""
+        core = self._core
+        if bits & core.slotmap.bits(core.myself.id) and restarts.must_keep_slots(core):
+            raise ClusterError(
+                "ERR This node has just restarted and may lack data that a replica has: retry once its cluster state is ok, "
+                "or CLUSTER FORGET the other nodes of its shard"
+            )
 
     def check_setslot_role(self, *, from_primary: bool = False) -> None:
         """Reject CLUSTER SETSLOT on a replica, unless it is replicated `from_primary`.
@@ -553,7 +566,9 @@ class ClusterOperations:
 
     def bump_epoch(self, now_ms: int) -> tuple[bool, int, list[Effect]]:
         """CLUSTER BUMPEPOCH: return whether a new config epoch was taken, the resulting config epoch, and the effects."""
-        bumped = self._core.can_bump_epoch and epochs.bump_config_epoch_if_needed(self._core)
+        # A restarted primary may not know yet that it has been replaced, and would take its slots back with older data.
+        may_bump = self._core.can_bump_epoch and not restarts.must_keep_offset(self._core)
+        bumped = may_bump and epochs.bump_config_epoch_if_needed(self._core)
         return bumped, self._core.myself.config_epoch, self._finish_step(now_ms)
 
     def set_config_epoch(self, epoch: int, now_ms: int) -> list[Effect]:

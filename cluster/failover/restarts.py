@@ -204,6 +204,16 @@ def must_keep_offset(core: ClusterCore) -> bool:
     return not core.ok and refuses_migrations(core) and bool(_eligible_replicas(core))
 
 
+def must_keep_slots(core: ClusterCore) -> bool:
+    """Return whether this restarted primary must not unassign its slots, because a replica is ahead or has yet to answer.
+
+    Without slots it would stop waiting, and that replica could copy its older data.
+    """
+    return must_keep_offset(core) and any(
+        not replica.has_answered or replica.offset > core.advertised_offset for replica in _eligible_replicas(core)
+    )
+
+
 def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
     """Return whether this just-restarted primary must postpone the full sync of a replica that may have more data.
 
