@@ -6,6 +6,7 @@ any client can see them.
 
 A replica remembers the slots that it has seen its shard lose, and finishes their deletion if it is promoted. It leaves
 the keys of other foreign slots alone: it may have missed that its primary took them, and then has the only copy.
+For that reason a restart makes it forget the lost slots, and `hashslot cluster check` must find what is left of them.
 """
 
 from __future__ import annotations

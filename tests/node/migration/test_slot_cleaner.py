@@ -8,7 +8,7 @@ from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.node.migration import slot_cleaner
 from tests.support.fakes.machines import ME, B, D
-from tests.support.simulated.shards import Shards
+from tests.support.simulated.shards import PORTS, Shards
 
 SLOT = key_slot(b"b")
 KEYS = 500
@@ -62,3 +62,17 @@ def test_promoted_replica_keeps_the_keys_of_a_slot_that_has_returned_atomically(
     take_over(world, D)
     world.advance(1000)
     assert len(world.query(D, "KEYS", "*")) == KEYS
+
+
+def test_replica_that_was_down_when_an_import_began_keeps_its_keys_when_promoted(world: Shards) -> None:
+    world.query(D, "SAVE")
+    world.nodes[D].loop.close()
+    world.until(lambda: not world.nodes[ME].info("connected_slaves"))
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", B)
+    world.nodes[ME].run("ASKING")
+    world.nodes[ME].run("SET", "{b}new", 1)
+    world.nodes[D] = world.node(PORTS[D], **world.nodes[D].settings)
+    world.settle()
+    take_over(world, D)
+    world.advance(1000)
+    assert world.query(D, "KEYS", "*") == [b"{b}new"]
