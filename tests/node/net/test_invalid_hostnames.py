@@ -29,7 +29,7 @@ def create_transports() -> TransportFactory:
 def test_bus_link_to_an_invalid_hostname_is_reported_lost() -> None:
     async def connect() -> None:
         transports, lost = create_transports(), asyncio.Queue()
-        link = _BusConnection(SimpleNamespace(on_link_lost=lost.put_nowait), 7, outgoing=True)
+        link = _BusConnection(SimpleNamespace(on_link_lost=lost.put_nowait, native=None), 7, outgoing=True)
         transports.connect(link, INVALID_HOSTNAME, 17000, encrypted=False, timeout_s=60)
         assert await lost.get() is link
         assert lost.empty() and not transports._outbound
