@@ -207,6 +207,7 @@ PUNSUBSCRIBE|RESET|ASKING|READONLY|READWRITE|CONFIG SET {limit} {small}|CONFIG S
 CONFIG SET notify-keyspace-events {events}|CLIENT SETNAME {letter}|CLIENT GETNAME|CLIENT NO-TOUCH {onoff}|CLIENT ID
 FLUSHDB|SWAPDB 0 1|MOVE {k} {db}|OBJECT FREQ {k}|CONFIG SET slowlog-max-len {small}|QUIT|CLIENT PAUSE {small} WRITE
 RESTORE {k} {ttl_ms} {payload} REPLACE|RESTORE {k} 0 {payload}|RESTORE {k} {at_ms} {payload} ABSTTL REPLACE
+RESTORE-ASKING {k} {ttl_ms} {payload} REPLACE
 CLIENT UNPAUSE|CLIENT UNBLOCK {small}|CLIENT CACHING {yesno}|CLIENT TRACKING OFF|CLIENT SETINFO LIB-NAME {letter}
 CONFIG SET maxmemory {bit}|CONFIG SET min-replicas-to-write {bit}|AUTH limited secret|AUTH limited secret
 """)
