@@ -14,7 +14,7 @@ Nor can a primary that is outside its synchronous shard's in-sync set take any s
 from __future__ import annotations
 
 from functools import reduce
-from operator import or_
+from operator import and_, or_
 
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
@@ -39,6 +39,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
     Also sends `sender` UPDATEs about slots that others own in a higher config epoch, and resolves a config epoch
     collision with this node.
     """
+    _record_release(core, sender, header)
     shard_primary = sender if sender.is_primary else sender.primary
     if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
         claimed = int.from_bytes(header.slots, "little")
@@ -47,8 +48,6 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
             if core.slotmap.recent_imports and sender is core.myself.primary:
                 # Our primary has given these imported slots away again.
                 core.slotmap.forget_imports(previous_claim & ~claimed)
-            if sender.verified_header is not None and (recent := core.slotmap.recent_imports.get(sender.id)) is not None:
-                recent.reclaimed = (recent.reclaimed | recent.bits & ~previous_claim) & claimed
             apply_claim(core, sender, header.config_epoch, claimed, claimed & ~previous_claim)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
@@ -118,7 +117,7 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
     if contested and sync_queries.is_deposed(core, claimant):
         _outbid_deposed_primary(core, claimant, epoch, contested)
         return
-    _yield_reclaimed_slots(core, claimant, epoch)
+    _yield_reclaimed_slots(core, claimant, epoch, contested)
     defended = contested & _slots_imported_from(core, claimant)
     if defended:
         _defend_imported_slots(core, claimant, epoch, defended)
@@ -217,7 +216,20 @@ def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId)
     return shard == core.members[source].shard_id and shard != core.myself.shard_id
 
 
-def _yield_reclaimed_slots(core: ClusterCore, claimant: Member, epoch: int) -> None:
+def _record_release(core: ClusterCore, source: Member, header: BusHeader) -> None:
+    """Record which of the slots imported from `source` its trusted `header` shows it to have given up.
+
+    The absence of a slot is not enough: the header may date from before `source` itself received the slot.
+    """
+    recent, previous = core.slotmap.recent_imports.get(source.id), source.verified_header
+    if recent is None or previous is None:
+        return
+    absent = recent.bits & ~int.from_bytes(header.slots, "little")
+    is_current = source.acked_ping_ms > recent.imported_ms
+    recent.given_up |= absent if is_current else absent & int.from_bytes(previous.slots, "little")
+
+
+def _yield_reclaimed_slots(core: ClusterCore, claimant: Member, epoch: int, contested: int) -> None:
     """Stop defending imported slots that their source, `claimant`, has evidently taken back with SETSLOT NODE.
 
     Otherwise both nodes would serve them, and raise their epochs without end. As in Redis, the later command wins.
@@ -225,10 +237,9 @@ def _yield_reclaimed_slots(core: ClusterCore, claimant: Member, epoch: int) -> N
     recent = core.slotmap.recent_imports.get(claimant.id)
     if recent is None or not core.myself.is_primary or epoch <= core.myself.config_epoch or not core.can_bump_epoch:
         return
-    recent.outbid_count = recent.outbid_count + 1 if recent.reclaimed else 0
-    if recent.outbid_count >= OUTBIDS_MAX:
-        recent.outbid_count = 0
-        core.slotmap.forget_imports(recent.reclaimed)
+    recent.outbids = [*recent.outbids, contested & recent.given_up][-OUTBIDS_MAX:]
+    if len(recent.outbids) == OUTBIDS_MAX:
+        core.slotmap.forget_imports(reduce(and_, recent.outbids))
 
 
 def _defend_imported_slots(core: ClusterCore, claimant: Member, epoch: int, defended: int) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, bitmap_to_slots, bits_to_ranges
 from hashslot.gossip.ids import NodeId
@@ -75,10 +75,10 @@ class RecentImport(Struct):
     """When the source last released a slot."""
     imported_ms: int = 0
     """When the last slot was imported."""
-    reclaimed: int = 0
-    """The slots, as bits, that the source itself has claimed again after releasing them."""
-    outbid_count: int = 0
-    """How often it has since claimed them in a higher epoch than this node's."""
+    given_up: int = 0
+    """The slots, as bits, that the source itself has provably stopped claiming, at least for a time."""
+    outbids: list[int] = field(default_factory=list)
+    """Those of them that it has claimed again, for each of its last claims in a higher epoch than this node's."""
 
     @property
     def bits(self) -> int:
@@ -258,7 +258,8 @@ class SlotMap:
         for source, recent in list(self.recent_imports.items()):
             recent.unreleased &= ~bits
             recent.released &= ~bits
-            recent.reclaimed &= ~bits
+            recent.given_up &= ~bits
+            recent.outbids = [claimed & ~bits for claimed in recent.outbids]
             if not recent.bits:
                 del self.recent_imports[source]
 

@@ -7,6 +7,7 @@ from operator import or_
 
 import pytest
 
+from hashslot.cluster.events import SlotsLost
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.gossip.ids import Address
 from hashslot.gossip.members import PRIMARY, Member
@@ -336,3 +337,27 @@ def test_source_that_is_told_to_take_a_slot_back_does_not_outbid_the_target_fore
     source.apply_effects(set_slot_node(source.cluster.operations, 7, source.id, False, world.now_ms))
     world.run_until(lambda: {owner_names(world, node, 7) for node in nodes} == {source.name}, 1000)
     assert source.cluster.current_epoch < 100
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("last", [0, 2], ids=["back", "onward"])
+def test_target_keeps_slots_that_move_again_before_their_first_move_is_announced(seed: int, last: int) -> None:
+    """The late announcement is a new claim in a higher epoch, but takes nothing back."""
+    world, lost = CheckedWorld(seed, checks_owners=False), []
+    nodes = world.start_planned_cluster(3, 0)
+    world.run(3000)
+    owners: dict[int, SimNode] = {}
+    world.watch = lambda node, _, effects: lost.extend(
+        slot for effect in effects if isinstance(effect, SlotsLost) for slot in effect.slots if owners[slot] is node
+    )
+    for slot in range(60):
+        for source, target in (nodes[0], nodes[1]), (nodes[1], nodes[last]):
+            target.apply_effects(set_slot_importing(target.cluster.operations, slot, source.id, world.now_ms))
+            source.apply_effects(set_slot_migrating(source.cluster.operations, slot, target.id, world.now_ms))
+            owners[slot] = target
+            for node in dict.fromkeys([target, source, *nodes]):
+                node.apply_effects(set_slot_node(node.cluster.operations, slot, target.id, False, world.now_ms))
+                world.run(world.random.randrange(3))
+    assert not lost
+    world.run_until(world.has_converged, 3000)
+    assert {owner_names(world, nodes[1], slot) for slot in owners} == {nodes[last].name}
