@@ -67,6 +67,7 @@ def send_round(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
     others, asked = list(gossip.members.others()), None
     if others and now_ms - gossip.gossiped_ms >= gossip.timeout_ms:
         gossip.gossiped_ms, asked = now_ms, others[int(gossip.random.random() * len(others))]
+        asked.has_gossiped = False  # It may have forgotten the other nodes. Its answer will show.
     for member in others:
         is_due = member is asked or member.acked_ping_ms < stale_ms or is_watched(gossip.myself, member)
         if is_due and member.link is not None and not member.ping_sent_ms:

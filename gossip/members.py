@@ -159,7 +159,7 @@ class Member(Struct, eq=False):
     verify_sent_ms: int = 0
     """When the pending verification PING was sent. 0 if none is pending."""
     has_gossiped: bool = False
-    """It has sent gossip since a member was last removed. Otherwise it may know no node that it could gossip about."""
+    """It has sent gossip since it was last asked for some, or a member was removed. Otherwise it may know no third node."""
     verify_again: bool = False
     """Another verification PING must follow the pending one."""
     unverified_messages: list[tuple[Message, BusLink, int]] = field(default_factory=list)

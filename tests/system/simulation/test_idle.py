@@ -140,3 +140,18 @@ def test_node_that_knows_only_one_steady_member_learns_of_the_others(ticks, monk
         world.run(5000)
     assert nodes[0].cluster.gossip.is_steady and len(nodes[2].cluster.members) == 2
     world.run_until(lambda: world.are_fully_meshed(nodes), 3000)
+
+
+def test_node_that_has_forgotten_all_but_one_member_learns_of_the_others_after_the_ban(ticks):
+    """The remaining member does not follow the FORGET, which names its primary."""
+    world = CheckedWorld(1, timeout_ms=3000)
+    nodes = primary, replica, other = world.start_new_nodes(3)
+    primary.apply_effects(primary.cluster.operations.add_slots(range(16384), world.now_ms))
+    world.meet(nodes)
+    world.run_until(lambda: world.are_fully_meshed(nodes), 3000)
+    replica.apply_effects(replica.cluster.operations.replicate(primary.id, False, world.now_ms))
+    world.run(8000)
+    other.apply_effects(other.cluster.operations.forget(primary.id, world.now_ms))
+    world.run(59_000)
+    assert replica.cluster.gossip.is_steady and len(other.cluster.members) == 2
+    world.run_until(lambda: world.are_fully_meshed(nodes), 10_000)
