@@ -58,8 +58,9 @@ class TransactionManager:
     def unwatch(self, client: Client) -> None:
         """Unwatch all keys of `client` (UNWATCH, EXEC, DISCARD or disconnect)."""
         transaction = client.transaction
-        if transaction is None or not (own_keys := transaction.watched):
+        if transaction is None or not transaction.watched:
             return
+        own_keys = transaction.watched
         for watched in own_keys:
             clients = self.observed_keys[watched]
             clients.discard(client)
