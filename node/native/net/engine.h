@@ -9,7 +9,7 @@ enum {
     BATCH_SIZE = 32, /* requests parsed at a time, unless that would split a transaction */
     BATCH_MAX = 256,
     BATCH_ARGS_MAX = 4096,
-    REQUEST_ARGS_MAX = 16384, /* for the first request of a batch: twice what a script can unpack */
+    REQUEST_ARGS_MAX = 16384, /* for the first request of a replicated batch: twice what a script can unpack */
     KEY_STATES_MAX = 64,
     MULTI_AND_EXEC_BYTES = 29, /* the size of those two requests */
     /* A client with more unsent bytes is not served further in this iteration: it may not be reading. */

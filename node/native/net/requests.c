@@ -116,8 +116,8 @@ void parse_batch(Engine *engine, const char *chunk, size_t size, size_t offset) 
     batch->status = COMPLETE;
     while (count < limit && offset < size) {
         Request *r = &batch->requests[count];
-        batch->status =
-            parse_request(engine, r, chunk, chunk + size, offset, arguments, count ? capacity : REQUEST_ARGS_MAX);
+        batch->status = parse_request(engine, r, chunk, chunk + size, offset, arguments,
+                                      count || engine->link ? capacity : REQUEST_ARGS_MAX);
         if (batch->status != COMPLETE) break; /* a request whose arguments do not fit starts the next batch */
         r->command = lookup_command(r->argv, r->argc);
         locate_first_key(engine->call.slots, r);
