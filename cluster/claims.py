@@ -48,7 +48,8 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
             if core.slotmap.recent_imports and sender is core.myself.primary:
                 # Our primary has given these imported slots away again.
                 core.slotmap.forget_imports(previous_claim & ~claimed)
-            apply_claim(core, sender, header.config_epoch, claimed, claimed & ~previous_claim)
+            current = claimed & ~_slots_imported_after_ping(core, sender)
+            apply_claim(core, sender, header.config_epoch, current, current & ~previous_claim)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
         epochs.resolve_collision(core, sender)
@@ -214,6 +215,20 @@ def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId)
     if claimant.id == source or shard is None:
         return claimant.id == source
     return shard == core.members[source].shard_id and shard != core.myself.shard_id
+
+
+def _slots_imported_after_ping(core: ClusterCore, sender: Member) -> int:
+    """Return a bitmask of the slots that this primary may have imported from a third node after `sender` sent its ping.
+
+    `sender` may be an earlier owner, so its claim to them counts only in its answer to a later ping.
+    """
+    if not core.slotmap.recent_imports or not core.myself.is_primary or core.get_shard_name(sender) == core.shard_name:
+        return 0
+    bits = 0
+    for source, recent in core.slotmap.recent_imports.items():
+        if sender.acked_ping_ms <= recent.imported_ms and not _is_source_or_successor(core, sender, source):
+            bits |= recent.bits
+    return bits & ~slots_to_bits(core.slotmap.migrating)
 
 
 def _record_release(core: ClusterCore, source: Member, header: BusHeader) -> None:

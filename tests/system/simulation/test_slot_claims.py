@@ -361,3 +361,19 @@ def test_target_keeps_slots_that_move_again_before_their_first_move_is_announced
     assert not lost
     world.run_until(world.has_converged, 3000)
     assert {owner_names(world, nodes[1], slot) for slot in owners} == {nodes[last].name}
+
+
+def test_ping_in_flight_does_not_take_back_a_slot_that_has_since_moved_twice() -> None:
+    world = CheckedWorld(6, checks_owners=False)
+    nodes = first, second, third = world.create_cluster_by_meet(3)
+    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    first.cluster.raise_current_epoch(100)
+    first.apply_effects(first.cluster.operations.bump_epoch(world.now_ms)[2])
+    first.cluster.gossip.push_state(first.cluster.members[third.id], world.now_ms)
+    first.apply_effects(first.cluster.outbox.finish())
+    for source, target in ((first, second), (second, third)):
+        target.apply_effects(set_slot_importing(target.cluster.operations, 7, source.id, world.now_ms))
+        for node in nodes:
+            node.apply_effects(set_slot_node(node.cluster.operations, 7, target.id, False, world.now_ms))
+    world.run(5000)
+    assert not third.lost_slots and {owner_names(world, node, 7) for node in nodes} == {third.name}
