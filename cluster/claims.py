@@ -48,7 +48,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
             if core.slotmap.recent_imports and sender is core.myself.primary:
                 # Our primary has given these imported slots away again.
                 core.slotmap.forget_imports(previous_claim & ~claimed)
-            current = claimed & ~_slots_imported_after_ping(core, sender)
+            current = claimed & ~(previous_claim & _slots_imported_after_ping(core, sender))
             apply_claim(core, sender, header.config_epoch, current, current & ~previous_claim)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
@@ -220,7 +220,7 @@ def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId)
 def _slots_imported_after_ping(core: ClusterCore, sender: Member) -> int:
     """Return a bitmask of the slots that this primary may have imported from a third node after `sender` sent its ping.
 
-    `sender` may be an earlier owner, so its claim to them counts only in its answer to a later ping.
+    If `sender` has claimed them before, it may be an earlier owner. Its claim then counts only in answer to a later ping.
     """
     if not core.slotmap.recent_imports or not core.myself.is_primary or core.get_shard_name(sender) == core.shard_name:
         return 0
