@@ -13,7 +13,6 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-import re
 from collections.abc import Callable, Iterator, Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -36,7 +35,7 @@ _COMMON_OPTIONS = {
     "password": "Password that clients need.",
     "tls": "Use TLS, with generated certificates.",
     "load": "Function that receives a client and writes the initial data, as package.module:name.",
-    "settings": "A redis.conf setting for all nodes, such as 'maxclients 100'. Repeatable.",
+    "settings": "A redis.conf setting for all nodes, such as maxclients=100. Repeatable.",
 }
 OPTIONS = {
     "redis": {
@@ -45,8 +44,9 @@ OPTIONS = {
         "no_isolation": "Reset a server only for tests that use one of its client fixtures.",
     },
     "redis_cluster": {
-        "nodes": "Number of cluster nodes.  [default: 6]",
-        "replicas": "Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]",
+        "shards": "Number of shards.  [default: 3]",
+        "nodes": "Total number of nodes, instead of the number of shards.",
+        "replicas": "Replicas per primary.  [default: 1 from 3 shards or 6 nodes, otherwise 0]",
         "zones": "Number of availability zones over which each shard is spread.",
         "port": "Port of the first node.  [default: free ports]",
         "sync": "Use synchronous replication (sync-eligible yes).",
@@ -111,7 +111,7 @@ def _resolve_options(config: pytest.Config, fixture: str, **options: Any) -> dic
 def _parse_option(name: str, value: Any) -> Any:
     """Parse the command-line or ini `value` of the fixture option `name`, and return the result.
 
-    "nodes", "replicas", "zones" and "port" become integers, `SWITCHES` booleans, "load" the function that "module:function"
+    Counts and ports become integers, `SWITCHES` booleans, "load" the function that "module:function"
     names, and "settings" a dict. Other options, and values that are already parsed, are returned unchanged.
 
     Raises: ValueError if the text is invalid.
@@ -121,7 +121,7 @@ def _parse_option(name: str, value: Any) -> Any:
     text = value.strip() if isinstance(value, str) else ""
     if not text:
         return value
-    if name in ("nodes", "replicas", "zones", "port"):
+    if name in ("shards", "nodes", "replicas", "zones", "port"):
         if not text.isdecimal():
             raise ValueError(f"{text!r} is not a number")
         return int(text)
@@ -144,28 +144,29 @@ def _parse_settings(lines: list[str]) -> dict[str, str]:
     """
     if not lines:
         return {}
-    from hashslot.local.node_options import REPEATABLE_DIRECTIVES  # Imported late, because it delays pytest's start.
+    from hashslot.formats.settings import parse_setting  # Imported late, because they delay pytest's start.
+    from hashslot.local.node_options import collect_settings
 
-    settings: dict[str, str] = {}
-    for name, value in map(_parse_setting, lines):
-        is_repeated = name in settings and name.replace("_", "-") in REPEATABLE_DIRECTIVES
-        settings[name] = f"{settings[name]}\n{value}" if is_repeated else value
-    return settings
+    return {name.replace("-", "_"): value for name, value in collect_settings(map(parse_setting, lines)).items()}
 
 
-def _parse_setting(line: str) -> tuple[str, str]:
-    """Parse `name value` (redis.conf style) or `name = value` (ini style). Hyphens in the name become underscores.
+def _resolve_shards(config: pytest.Config, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the "nodes" that pytest's option for shards asks for, given the cluster's other `options`, or else {}.
 
-    Raises: ValueError if the value is missing.
+    Raises: pytest.UsageError if the size is invalid, or is given twice.
     """
-    name, *rest = re.split(r"\s*=\s*|\s+", line.strip(), maxsplit=1)
-    if not rest:
-        raise ValueError(f"{line!r} has no value. Use redis.conf syntax, such as 'maxclients 100'.")
-    value = rest[0]
-    has_several_values = re.search(r"[\"']\s+[\"']", value[1:-1]) and name.lower().replace("_", "-") == "rename-command"
-    if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'" and not has_several_values:
-        value = value[1:-1]
-    return name.lower().replace("-", "_"), value
+    from hashslot.local.node_options import resolve_node_count
+
+    shards = _resolve_options(config, "redis_cluster", shards=None).get("shards")
+    nodes_flag = config.getoption("hashslot_cluster_nodes")
+    has_shards_flag = config.getoption("hashslot_cluster_shards") is not None
+    if shards is None or (nodes_flag and not has_shards_flag):  # Either flag overrides both ini settings.
+        return {}
+    nodes = None if has_shards_flag and not nodes_flag else options.get("nodes")
+    try:
+        return {"nodes": resolve_node_count(nodes, shards, options.get("replicas"))}
+    except ValueError as error:
+        raise pytest.UsageError(f"hashslot_cluster_shards: {error}") from None
 
 
 def redis_cluster_proc(
@@ -203,6 +204,8 @@ def redis_cluster_proc(
             request.config, "redis_cluster", nodes=nodes, replicas=replicas, port=port, load=load, settings=settings,
             password=password, tls=tls, sync=sync, zones=zones,
         )  # fmt: skip
+        if nodes is None:
+            options |= _resolve_shards(request.config, options)
         yield from _run_servers(request, Cluster, follow_time, version, options | more)
 
     return process

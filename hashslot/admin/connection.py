@@ -5,23 +5,22 @@ Replies are returned as raw RESP2 values.
 
 from __future__ import annotations
 
-import re
 import socket
 import time
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from hashslot.client.blocking import BlockingConnection
-from hashslot.client.options import ConnectOptions
+from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.client.replies import NodeReplyError, is_connection_refusal
 from hashslot.cluster.admin.observed import HostPort
+from hashslot.formats.addresses import ServerAddress, parse_address
 
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
 _MAX_PIPELINE = 1024
 """The most requests in flight to one node. More could fill the socket buffers on both sides."""
 _POLL_S = 0.05
-
-_HOST_AND_PORT = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<name>[^\[\]]*?)):(?P<port>[0-9]{1,5})")
 
 CommandArg = str | bytes | int
 
@@ -73,20 +72,23 @@ def _format_argument(arg: CommandArg) -> str:
 
 
 def parse_host_port(text: str) -> HostPort:
-    """Parse HOST:PORT, [IPv6]:PORT, IPv6:PORT, :PORT or PORT. The default host is 127.0.0.1.
+    """Return the host and port of the address `text`. Raises: ValueError if it is invalid."""
+    address = parse_address(text)
+    return HostPort(address.host, address.port)
 
-    Raises: ValueError for anything else.
+
+def resolve_address(text: str, options: ConnectOptions) -> tuple[HostPort, ConnectOptions]:
+    """Return the server that the HOST:PORT or URL `text` names, and `options` with the URL's login and TLS.
+
+    Raises: ValueError if it is invalid.
     """
-    address = text.strip()
-    if address.isdecimal():
-        address = f":{address}"
-    match = _HOST_AND_PORT.fullmatch(address)
-    if not match:
-        raise ValueError(f"{text!r} is not HOST:PORT")
-    port = int(match["port"])
-    if not 0 < port < 65_536:
-        raise ValueError(f"{port} is not a valid port")
-    return HostPort(match["bracketed"] or match["name"] or "127.0.0.1", port)
+    return parse_host_port(text), apply_url_options(parse_address(text), options)
+
+
+def apply_url_options(address: ServerAddress, options: ConnectOptions) -> ConnectOptions:
+    """Return `options` with the user, password and TLS of `address`, where it has them."""
+    tls = options.tls or (TlsOptions() if address.tls else None)
+    return replace(options, user=address.user or options.user, password=address.password or options.password, tls=tls)
 
 
 class AdminConnection:

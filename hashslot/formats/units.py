@@ -17,9 +17,25 @@ def parse_value(given: Any) -> int | float | str:
         return given
     text = str(given).strip()
     match = _NUMBER.fullmatch(text)
-    if match is None or not match[1].strip("+-"):
+    if match is None or match[1].lstrip("+-")[:1] in ("", "e", "E"):
         return text
     number = float(match[1]) * _UNITS[match[2].lower()]
     if not isfinite(number):
         return text
     return int(number) if number.is_integer() and "." not in match[1] and match[2] != "%" else round(number, 9)
+
+
+def parse_duration(text: str, unit: str) -> float:
+    """Return a duration such as "500ms", "30s", "2min" or "1h" in `unit`, which is also the unit of a bare number.
+
+    Raises: ValueError if `text` is not a non-negative duration.
+    """
+    last = text.strip()[-1:].lower()
+    try:
+        duration = float(text)
+    except ValueError:
+        duration_ms = parse_value(text.strip() + "in" * (last == "m"))
+        duration = -1 if isinstance(duration_ms, str) or not last.isalpha() else duration_ms / _UNITS[unit]
+    if not duration >= 0:
+        raise ValueError(f"{text!r} is not a duration, such as 500ms, 30s or 2min")
+    return duration

@@ -7,7 +7,7 @@ the launcher needs even if an included file says otherwise. An option that the u
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -45,6 +45,14 @@ def format_arguments(settings: Mapping[str, str]) -> list[str]:
     ]
 
 
+def collect_settings(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Return the (name, value) `pairs` as settings. A later value replaces an earlier one, unless it is repeatable."""
+    settings: dict[str, str] = {}
+    for name, value in pairs:
+        settings[name] = f"{settings[name]}\n{value}" if name in settings and name in REPEATABLE_DIRECTIVES else value
+    return settings
+
+
 def override_includes(arguments: Sequence[str], options: Mapping[str, str]) -> list[str]:
     """Return the user's `arguments`, followed by those of `options` that they do not name."""
     named = list_option_names(arguments)
@@ -79,6 +87,22 @@ def choose_replication_login(config: Config, arguments: Sequence[str], secret: s
     if may_restrict_default_user(config):
         return {"masteruser": CONTROL_USER, "masterauth": secret}
     return {"masterauth": config.requirepass} if config.requirepass or config.masterauth else {}
+
+
+def resolve_node_count(nodes: int | None, shards: int | None, replicas: int | None) -> int | None:
+    """Return the number of nodes that `nodes` or `shards` asks for, or None if neither is given.
+
+    Raises: ValueError if both are given, or a number is too small.
+    """
+    if replicas is not None and replicas < 0:
+        raise ValueError("The number of replicas cannot be negative.")
+    if shards is not None:
+        if nodes is not None:
+            raise ValueError("Give the number of shards or the number of nodes, not both.")
+        nodes = shards * (1 + resolve_replica_count(2 * shards, replicas))
+    if nodes is not None and nodes < 1:
+        raise ValueError("A cluster needs at least one node. Use --nodes 1 or more.")
+    return nodes
 
 
 def resolve_replica_count(nodes: int, replicas: int | None) -> int:

@@ -11,19 +11,17 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
-from dataclasses import replace
 from functools import partial
 from itertools import accumulate, pairwise
 from threading import Event
 from typing import IO
-from urllib.parse import unquote, urlsplit
 
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, parse_host_port
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, resolve_address
 from hashslot.admin.load_sampler import KEY_COUNT, MEMORY_BYTES
 from hashslot.admin.memory_usage import count_slot_keys, measure_keys
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.blocking import BlockingConnection
-from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError, parse_info_fields
 from hashslot.cluster.admin.observed import HostPort
 from hashslot.cluster.slots import key_slot
@@ -44,17 +42,9 @@ def parse_server_address(text: str, options: ConnectOptions) -> tuple[HostPort, 
     Raises: PlanError if it is invalid.
     """
     try:
-        if "://" not in text:
-            return parse_host_port(text), options
-        url = urlsplit(text)
-        if url.scheme not in ("redis", "rediss"):
-            raise ValueError(f"{url.scheme}:// is not supported")
-        host = HostPort(url.hostname or "127.0.0.1", url.port or 6379)
+        return resolve_address(text, options)
     except ValueError as error:
         raise PlanError(f"{error}. Give a file, HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT.") from None
-    user, password = unquote(url.username or "") or options.user, unquote(url.password or "") or options.password
-    tls = options.tls or (TlsOptions() if url.scheme == "rediss" else None)
-    return host, replace(options, user=user, password=password, tls=tls)
 
 
 def is_cluster_node(host: HostPort, options: ConnectOptions) -> bool:

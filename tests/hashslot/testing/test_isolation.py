@@ -162,7 +162,8 @@ def test_seed_data_lasts_as_long_as_its_fixture(run, kind):
             assert client.lrange("variant", 0, -1) == [variant.encode()]
         """,
     )
-    run.runpytest_inprocess(*QUIET, "--hashslot-cluster-nodes=2", "--hashslot-cluster-replicas=1").assert_outcomes(passed=8)
+    size = ["-o", "hashslot_cluster_nodes=1", "--hashslot-cluster-shards=1", "--hashslot-cluster-replicas=1"]
+    run.runpytest_inprocess(*QUIET, *size).assert_outcomes(passed=8)
 
 
 def test_script_from_load_survives_resets(server):

@@ -1,0 +1,97 @@
+"""The types of the values that several commands take, so that each kind of value is spelled alike. No I/O.
+
+Each parser is imported when it is first used, because `hashslot node` imports this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+if TYPE_CHECKING:
+    from hashslot.formats.addresses import ServerAddress
+
+    _ParamType = click.ParamType[Any]
+else:
+    _ParamType = click.ParamType  # Older versions of click have no type parameter.
+
+
+class OptionType(_ParamType):
+    """A kind of value, which the help calls `name`."""
+
+    def __init__(self, name: str, parse: Callable[[str], object]) -> None:
+        """Convert values with `parse`, which raises ValueError with a message for the user."""
+        self.name, self._parse = name, parse
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Parse `value` if it is still text. Raises: click.BadParameter if it is invalid."""
+        try:
+            return self._parse(value) if isinstance(value, str) else value
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+class Duration(OptionType):
+    """A duration such as 500ms, 30s or 2min."""
+
+    def __init__(self, minimum: float = 0, maximum: float = float("inf"), unit: str = "s") -> None:
+        """Accept durations from `minimum` to `maximum`. Those, a bare number and the result are in `unit`."""
+        super().__init__("time", self._parse_in_range)
+        self._minimum, self._maximum, self._unit = minimum, maximum, unit
+
+    def _parse_in_range(self, text: str) -> float:
+        """Return the duration `text`, as an integer if it is one. Raises: ValueError if it is invalid or out of range."""
+        from hashslot.formats.units import parse_duration
+
+        duration = float(parse_duration(text, self._unit))
+        if duration < self._minimum:
+            raise ValueError(f"{text} is too short. The minimum is {self._minimum}{self._unit}")
+        if duration > self._maximum:
+            raise ValueError(f"{text} is too long. The maximum is {self._maximum}{self._unit}")
+        return int(duration) if duration.is_integer() else duration
+
+
+def _parse_address(text: str) -> ServerAddress:
+    """Parse HOST:PORT or a URL. Raises: ValueError if it is invalid."""
+    from hashslot.formats.addresses import parse_address
+
+    return parse_address(text)
+
+
+def _parse_node_name(text: str) -> str:
+    """Return HOST:PORT for a URL, and any other name of a node as it is. Raises: ValueError for an invalid URL."""
+    if "://" not in text:
+        return text
+    address = _parse_address(text)
+    return f"{address.host}:{address.port}"
+
+
+def _parse_counts(text: str) -> list[int]:
+    """Parse one or more numbers, such as "3,5,8". Raises: ValueError if one is not an integer."""
+    try:
+        return [int(part) for part in text.split(",") if part.strip()]
+    except ValueError:
+        raise ValueError(f"{text!r} is not a list of whole numbers, such as 3,5,8") from None
+
+
+def _parse_setting(text: str) -> tuple[str, str]:
+    """Parse the name and value of a setting. Raises: ValueError if one is missing."""
+    from hashslot.formats.settings import parse_setting
+
+    return parse_setting(text)
+
+
+ADDRESS = OptionType("address", _parse_address)
+NODE = OptionType("node", _parse_node_name)
+COUNTS = OptionType("n,n...", _parse_counts)
+SETTING = OptionType("name=value", _parse_setting)
+
+TAG_OPTION = click.option(
+    "--tag",
+    "tags",
+    multiple=True,
+    metavar="PATTERN",
+    help="Try a hash tag, such as 'user:{*}:*', or an added prefix, such as '+{app}*'. Repeatable.",
+)
