@@ -63,6 +63,7 @@ class ReplayStats:
         errors: Requests that no node served within the timeout.
         skipped: Requests that were not sent: administrative commands, and those that set up a connection or subscribe.
         rejected: Operations that the cluster has rejected, by kind of problem. A transaction counts once.
+        first_rejected: The first such operation of each kind, as it is in the log.
         error_replies: Served operations that returned an error, such as WRONGTYPE, by its code.
         by_node: The requests with keys that each node has served or rejected.
         keys_loaded: The keys of the RDB file that are in the cluster.
@@ -74,6 +75,7 @@ class ReplayStats:
     errors: int = 0
     skipped: int = 0
     rejected: Counter[str] = field(default_factory=Counter)
+    first_rejected: dict[str, LoggedOperation] = field(default_factory=dict)
     error_replies: Counter[str] = field(default_factory=Counter)
     by_node: Counter[Address] = field(default_factory=Counter)
     moved: int = 0
@@ -192,7 +194,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
             if not number % _UNITS_PER_TURN:
                 await self._wait_until_pending(_MAX_PENDING)
             if any(map(uses_other_database, operation.flatten())):  # No client could have selected that database.
-                self._reject(operation.request.line, DATABASE)
+                self._reject(operation, DATABASE)
             elif unit := self._builder.build(operation):
                 self._submit(unit)
             else:
@@ -243,8 +245,8 @@ class LogReplay(RetryingClient[ReplayUnit]):
             self.stats.moved += not redirection.is_ask
             self._follow_redirect(unit, redirection, sender)
             return
-        if meaning:
-            self._reject(unit.line, meaning)
+        if meaning and unit.operation is not None:
+            self._reject(unit.operation, meaning)
         else:
             self.stats.served += unit.count
             self.stats.keys_loaded += not unit.count and error is None
@@ -259,11 +261,12 @@ class LogReplay(RetryingClient[ReplayUnit]):
         self.stats.errors += unit.count or 1
         self._finish(unit)
 
-    def _reject(self, line: int, kind: str) -> None:
-        """Count the operation on `line` as rejected for the problem `kind`."""
+    def _reject(self, operation: LoggedOperation, kind: str) -> None:
+        """Count `operation` as rejected for the problem `kind`."""
         self.stats.rejected[kind] += 1
+        self.stats.first_rejected.setdefault(kind, operation)
         if self._on_rejected is not None:
-            self._on_rejected(line, kind)
+            self._on_rejected(operation.request.line, kind)
 
     def _finish(self, unit: ReplayUnit) -> None:
         """Record that `unit` is no longer pending, and its latency if it comes from the log."""

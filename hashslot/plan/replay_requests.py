@@ -42,9 +42,9 @@ _MAX_SCRIPTS = 10_000
 
 
 class ReplayUnit(RequestUnit, kw_only=True, gc=False):
-    """The requests that replay the operation on `line` of the log, where it has `count` requests."""
+    """The requests that replay an `operation` of the log, where it has `count` requests."""
 
-    line: int = 0
+    operation: LoggedOperation | None = None
     count: int = 0
 
 
@@ -87,7 +87,7 @@ class RequestBuilder:
         elif operation.name == "watch":
             requests.append((b"UNWATCH",))
         slot = key_slot(self._tags.rename(operation.keys[0])) if operation.keys else None
-        return ReplayUnit(slot, requests, setup, line=operation.request.line, count=operation.request_count)
+        return ReplayUnit(slot, requests, setup, operation=operation, count=operation.request_count)
 
     def _learn_scripts(self, command: LoggedOperation) -> None:
         """Remember the script or library that `command` loads, if it does."""
