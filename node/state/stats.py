@@ -92,14 +92,14 @@ class Stats:
     event_loop_cycle_rate: RateSampler = field(default_factory=RateSampler)
     event_loop_ns_rate: RateSampler = field(default_factory=RateSampler)
 
-    def record_error(self, code: str) -> None:
-        """Count an error reply for INFO, in total and under its `code`, such as "WRONGTYPE".
+    def record_error(self, code: str, count: int = 1) -> None:
+        """Count error replies for INFO, in total and under their `code`, such as "WRONGTYPE".
 
         At most 128 distinct codes are tracked, because scripts can invent codes.
         """
-        self.total_error_replies += 1
+        self.total_error_replies += count
         if code in self.errors or len(self.errors) < 128:
-            self.errors[code] = self.errors.get(code, 0) + 1
+            self.errors[code] = self.errors.get(code, 0) + count
 
     def undo_error(self, code: str) -> None:
         """Subtract one error reply with `code` from INFO's error counters.

@@ -9,10 +9,13 @@ cdef class NativeRedirects:
     cdef object core, config, cluster, stats, find_endpoint
     cdef dict endpoints  # (node ID, the client's IP, whether it uses TLS) -> b" host:port\r\n"
     cdef object step_count, endpoint_type, internal_networks  # what `endpoints` was filled for
-    cdef object my_id, migrating, importing, owners
+    cdef object my_id, owners
+    cdef dict migrating, importing
     cdef bint is_primary
     cdef frozenset shard_channel_commands
     cdef bytes cross_slot_reply
+    cdef object last_command, last_code
+    cdef Py_ssize_t uncounted  # the errors with `last_code` for `last_command` that INFO does not count yet
 
     def __cinit__(self, node):
         from hashslot.cluster.routing import CROSS_SLOT
@@ -66,9 +69,19 @@ cdef class NativeRedirects:
         else:
             self.append_redirect(engine, b"-MOVED ", slot, owner)
             code = "MOVED"
-        command.rejected += 1
-        self.stats.record_error(code)
+        if command is not self.last_command or code is not self.last_code:
+            self.flush_to_python()
+            self.last_command, self.last_code = command, code
+        self.uncounted += 1
         return True
+
+    cdef int flush_to_python(self) except -1:
+        """Add the latest run of equal errors to the statistics."""
+        if self.uncounted:
+            self.last_command.rejected += self.uncounted
+            self.stats.record_error(self.last_code, self.uncounted)
+            self.uncounted = 0
+        return 0
 
     cdef int append_redirect(self, Engine *engine, bytes prefix, Py_ssize_t slot, node_id) except -1:
         """Append the redirect for `slot` to the node `node_id`."""

@@ -268,6 +268,7 @@ cdef class NativeService:
         copy_borrowed_values()
         self.feed.flush_to_python(self.engine)
         self.dispatcher.pubsub.flush_outgoing()
+        self.dispatcher.redirects.flush_to_python()
         if self.engine.tracking.changed.size:
             self.flush_invalidations()
         return self.counters.flush_to_python(self.engine) if with_counters else self.counters.flush_changes(self.engine)
