@@ -33,7 +33,7 @@ OUTBIDS_MAX = 3
 """A stale claim ends once it is outbid. A source that raises its epoch this often is defending the slots itself."""
 
 
-def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> None:
+def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, now_ms: int) -> None:
     """Update the slot map from what `sender` claims in a trusted ping (one on a link that this node opened).
 
     Also sends `sender` UPDATEs about slots that others own in a higher config epoch, and resolves a config epoch
@@ -48,7 +48,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader) -> No
             if core.slotmap.recent_imports and sender is core.myself.primary:
                 # Our primary has given these imported slots away again.
                 core.slotmap.forget_imports(previous_claim & ~claimed)
-            current = claimed & ~(previous_claim & _slots_imported_after_ping(core, sender))
+            current = _postpone_stale_claim(core, sender, claimed, now_ms)
             apply_claim(core, sender, header.config_epoch, current, current & ~previous_claim)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
@@ -78,7 +78,7 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
         _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
 
 
-def on_update(core: ClusterCore, update: Update) -> None:
+def on_update(core: ClusterCore, update: Update, now_ms: int) -> None:
     """Apply a trusted UPDATE message, which says that the primary `update.node` owns certain slots.
 
     Marks `update.node` as a primary and assigns it those of the slots that it wins: mainly unowned ones and those of a
@@ -96,7 +96,8 @@ def on_update(core: ClusterCore, update: Update) -> None:
     roles.set_primary_role(core, member)
     core.raise_config_epoch(member, update.config_epoch)
     core.outbox.mark_changed()
-    apply_claim(core, member, update.config_epoch, int.from_bytes(update.slots, "little"))
+    claimed = _postpone_stale_claim(core, member, int.from_bytes(update.slots, "little"), now_ms)
+    apply_claim(core, member, update.config_epoch, claimed)
 
 
 def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, newly_claimed: int = 0) -> None:
@@ -217,18 +218,22 @@ def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId)
     return shard == core.members[source].shard_id and shard != core.myself.shard_id
 
 
-def _slots_imported_after_ping(core: ClusterCore, sender: Member) -> int:
-    """Return a bitmask of the slots that this primary may have imported from a third node after `sender` sent its ping.
+def _postpone_stale_claim(core: ClusterCore, claimant: Member, claimed: int, now_ms: int) -> int:
+    """Return the bitmask `claimed` without the slots that this primary may have imported after the claim was made.
 
-    If `sender` has claimed them before, it may be an earlier owner. Its claim then counts only in answer to a later ping.
+    A slot can move twice while a message is in flight, so `claimant` may be an earlier owner than the import's source.
+    It is pinged at once, and its answer decides. If none comes for a node timeout, other nodes' UPDATEs count again.
     """
-    if not core.slotmap.recent_imports or not core.myself.is_primary or core.get_shard_name(sender) == core.shard_name:
-        return 0
-    bits = 0
-    for source, recent in core.slotmap.recent_imports.items():
-        if sender.acked_ping_ms <= recent.imported_ms and not _is_source_or_successor(core, sender, source):
-            bits |= recent.bits
-    return bits & ~slots_to_bits(core.slotmap.migrating)
+    slotmap = core.slotmap
+    if not slotmap.recent_imports or not core.myself.is_primary or core.get_shard_name(claimant) == core.shard_name:
+        return claimed
+    known_ms, doubtful = max(claimant.acked_ping_ms, now_ms - core.settings.node_timeout_ms), 0
+    for source, recent in slotmap.recent_imports.items():
+        if known_ms <= recent.imported_ms and not _is_source_or_successor(core, claimant, source):
+            doubtful |= recent.bits & claimed & ~slotmap.migrating_to(claimant.id)
+    if doubtful:
+        verification.request_verification(core.gossip, claimant, now_ms)
+    return claimed & ~doubtful
 
 
 def _record_release(core: ClusterCore, source: Member, header: BusHeader) -> None:

@@ -546,7 +546,7 @@ class ClusterMachine(ClusterCore):
         """
         epochs.update_config_epoch(self, sender, header)
         roles.update_role(self, sender, header)
-        claims.on_verified_ping(self, sender, header)
+        claims.on_verified_ping(self, sender, header, now_ms)
         if self.sync.is_in_use:
             roles.step_down_if_replaced(self, sender)
             self.sync.must_announce |= sender.verified_header is None  # It has not been sent a status yet.
@@ -577,7 +577,7 @@ class ClusterMachine(ClusterCore):
         a manual failover, and a pub/sub message is delivered to local subscribers. Module messages are ignored.
         """
         if isinstance(message, Update):
-            claims.on_update(self, message)
+            claims.on_update(self, message, now_ms)
         elif isinstance(message, FailoverAuthRequest):
             voting.on_vote_request(self, sender, message.header, link, now_ms)
         elif isinstance(message, FailoverAuthAck):

@@ -199,7 +199,12 @@ def test_own_successor_gets_the_imported_slot_with_the_others() -> None:
 
 def test_third_node_wins_the_imported_slot_with_a_higher_epoch() -> None:
     cluster = after_import()
-    send_claim(OutboundPeer(cluster, C), C, 50, gets=THEIRS)
+    peer = OutboundPeer(cluster, C)
+    peer.now_ms = NOW + 1
+    effects = send_claim(peer, C, 50, gets=THEIRS)
+    assert cluster.slotmap.owner_of(THEIRS) == ME, "the claim may be older than the import"
+    assert any(isinstance(effect, SendMessage) and effect.message.type is MessageType.PING for effect in effects)
+    send_claim(peer, C, 50, gets=THEIRS)
     assert cluster.slotmap.owner_of(THEIRS) == C and not cluster.slotmap.recent_imports
 
 

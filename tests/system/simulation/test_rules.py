@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.cluster import operations
+from hashslot.cluster import claims, operations
 from hashslot.cluster.failover import elections, lease, restarts, voting, write_confirmation
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
@@ -121,6 +121,9 @@ DISABLED = {
     ],
     "test_restarted_target_takes_no_slots_if_some_have_moved_to_a_third_node": [
         without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if")
+    ],
+    "test_target_keeps_slots_that_move_at_random_within_milliseconds": [
+        without(claims, "_postpone_stale_claim", "claimed & ~doubtful", "claimed")
     ],
     # Synchronous replication
     "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import reduce
 from operator import or_
+from random import Random
 
 import pytest
 
@@ -339,28 +340,41 @@ def test_source_that_is_told_to_take_a_slot_back_does_not_outbid_the_target_fore
     assert source.cluster.current_epoch < 100
 
 
-@pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize("last", [0, 2], ids=["back", "onward"])
-def test_target_keeps_slots_that_move_again_before_their_first_move_is_announced(seed: int, last: int) -> None:
-    """The late announcement is a new claim in a higher epoch, but takes nothing back."""
+def move_slots_quickly(seed: int, moves: list[tuple[int, int]]) -> None:
+    """Make the `moves`, each a slot and its target's index, as redis-cli does. No target may lose its slot."""
     world, lost = CheckedWorld(seed, checks_owners=False), []
     nodes = world.start_planned_cluster(3, 0)
     world.run(3000)
-    owners: dict[int, SimNode] = {}
+    owners = {slot: nodes[0] for slot, _ in moves}
     world.watch = lambda node, _, effects: lost.extend(
         slot for effect in effects if isinstance(effect, SlotsLost) for slot in effect.slots if owners[slot] is node
     )
-    for slot in range(60):
-        for source, target in (nodes[0], nodes[1]), (nodes[1], nodes[last]):
+    for slot, index in moves:
+        source, target = owners[slot], nodes[index]
+        if source is not target:
             target.apply_effects(set_slot_importing(target.cluster.operations, slot, source.id, world.now_ms))
             source.apply_effects(set_slot_migrating(source.cluster.operations, slot, target.id, world.now_ms))
             owners[slot] = target
             for node in dict.fromkeys([target, source, *nodes]):
                 node.apply_effects(set_slot_node(node.cluster.operations, slot, target.id, False, world.now_ms))
                 world.run(world.random.randrange(3))
-    assert not lost
+                assert not lost
     world.run_until(world.has_converged, 3000)
-    assert {owner_names(world, nodes[1], slot) for slot in owners} == {nodes[last].name}
+    assert not lost
+    assert all(owner_names(world, nodes[1], slot) == owner.name for slot, owner in owners.items())
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("last", [0, 2], ids=["back", "onward"])
+def test_target_keeps_slots_that_move_again_before_their_first_move_is_announced(seed: int, last: int) -> None:
+    """The late announcement is a new claim in a higher epoch, but takes nothing back."""
+    move_slots_quickly(seed, [(slot, target) for slot in range(60) for target in (1, last)])
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_target_keeps_slots_that_move_at_random_within_milliseconds(seed: int) -> None:
+    random = Random(seed)
+    move_slots_quickly(seed, [(random.randrange(4), random.randrange(3)) for _ in range(60)])
 
 
 def test_ping_in_flight_does_not_take_back_a_slot_that_has_since_moved_twice() -> None:
