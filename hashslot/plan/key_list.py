@@ -4,7 +4,7 @@
     "user:\\xff"         the same, quoted as by redis-cli, with or without its numbering
     user:1,250          a key and its requests, separated by a comma, semicolon, tab or space
         250 user:1      the output of `uniq -c`
-    key,type,size       a table whose header names a `key` column, and perhaps columns of counts and sizes
+    key,type,size       a table whose header names a `key` column, and perhaps columns of counts, sizes and databases
 
 Any text can be a key. So the first lines decide the form, every later line must have it, and text that looks like
 something else is refused. The header `key` settles any doubt.
@@ -24,6 +24,7 @@ from hashslot.plan.records import KeyCount, PlanError, StoredKey, format_key
 _KEY_COLUMNS = ("key", "keys", "key name", "keyname")
 _COUNT_COLUMNS = ("count", "counts", "requests", "hits", "calls", "accesses", "frequency", "freq", "weight", "n")
 _SIZE_COLUMNS = ("size", "bytes", "memory", "size in bytes")
+_DATABASE_COLUMNS = ("database", "db")
 _DELIMITERS = ("\t", ",", ";", "|", " ")
 _QUOTED = re.compile(rb' *(?:\d+\) )?(".*")\s*')
 _COUNT_FIRST = re.compile(rb" *(\d+) (.+)")
@@ -53,6 +54,12 @@ class KeyListForm:
     description: str
     parse: _LineParser
     header: bytes | None = None
+
+
+def remove_separator_hint(sample: list[bytes]) -> list[bytes]:
+    """Return the first lines of a table, `sample`, with a blank line in place of a spreadsheet's `sep=,`."""
+    has_hint = re.fullmatch(rb'"?sep=[\t,;| ]"?[\s,;]*', sample[0], re.IGNORECASE) and any(map(bytes.strip, sample[1:]))
+    return [b"", *sample[1:]] if has_hint else sample
 
 
 def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
@@ -124,9 +131,9 @@ def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
     """Return the form that the first of `lines` declares, or None if it is no header with a column of keys."""
     for delimiter in _DELIMITERS:
         names = [name.strip(' "').lower().replace("_", " ") for name in lines[0].decode("latin-1").split(delimiter)]
-        key, count, size = (
+        key, count, size, database = (
             next((index for index, name in enumerate(names) if name in known), None)
-            for known in (_KEY_COLUMNS, _COUNT_COLUMNS, _SIZE_COLUMNS)
+            for known in (_KEY_COLUMNS, _COUNT_COLUMNS, _SIZE_COLUMNS, _DATABASE_COLUMNS)
         )
         if key is None or (delimiter == " " and count is None and size is None):
             continue
@@ -136,7 +143,7 @@ def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
         if count is None and size is None:
             raise PlanError(f"its header, {format_key(lines[0])}, names no column `count` or `size`. Rename the column.")
         description = "key list with " + ("sizes" if count is None else "counts")
-        return KeyListForm(description, _Columns(delimiter, len(names), key, count, size).parse, lines[0])
+        return KeyListForm(description, _Columns(delimiter, len(names), key, count, size, database).parse, lines[0])
     return None
 
 
@@ -187,13 +194,14 @@ def _parse_count_first(line: bytes) -> list[KeyCount]:
 
 @dataclass(frozen=True, slots=True)
 class _Columns:
-    """A table with `width` columns, and the indexes of those with the `key`, its `count` and its `size`."""
+    """A table with `width` columns, and the indexes of those with the `key`, its `count`, `size` and `database`."""
 
     delimiter: str
     width: int
     key: int
     count: int | None
     size: int | None
+    database: int | None = None
 
     def can_parse(self, line: bytes) -> bool:
         """Return whether `line` has these columns."""
@@ -217,9 +225,15 @@ class _Columns:
         records: list[KeyCount | StoredKey] = []
         if self.count is not None:
             records.append(KeyCount(key, _parse_whole_number(cells[self.count])))
-        if self.size is not None:
-            records.append(StoredKey(0, key, _parse_whole_number(cells[self.size])))
+        database = 0 if self.database is None else _parse_database(cells[self.database])
+        if self.size is not None or database:
+            records.append(StoredKey(database, key, 0 if self.size is None else _parse_whole_number(cells[self.size])))
         return records
+
+
+def _parse_database(cell: str) -> int:
+    """Return the database in `cell`, such as 3 or db3. A row of totals has none. Raises: ValueError for other text."""
+    return _parse_whole_number(cell.strip().lower().removeprefix("db") or "0")
 
 
 def _parse_whole_number(cell: str) -> int:

@@ -10,19 +10,24 @@ from codecs import escape_decode
 from collections.abc import Iterator, Sequence
 
 from hashslot.node.text.encodings import explain_invisible_character
+from hashslot.plan.operations import find_command
 from hashslot.plan.records import LoggedRequest, PlanError, format_key
 
+CLOSED_BY_SERVER = "the server closed the connection of MONITOR"
+_CLOSED = re.compile(rb"(Error: )?Server closed the connection|Error: Connection reset by peer")
 _ORIGIN = re.compile(rb'\d \[\d+ \S.*?\] +\\?"')
 """The middle of a line, which identifies a log even if a tool has added to its lines."""
 _CLIENT_LINE = re.compile(
-    rb"\+?OK|\^C|\([\d.]+s\)|Warning: Using a password .*|Reading messages.*|(Error: )?Server closed the connection"
-    rb"|Error: Connection reset by peer|(\S+> ?)?monitor|\S+>|",
+    rb"\+?OK|\^C|\([\d.]+s\)|Warning: Using a password .*|Reading messages.*|(\S+> ?)?monitor|\S+>|"
+    rb"|command terminated with exit code \d+|Defaulted container .*|Unable to use a TTY .*|Terminated(: 15)?|Killed"
+    rb"|(Shared )?connection to \S+ closed\.|nohup: ignoring input|" + _CLOSED.pattern,
     re.IGNORECASE,
 )
-"""The lines that redis-cli and valkey-cli print themselves."""
+"""The lines that redis-cli and valkey-cli print themselves, and those of kubectl, ssh or a shell that runs them."""
 _REFUSAL = re.compile(rb"(\(error\) |-)?(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR|AUTH failed:|Could not connect) ")
 _LINE_START = re.compile(rb"\+?\d+(\.\d*( \[|\s*$)|$)")
 _INVALID_ESCAPE = re.compile(rb"\\[^xnrtab]")
+_INCOMPLETE = "the last line, {:,}, is incomplete and was left out"
 _MAX_ORIGINS = 50_000
 _MAX_SHOWN_BYTES = 40
 """An error shows only the start of a line, where there is no value or password."""
@@ -36,12 +41,14 @@ def is_monitor_log(sample: Sequence[bytes]) -> bool:
 
 
 def parse_monitor_log(lines: Iterator[bytes], notes: list[str]) -> Iterator[LoggedRequest]:
-    """Yield the request on each of `lines`. If the last line is cut off, say so in `notes`.
+    """Yield the request on each of `lines`. If the last line is cut off, or the server ended the log, say so in `notes`.
+
+    An empty line must follow the last one if that has its line ending.
 
     Raises: PlanError for any other line that is neither a request nor one of redis-cli's own.
     """
     origins: dict[bytes, tuple[int, bytes]] = {}
-    request = None
+    previous, number = None, 0
     for number, line in enumerate(lines, 1):
         try:
             head, args = split_quoted(line)
@@ -49,14 +56,26 @@ def parse_monitor_log(lines: Iterator[bytes], notes: list[str]) -> Iterator[Logg
             database, client = origins.get(origin) or _parse_origin(origin, origins)
             request = LoggedRequest(number, float(stamp), database, client, args)
         except ValueError:
+            if _CLOSED.match(line) and CLOSED_BY_SERVER not in notes:
+                notes.append(CLOSED_BY_SERVER)
             if _CLIENT_LINE.fullmatch(line.strip()):
                 continue
             # Stopping redis-cli can cut off the line that it is writing.
-            if request is not None and _LINE_START.match(line) and next(lines, None) is None:
-                notes.append(f"the last line, {number:,}, is incomplete and was left out")
-                return
+            if previous and _LINE_START.match(line) and all(_CLIENT_LINE.fullmatch(rest.strip()) for rest in lines):
+                notes.append(_INCOMPLETE.format(number))
+                break
             raise PlanError(_explain_line(number, line)) from None
-        yield request
+        if previous is not None:
+            yield previous
+        previous = request
+    if previous is None:
+        return
+    if previous.line == number:  # It may have been cut off between two arguments.
+        if (command := find_command(previous.args)) and len(previous.args) < command.min_args:
+            notes.append(_INCOMPLETE.format(number))
+            return
+        notes.append(f"the last line, {number:,}, has no line ending and may be incomplete")
+    yield previous
 
 
 def _parse_origin(origin: bytes, known: dict[bytes, tuple[int, bytes]]) -> tuple[int, bytes]:

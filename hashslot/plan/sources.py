@@ -24,10 +24,11 @@ from hashslot.formats.input_file import STANDARD_INPUT
 from hashslot.node.aof.file_format import CorruptAofError
 from hashslot.plan.data_files import convert_to_stored_keys, parse_aof, parse_rdb_and_aof
 from hashslot.plan.files import convert_to_utf8, read_blocks, split_lines
-from hashslot.plan.key_list import BARE_KEYS, AmbiguousKeysError, detect_key_list, parse_key_list
+from hashslot.plan.key_list import BARE_KEYS, AmbiguousKeysError, detect_key_list, parse_key_list, remove_separator_hint
 from hashslot.plan.live import parse_server_address, read_server
 from hashslot.plan.monitor_log import is_monitor_log, parse_monitor_log
 from hashslot.plan.options import DEFAULT_MONITOR_S
+from hashslot.plan.other_tools import refuse_other_output
 from hashslot.plan.records import PlanError, SourceRecord
 from hashslot.plan.slot_statistics import parse_slot_statistics
 
@@ -151,10 +152,11 @@ class WorkloadSource:
         text = convert_to_utf8(blocks)
         first = next(text, b"")
         text = chain([first], text)
+        refuse_other_output(first)
         if _JSON_START.match(first):
             self.format = "slot statistics"
             return iter([parse_slot_statistics(_join_blocks(text))])
-        return self._read_lines(split_lines(text))
+        return self._read_lines(split_lines(chain(text, [b"\r\n"])))  # An empty line then follows a complete one.
 
     def _read_lines(self, lines: Iterator[bytes]) -> Iterator[SourceRecord]:
         """Detect whether `lines` are a MONITOR log or a key list, and return an iterator over their records."""
@@ -165,6 +167,7 @@ class WorkloadSource:
         if is_monitor_log(sample):
             self.format = "MONITOR log"
             return parse_monitor_log(chain(sample, lines), self.notes)
+        sample = remove_separator_hint(sample)
         try:
             form = detect_key_list(sample)
         except AmbiguousKeysError as error:

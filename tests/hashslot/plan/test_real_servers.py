@@ -26,7 +26,7 @@ from tests.support.certificates import CertificateSet
 from tests.support.processes.cluster import ProcessCluster, key_in_shard
 from tests.support.processes.monitor_logs import record_monitor_log
 from tests.support.processes.ports import free_port
-from tests.support.processes.servers import ServerProcess, start
+from tests.support.processes.servers import ServerProcess, program, start
 
 pytestmark = pytest.mark.real
 REAL_KINDS = ["redis", "redis8", "valkey"]
@@ -66,6 +66,21 @@ def test_log_and_rdb_file_give_problems_load_and_memory(kind: str, tmp_path: Pat
         **{("database", command): 1 for command in ("SELECT", "SET", "")},
     }
     assert report.distinct_keys == 6 and report.large_keys[0].memory == pytest.approx(memory, rel=0.2)
+
+
+@pytest.mark.parametrize("kind", REAL_KINDS)
+def test_other_output_of_the_command_line_client_is_refused_by_name(kind: str, tmp_path: Path) -> None:
+    names = {f"{form} slowlog get 9": "SLOWLOG GET" for form in ("--raw", "--no-raw", "--csv", "--json")}
+    names |= {flag: flag for flag in ("--bigkeys", "--memkeys", "--hotkeys")}
+    names |= {command: command for command in ("INFO", "CLIENT LIST", "MEMORY STATS")}
+    names |= {"info commandstats": "INFO", "config get *": "CONFIG GET", "--no-raw scan 0": "SCAN"}
+    with start(kind, tmp_path, "--slowlog-log-slower-than", "0", "--maxmemory-policy", "allkeys-lfu") as server:
+        server.client.mset({"a": 1, "b": 2})
+        client = [program(kind)[0].replace("-server", "-cli"), "-p", str(server.port)]
+        for arguments, name in names.items():
+            (tmp_path / "output").write_bytes(subprocess.check_output([*client, *arguments.split()]))
+            with pytest.raises(plan.PlanError, match=f"it is the output of .*{name}.* with `redis-cli"):
+                plan.run(tmp_path / "output")
 
 
 def test_memory_of_the_keys_in_an_rdb_file_is_that_of_a_node(tmp_path: Path) -> None:

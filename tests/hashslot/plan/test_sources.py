@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from hashslot.node.text.quoting import quote_bytes
 from hashslot.plan.files import split_lines
 from hashslot.plan.monitor_log import split_quoted
+from hashslot.plan.operations import group_operations
 from hashslot.plan.records import KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey
 from hashslot.plan.sources import WorkloadSource
 from tests.hashslot.plan.logs import format_log
@@ -60,6 +61,8 @@ def test_any_arguments_survive_quoting(args: list[bytes]) -> None:
         lambda text: text.replace("\n", "\r"),
         lambda text: text.replace("\n", " \n\n").rstrip(),
         lambda text: "+OK\r\n" + "".join(f"+{line}\r\n" for line in text.splitlines()),
+        lambda text: f"{text}command terminated with exit code 124\n",
+        lambda text: f"{text}1700000001.0 [0 1\nConnection to host closed.\n",
         lambda text: f"127.0.0.1:6379> monitor\nOK\n{text}^C\n(12.50s)\nError: Server closed the connection\n",
     ],
 )
@@ -79,6 +82,14 @@ def test_last_line_that_was_cut_off_is_left_out_with_a_note(tmp_path: Path) -> N
     assert len(list(source.read())) == 3 and source.notes == ["the last line, 4, is incomplete and was left out"]
 
 
+def test_log_can_be_cut_at_any_byte_of_its_last_line(tmp_path: Path) -> None:
+    for last in (format_log("SET é 1"), format_log("EVAL s 2 a b"), format_log("XREAD COUNT 1 STREAMS a 0")):
+        for length in range(1, len(last) + 1):
+            (tmp_path / "log").write_text(format_log("GET a") + last[:length])
+            source = WorkloadSource(tmp_path / "log")
+            assert list(group_operations(source.read())) and bool(source.notes) == (length < len(last))
+
+
 @pytest.mark.parametrize(
     "text",
     [
@@ -86,6 +97,7 @@ def test_last_line_that_was_cut_off_is_left_out_with_a_note(tmp_path: Path) -> N
         'key\n"a:1"\n"a:1"\n"b c"\n',
         '1) "a:1"\n2) "a\\x3a1"\n3) "b c"\n',
         "a:1,2\nb c,1\n",
+        "sep=,\nkey,count\na:1,2\nb c,1\n",
         "a:1\t2\n\nb c\t1",
         'Key; Count\n"a:1"; 2\nb c;1\n;\n',
         "name,hits\na:1,1\nb c,1\na:1,1\n",
@@ -103,6 +115,8 @@ def test_key_list_gives_the_same_counts_in_every_form(read: Read, text: str) -> 
 
 def test_header_declares_sizes_or_keys_that_look_like_counts(read: Read) -> None:
     assert read("database,key,size_in_bytes\n0,a,70\n") == [StoredKey(0, b"a", 70)]
+    assert read("db,key,count\ndb3,a,2\n") == [KeyCount(b"a", 2), StoredKey(3, b"a", 0)]
+    assert read("key\nredis_version:7\n") == [KeyCount(b"redis_version:7", 1)]
     assert read("key\nroom 1\nroom 2\n") == [KeyCount(b"room 1", 1), KeyCount(b"room 2", 1)]
     assert read("a,5\ntotal,2\n") == [KeyCount(b"a", 5), KeyCount(b"total", 2)]
     assert read("GET /a\ntotal\nGET /b\n") == [KeyCount(b"GET /a", 1), KeyCount(b"total", 1), KeyCount(b"GET /b", 1)]
@@ -124,7 +138,8 @@ def test_slot_statistics_are_detected(read: Read) -> None:
         ("".join(f"redis-1 | {line}\n" for line in LOG.splitlines()), "line 1 is not a line of MONITOR"),
         ("NOAUTH Authentication required.\n", "line 1 shows that MONITOR did not run: NOAUTH"),
         ("GET a\nSET b c\n", "line 1 is a command without MONITOR's time"),
-        ("1:M 01 Jan 2026 10:00:00.000 * Ready to accept connections\n", "line 1 is neither"),
+        ("1:M 01 Jan 2026 10:00:00.000 * Ready to accept connections\n", "a server's own log"),
+        ("Some text that is no log\n", "line 1 is neither"),
         ("a,1\nb,2\nc\nd,4\n", "line 3 does not fit a key list with counts"),
         ("a,1\nb,1,234\n", "line 2 does not fit"),
         ("a;1.234\nb;2.000\n", "line 1 does not fit"),
