@@ -30,6 +30,7 @@ def run(
     monitor_s: float = DEFAULT_MONITOR_S,
     connect_options: ConnectOptions | None = None,
     on_progress: Callable[[str, float | None], None] | None = None,
+    hide_keys: bool = False,
 ) -> PlanReport:
     """Read `sources` as one workload, and report whether it runs on a cluster, what would fix it, and each shard's load.
 
@@ -37,17 +38,19 @@ def run(
         sources: MONITOR logs, key lists, RDB files, AOFs, saved slot statistics, or running servers (HOST:PORT, or a
             `redis://` or `rediss://` URL with a login).
         shards: The numbers of shards to compare.
-        tags: Report as if keys had these hash tags, such as "user:{*}:*".
+        tags: Report as if keys had these hash tags, such as "user:{*}:*", or "+{app}*" for an added prefix.
         monitor_s: How long to run MONITOR on a running server, which slows it down. With 0, only its keys are measured.
         connect_options: The login and TLS options for running servers.
         on_progress: Receives the name of a source and the fraction that has been read, or None if that is unknown.
+        hide_keys: Replace the names of keys by placeholders, so that the report can be shared.
 
     Raises: PlanError if a source cannot be read or understood, or an argument is invalid.
     """
     from hashslot.plan.analysis import analyze_sources
+    from hashslot.plan.hidden_keys import hide_key_names
     from hashslot.plan.sources import WorkloadSource
 
-    return analyze_sources(
+    report = analyze_sources(
         [
             WorkloadSource(name, connect_options=connect_options, monitor_s=monitor_s, on_progress=on_progress)
             for name in sources
@@ -55,6 +58,9 @@ def run(
         [shards] if isinstance(shards, int) else list(shards),
         [tags] if isinstance(tags, str) else list(tags),
     )
+    if hide_keys:
+        hide_key_names(report)
+    return report
 
 
 __all__ = ["PlanError", "run"]

@@ -13,12 +13,11 @@ from hashslot.cluster.admin.load_plan import plan_by_load
 from hashslot.cluster.admin.moves import Move, SlotsByNode
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.plan.groups import OperationGroup
-from hashslot.plan.key_table import METRICS, KeyUsage, SlotTotals, add_to_slots, create_slot_totals
+from hashslot.plan.key_table import METRICS, KeyUsage, SlotTotals
 from hashslot.plan.layouts import apply_moves, compute_busiest_to_mean, divide_evenly, plan_resize, sum_costs
 from hashslot.plan.options import MAX_SHARDS, PlanError
 from hashslot.plan.problems import KINDS
-from hashslot.plan.proposals import TagSearch
-from hashslot.plan.records import format_key
+from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
 from hashslot.plan.report import (
     BalancedLayout,
     ClusterProblem,
@@ -28,14 +27,14 @@ from hashslot.plan.report import (
     ShardLimit,
     ShardLoad,
     SourceSummary,
-    TagProposal,
 )
 from hashslot.plan.sources import WorkloadSource
+from hashslot.plan.tag_effects import TagEffects
 from hashslot.plan.tags import TagRules
+from hashslot.plan.verdict import decide_verdict, list_caveats, list_doubts
 from hashslot.plan.workload import WorkloadTotals
 
 _TOP_COUNT = 10
-_MAX_KEY_BYTES = 256
 _PREFERRED_METRICS = ("requests", "memory", "bytes", "keys")
 _ESTIMATED_FIELDS = ("distinct_keys", "hot_keys", "hot_tags")
 
@@ -65,8 +64,12 @@ def _format_path(name: str) -> str:
     return format_key(os.fsencode(name), 4096)
 
 
-def build_report(workload: WorkloadTotals, sources: list[SourceSummary], shards: Sequence[int]) -> PlanReport:
+def build_report(
+    workload: WorkloadTotals, sources: list[SourceSummary], shards: Sequence[int], doubts: Sequence[str] = ()
+) -> PlanReport:
     """Return the report of `workload`, which was read from `sources`, for each number of `shards`.
+
+    `doubts` say what the caller knows to be missing from the workload.
 
     Raises: PlanError if it has neither requests nor keys.
     """
@@ -79,18 +82,12 @@ def build_report(workload: WorkloadTotals, sources: list[SourceSummary], shards:
         raise PlanError(f"{names}: there are no requests and no keys. Record while the application is busy.")
     representatives = table.draw_representatives(named)
     layouts = list(map(divide_evenly, shards))
-
-    def compute_balance(rules: Sequence[str]) -> list[float]:
-        """Return the `busiest_to_mean` of each layout if keys had the tags `rules`."""
-        placed = create_slot_totals()
-        add_to_slots(placed, representatives.items(), TagRules(rules).find_slot)
-        costs = workload.add_unnamed(placed)[metric]
-        return [compute_busiest_to_mean(slots, costs) for slots in layouts]
-
     groups = workload.groups.finish()
-    proposals = TagSearch(groups, workload.groups.patterns.find, tags.rules).propose()
+    effects = TagEffects(workload, groups, representatives, layouts, metric)
     problems = [_describe_group(group) for group in groups if group.kind in KINDS]
     blocking = [problem for problem in problems if not KINDS[problem.kind].is_warning]
+    warnings = [problem for problem in problems if KINDS[problem.kind].is_warning]
+    doubts = [*doubts, *list_doubts(workload.coverage, sources, warnings)]
     by_tag = _sum_by_tag((table.usage if table.is_exact else representatives).items(), tags)
     is_sampled = not table.is_exact or (any(workload.unnamed["keys"]) and bool(table.usage))
     return PlanReport(
@@ -103,10 +100,10 @@ def build_report(workload: WorkloadTotals, sources: list[SourceSummary], shards:
         estimated=list(_ESTIMATED_FIELDS[: 1 if table.is_exact else None]) if is_sampled else [],
         runs_on_cluster=not blocking,
         problems=blocking,
-        warnings=[problem for problem in problems if KINDS[problem.kind].is_warning],
+        warnings=warnings,
         tags=tags.rules,
-        untagged_busiest_to_mean=compute_balance([]) if tags.rules else [],
-        proposals=[TagProposal(rules, fixes, compute_balance(rules)) for rules, fixes in proposals],
+        untagged_busiest_to_mean=effects.compute_balance(effects.place_keys([])[0]) if tags.rules else [],
+        proposals=effects.list_proposals(),
         metric=metric,
         layouts=[
             _describe_layout(slots, previous, totals, metric)
@@ -120,14 +117,17 @@ def build_report(workload: WorkloadTotals, sources: list[SourceSummary], shards:
             for each in dict.fromkeys((metric, "memory"))
             if any(totals[each])
         ],
+        verdict=decide_verdict(workload.coverage, blocking, doubts),
+        doubts=doubts,
+        caveats=list(list_caveats(workload.coverage)),
+        tag_matches=effects.place_keys(tags.rules)[1] if tags.rules else [],
     )
 
 
 def _describe_group(group: OperationGroup) -> ClusterProblem:
     """Return the problem that the operations of `group` have."""
-    patterns = [format_key(pattern, _MAX_KEY_BYTES) for pattern in sorted(group.patterns)]
     source = _format_path(group.source)
-    return ClusterProblem(group.kind, group.count, group.command, patterns, group.example, source, group.line)
+    return ClusterProblem(group.kind, group.count, group.command, group.format_patterns(), group.example, source, group.line)
 
 
 def _describe_layout(slots: SlotsByNode, previous: SlotsByNode | None, totals: SlotTotals, metric: str) -> ShardLayout:
@@ -174,7 +174,7 @@ def _find_top(usages: Mapping[bytes, KeyUsage], field: str, rename: Callable[[by
     )
     return [
         HotSpot(
-            format_key(name := rename(key), _MAX_KEY_BYTES),
+            format_key(name := rename(key), MAX_REPORTED_BYTES),
             key_slot(name),
             *map(round, (usage.uses, usage.keys, usage.memory)),
         )

@@ -48,7 +48,13 @@ def _parse_seconds(_context: click.Context, _option: click.Parameter, text: str)
     callback=_parse_shards,
     help="The numbers of shards to compare.",
 )
-@click.option("--tag", "tags", multiple=True, metavar="PATTERN", help="Try a hash tag, such as 'user:{*}:*'. Repeatable.")
+@click.option(
+    "--tag",
+    "tags",
+    multiple=True,
+    metavar="PATTERN",
+    help="Try a hash tag, such as 'user:{*}:*', or an added prefix, such as '+{app}*'. Repeatable.",
+)
 @click.option(
     "--for",
     "monitor_s",
@@ -59,6 +65,8 @@ def _parse_seconds(_context: click.Context, _option: click.Parameter, text: str)
     help="How long to run MONITOR on a running server. With 0, only its keys are measured.",
 )
 @click.option("--check", is_flag=True, help="Exit with status 1 if something would not run on a cluster.")
+@click.option("--strict", is_flag=True, help="Like --check, but an unknown or uncertain verdict fails too.")
+@click.option("--hide-keys", is_flag=True, help="Leave the names of keys out of all reports, so that they can be shared.")
 @click.option("--json", "as_json", is_flag=True, help="Print the full report as JSON.")
 @click.option(
     "--out",
@@ -75,6 +83,8 @@ def plan(
     tags: tuple[str, ...],
     monitor_s: float,
     check: bool,
+    strict: bool,
+    hide_keys: bool,
     as_json: bool,
     page: Path | None,
 ) -> None:
@@ -109,6 +119,7 @@ def plan(
                 monitor_s=monitor_s,
                 connect_options=connect_options,
                 on_progress=on_progress,
+                hide_keys=hide_keys,
             )
         click.echo(report.json() if as_json else format_text(report, lambda text: click.style(text, bold=True)))
         if page is not None:
@@ -116,7 +127,7 @@ def plan(
     except PlanError as error:
         click.echo(f"hashslot plan: {error}", err=True)
         sys.exit(2)
-    if check and not report.runs_on_cluster:
+    if (check or strict) and not report.passes_check(strict=strict):
         sys.exit(1)
 
 

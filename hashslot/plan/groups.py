@@ -8,33 +8,44 @@ from random import Random
 
 from hashslot.plan.operations import LoggedOperation
 from hashslot.plan.patterns import KeyPatterns
-from hashslot.plan.records import format_key
+from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
 
-SAMPLES = 24
+MIN_SAMPLES = 24
+_MAX_KEPT_KEYS = 20_000
+"""The keys of all operations are kept until there are this many. After that, each group keeps a random sample."""
 _MAX_SAMPLE_KEYS = 64
 _MAX_GROUPS = 1000
 _MAX_PATTERNS = 32
 _MAX_EXAMPLE_KEYS = 4
 _MAX_EXAMPLE_COMMANDS = 4
 
-_GroupName = tuple[str, str, frozenset[bytes]]
+KeySet = tuple[bytes, ...]
+"""The keys of one operation."""
+_GroupName = tuple[str, str, frozenset[bytes], bool]
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class OperationGroup:
     """The operations that have the same `kind` of problem, `command` and key `patterns`.
 
-    `example` is the first of them, on `line` of `source`. `samples` has the keys of a few that were drawn at random.
+    `example` is the first of them, on `line` of `source`. `samples` has the keys of each or, if it `is_sampled`, of some.
+    Unless it `declares_keys`, a client cannot route it, whatever its keys are called.
     """
 
     kind: str
     command: str
     patterns: frozenset[bytes]
+    declares_keys: bool
     source: str
     line: int
     example: str
     count: int = 0
-    samples: list[tuple[bytes, ...]] = field(default_factory=list)
+    samples: list[KeySet] = field(default_factory=list)
+    is_sampled: bool = False
+
+    def format_patterns(self) -> list[str]:
+        """Return the patterns as a report has them."""
+        return [format_key(pattern, MAX_REPORTED_BYTES) for pattern in sorted(self.patterns)]
 
 
 class OperationGroups:
@@ -44,19 +55,27 @@ class OperationGroups:
         """Start with no group."""
         self.patterns = KeyPatterns()
         self._groups: dict[_GroupName, OperationGroup] = {}
-        self._overflow_count = 0
+        self._overflow_count = self._kept_keys = 0
         self._random = Random(0)
 
     def add(self, kind: str, operation: LoggedOperation | None, keys: Sequence[bytes], source: str) -> None:
         """Count `operation`, which concerns `keys`, or with None a stored key."""
         command = "" if operation is None else _format_command(operation)
         patterns = frozenset(map(self.patterns.find, keys))
-        name = kind, command, patterns if len(patterns) <= _MAX_PATTERNS else frozenset()
+        name = kind, command, patterns if len(patterns) <= _MAX_PATTERNS else frozenset(), bool(operation and operation.keys)
         group = self._groups.get(name) or self._start_group(name, operation, keys, source)
         group.count += 1
-        index = int(self._random.random() * group.count) if len(group.samples) == SAMPLES else len(group.samples)
-        if index < SAMPLES:
-            group.samples[index : index + 1] = [tuple(dict.fromkeys(keys))[:_MAX_SAMPLE_KEYS]]
+        samples = group.samples
+        if self._kept_keys < _MAX_KEPT_KEYS:
+            samples.append(tuple(keys))
+            self._kept_keys += len(keys) or 1
+        elif len(samples) < MIN_SAMPLES:
+            samples.append(tuple(keys[:_MAX_SAMPLE_KEYS]))
+            group.is_sampled |= len(keys) > _MAX_SAMPLE_KEYS
+        else:
+            group.is_sampled = True
+            if (index := int(self._random.random() * group.count)) < len(samples):
+                samples[index] = tuple(keys[:_MAX_SAMPLE_KEYS])
 
     def _start_group(
         self, name: _GroupName, operation: LoggedOperation | None, keys: Sequence[bytes], source: str
@@ -67,7 +86,7 @@ class OperationGroups:
                 self._merge()
             self._overflow_count += 1
             if len(self._groups) >= _MAX_GROUPS:
-                name = name[0], name[1] if keys else "", frozenset()
+                name = name[0], name[1] if keys else "", frozenset(), name[3]
         if name not in self._groups:
             line = operation.request.line if operation else 0
             example = describe_operation(operation) if operation else format_key(keys[0])
@@ -79,10 +98,12 @@ class OperationGroups:
         groups, self._groups = self._groups, {}
         for group in groups.values():
             group.patterns = frozenset(map(self.patterns.find, group.patterns))
-            first = self._groups.setdefault((group.kind, group.command, group.patterns), group)
+            first = self._groups.setdefault((group.kind, group.command, group.patterns, group.declares_keys), group)
             if first is not group:
+                rate = min(len(each.samples) / each.count for each in (first, group))
                 first.count += group.count
-                size = min(SAMPLES, len(first.samples) + len(group.samples))
+                first.is_sampled |= group.is_sampled
+                size = min(max(MIN_SAMPLES, round(rate * first.count)), len(first.samples) + len(group.samples))
                 taken = min(len(group.samples), max(size - len(first.samples), round(size * group.count / first.count)))
                 first.samples = first.samples[: size - taken] + group.samples[:taken]
 
@@ -90,6 +111,8 @@ class OperationGroups:
         """Return all groups, the largest first."""
         self._merge()
         self.patterns.generalize()
+        self._merge()
+        self.patterns.learn_shared_ids({group.patterns for group in self._groups.values()})
         self._merge()
         return sorted(self._groups.values(), key=lambda group: -group.count)
 

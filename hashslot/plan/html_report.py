@@ -8,7 +8,7 @@ from html import escape
 from hashslot.formats.charts import draw_bar_chart
 from hashslot.plan import wording
 from hashslot.plan.problems import KINDS
-from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, ShardLayout, ShardLoad
+from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, ShardLayout, ShardLoad, TagMatches, TagProposal
 
 _MAX_PROBLEMS = 100
 _OPEN_PROBLEMS = 8
@@ -24,7 +24,7 @@ max-width:56rem;margin:0 auto;padding:1rem 1rem 4rem}
 h1{font-size:1.6rem;margin-bottom:0}h2{font-size:1.3rem;margin:2.5rem 0 .5rem}h3{font-size:1rem;margin:1.5rem 0 .5rem}
 p,li,code{overflow-wrap:anywhere}code{font:.875em ui-monospace,monospace;unicode-bidi:plaintext}
 td code{display:inline-block;margin-right:.6em}.dim,th{color:var(--dim)}
-.yes,.no{font-size:1.15rem;font-weight:600;margin:.25rem 0}.yes{color:var(--yes)}.no{color:var(--no)}
+.yes,.no,.uncertain,.unknown{font-size:1.15rem;font-weight:600;margin:.25rem 0}.yes{color:var(--yes)}.no{color:var(--no)}
 .box{background:var(--box);border-radius:6px;padding:.6rem .9rem}
 .scroll{overflow-x:auto;margin:.5rem 0}svg{display:block;width:100%;min-width:34rem;max-width:760px;height:auto}
 table{border-collapse:collapse;width:100%;font-size:.9rem;font-variant-numeric:tabular-nums}
@@ -80,12 +80,24 @@ def _format_given_tags(report: PlanReport) -> Iterator[str]:
         balance = wording.describe_balance(report, after, report.untagged_busiest_to_mean)
         tags = " ".join(map(_code, report.tags))
         yield f'<p class="box">With the tags {tags}, {balance}.</p>'
+        yield _format_matches(report.tag_matches)
+
+
+def _format_matches(all_matches: Sequence[TagMatches]) -> str:
+    """Return a table with each tag, one key before and after, and the number of keys."""
+    rows = []
+    for matches in all_matches:
+        option, count = _code(wording.format_tag_options([matches.tag])), escape(wording.describe_matches(matches))
+        example = f'<span class="dim">{_code(matches.before)}&rarr;&ensp;{_code(matches.after)}</span>'
+        rows.append([f"{option}<br>{example}", count] if matches.keys else [f"{option}<br><b>{count}</b>", "0 keys"])
+    return _format_table(["tag, and one key before and after", "matches"], rows, 0)
 
 
 def _format_problems(report: PlanReport) -> Iterator[str]:
     """Yield the answer to the first question."""
-    style = "no" if report.problems else "yes" if report.checked_requests else "dim"
-    yield f'<h2>Will it run on a cluster?</h2><p class="{style}">{escape(wording.state_verdict(report))}</p>'
+    yield f'<h2>Will it run on a cluster?</h2><p class="{report.verdict}">{escape(wording.state_verdict(report))}</p>'
+    yield from (f'<p class="box">{escape(doubt)}</p>' for doubt in report.doubts)
+    yield from (f'<p class="dim">{escape(caveat)}</p>' for caveat in report.caveats)
     for kind, problems in wording.group_by_kind([*report.problems, *report.warnings]).items():
         yield f"<h3>{escape(KINDS[kind].title)}</h3>"
         shown = 0 if KINDS[kind].is_warning else _OPEN_PROBLEMS
@@ -106,7 +118,7 @@ def _format_problem_table(report: PlanReport, problems: Sequence[ClusterProblem]
         place = [problem.source] * (len(report.sources) > 1) + [f"line {problem.line:,}" if problem.line else "such as"]
         what = f"<b>{escape(problem.command or 'Stored keys')}</b> {' '.join(map(_code, problem.patterns))}"
         example = f'<span class="dim">{escape(", ".join(place))}: {_code(problem.example)}</span>'
-        rows.append([f"{problem.count:,}", f"{what}<br>{example}"])
+        rows.append([f"{problem.count:,}", f"{what}<br>{example}" if problem.example else what])
     return _format_table(["count", "command, key patterns and an example"], rows, 1)
 
 
@@ -119,13 +131,34 @@ def _format_fixes(report: PlanReport) -> Iterator[str]:
         yield "<p>Keys with the same hash tag, the part in braces, share a slot. The figures show what that costs: the"
         yield "busiest shard as a multiple of the mean. To try a proposal, run the command again with its options.</p>"
         rows = [["As it is", *(f"{layout.busiest_to_mean:.2f}" for layout in report.layouts)]]
-        for proposal in report.proposals:
-            options = " ".join(_code(wording.format_tag_options([tag])) for tag in proposal.tags)
+        for number, proposal in enumerate(report.proposals, 1):
             balance = (f"{each:.2f}" for each in proposal.busiest_to_mean)
-            rows.append([f'{options}<br><span class="dim">{wording.describe_fixes(report, proposal)}</span>', *balance])
+            rows.append([f"Proposal {number} {wording.describe_fixes(report, proposal)}", *balance])
         yield _format_table(["hash tags", *(f"{each.shards}&nbsp;shards" for each in report.layouts)], rows, 0)
+        for number, proposal in enumerate(report.proposals, 1):
+            yield f"<h3>Proposal {number}</h3>"
+            yield from _format_proposal(report, proposal)
     if remedies := wording.list_remedies(report):
-        yield "<ul>" + "".join(f"<li>{escape(remedy)}</li>" for remedy in remedies) + "</ul>"
+        yield (
+            "<h3>Other changes</h3>" * bool(report.proposals)
+            + "<ul>"
+            + "".join(f"<li>{escape(remedy)}</li>" for remedy in remedies)
+            + "</ul>"
+        )
+
+
+def _format_proposal(report: PlanReport, proposal: TagProposal) -> Iterator[str]:
+    """Yield the tags of `proposal`, and the groups that it leaves."""
+    yield from (f"<p>{escape(caveat)}</p>" for caveat in wording.list_proposal_caveats(report, proposal))
+    yield _format_matches(proposal.matches)
+    rows = []
+    for group in proposal.remaining[:_MAX_PROBLEMS]:
+        what = f"<b>{escape(group.command)}</b> {' '.join(map(_code, group.patterns))}"
+        rows.append([f"{group.count:,}", f'{what}<br><span class="dim">{escape(group.remedy)}</span>'])
+    if rows:
+        groups = wording.format_count(len(proposal.remaining), "group")
+        yield f"<details{' open' * (len(rows) <= _OPEN_PROBLEMS)}><summary>It leaves {groups}</summary>"
+        yield _format_table(["count", "command, key patterns and what to do"], rows, 1) + "</details>"
 
 
 def _list_shares(shards: Sequence[ShardLoad], metric: str) -> list[float]:
@@ -199,7 +232,7 @@ def _format_spots(report: PlanReport, title: str, noun: str, spots: Sequence[Hot
         columns["keys"] = [f"{spot.keys:,}" for spot in spots]
     if report.requests:
         columns["requests"] = [
-            f"{spot.requests:,} ({wording.format_share(spot.requests / report.requests)})" for spot in spots
+            f"{spot.requests:,} ({wording.format_request_share(report, spot.requests)})" for spot in spots
         ]
     if report.memory:
         columns["memory"] = [wording.format_bytes(spot.memory) for spot in spots]

@@ -35,8 +35,8 @@ def create_slot_totals() -> SlotTotals:
 class KeyUsage(Struct, gc=False):
     """The load of one key, or of the number of `keys` that it stands for in a sample.
 
-    `uses` counts the operations that use it. `requests` and their `bytes` count only for the first key of each, so that
-    their sums are the totals.
+    `uses` counts the requests of all operations that use it. `requests` and their `bytes` count only for the first key of
+    each, so that their sums are the totals.
     """
 
     uses: float = 0

@@ -111,8 +111,9 @@ def group_operations(
         command = commands.get(args[0]) or find_command(args)
         if command is not None and 0 < (index := command.key_index) < len(args):
             operation = LoggedOperation(record, command, command.name, [args[index]])
-            if script is None and not transactions.open:  # The most common case.
-                yield operation
+            if script is None:  # The most common case.
+                if not (transactions.open and transactions.queue(operation)):
+                    yield operation
                 continue
         else:
             operation = _create_operation(record, command, no_cluster)

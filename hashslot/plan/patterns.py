@@ -1,12 +1,14 @@
 """Find the pattern of a key, such as `user:*:cart` for user:7:cart. No I/O.
 
 Numbers, hashes and UUIDs are recognized by their form. Other IDs, such as user names, are recognized by their variety:
-the patterns seen so far form a tree of segments, and a node with many children gets a `*` in their place.
+the patterns seen so far form a tree of segments, and a node with many children gets a `*` in their place. A few
+values are enough if the keys of one operation share them.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 _ID = re.compile(
@@ -14,8 +16,12 @@ _ID = re.compile(
     rb"|[A-Za-z]*+\d++[A-Za-z][^\W_]*+)|\d+"
 )
 _JOINED_IDS = re.compile(rb"\*(?:[-.]?\*)+")
+_CONTROL_BEFORE_ID = re.compile(rb"\*?[\x00-\x1f]+\*")
+"""Control characters that separate a name from a number count as part of the number, so that the name stays readable."""
 _SEPARATORS = b":/|#{}"
 _SEGMENT = re.compile(rb"([^%b]*)([%b]|\Z)" % (_SEPARATORS, _SEPARATORS))
+_POSSIBLE_IDS = [re.compile(rb"[^%b%b]+" % (_SEPARATORS, more)) for more in (b"", b".", b"._", b"._-")]
+"""A segment, and ever smaller parts of one."""
 _DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 _MAX_PREFIXES = 200
 _MAX_CHILDREN = 32
@@ -43,6 +49,8 @@ class KeyPatterns:
         self._root = _PatternNode()
         self._node_count = 0
         self._cache: dict[bytes, bytes] = {}
+        self._with_shared_id: set[bytes] = set()
+        """The patterns that `learn_shared_ids` has found."""
 
     def find(self, key: bytes) -> bytes:
         """Return the pattern of `key`."""
@@ -61,6 +69,7 @@ class KeyPatterns:
         for depth, (text, separator) in enumerate(_SEGMENT.findall(masked)):
             if depth == _MAX_SEGMENTS:
                 return pattern + b"*"
+            text = _CONTROL_BEFORE_ID.sub(b"*", text)
             if text and (node.has_ids or not _is_name(text)):
                 text = b"*"
             if (text, separator) not in node.children:
@@ -74,7 +83,8 @@ class KeyPatterns:
             node, pattern = node.children[text, separator], pattern + text + separator
             if not separator:
                 break
-        return pattern
+        masks = _mask_each_part(pattern) if self._with_shared_id else ()
+        return next((general for _, general in masks if general in self._with_shared_id), pattern)
 
     def _mark_as_ids(self, node: _PatternNode) -> None:
         """Replace the children of `node` by `*`."""
@@ -92,13 +102,35 @@ class KeyPatterns:
                 self._mark_as_ids(node)
             nodes += node.children.values()
 
+    def learn_shared_ids(self, operations: Iterable[Iterable[bytes]]) -> None:
+        """Treat a part as an ID if it varies between `operations`, but is shared by the patterns of each.
+
+        An example is stock:tea with reserved:tea, and stock:mug with reserved:mug.
+        """
+        values: dict[frozenset[bytes], set[bytes]] = {}
+        for patterns in operations:
+            sharing: dict[bytes, dict[bytes, bytes]] = {}
+            for pattern in patterns:
+                for part, general in _mask_each_part(pattern):
+                    sharing.setdefault(part, {})[pattern] = general
+            for part, found in sharing.items():
+                if len(found) > 1:
+                    values.setdefault(frozenset(found.values()), set()).add(part)
+        for generals, parts in values.items():
+            is_first = any(general.startswith(b"*") for general in generals)  # That is more often a name.
+            if len(parts) >= (_MIN_ALIKE_CHILDREN if is_first else 2):
+                self._with_shared_id |= generals
+        self._cache.clear()
+
+
+def _mask_each_part(pattern: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield each part of `pattern` that may be an ID, the largest first, and `pattern` with a `*` in its place."""
+    for start, end in dict.fromkeys(match.span() for parts in _POSSIBLE_IDS for match in parts.finditer(pattern)):
+        if (general := pattern[:start] + b"*" + pattern[end:]).strip(_SEPARATORS + b"*._-"):
+            yield pattern[start:end], general
+
 
 def _is_name(segment: bytes) -> bool:
     """Return whether `segment` may be a fixed part of keys: it is short, printable text and no email address."""
     text = segment.decode("utf-8", "surrogateescape")
     return len(segment) <= _MAX_SEGMENT_BYTES and text.isprintable() and "@" not in text
-
-
-def list_prefixes(pattern: bytes) -> list[bytes]:
-    """Return the starts of `pattern` that end with a separator, the longest first."""
-    return [pattern[: at + 1] for at in reversed(range(1, len(pattern))) if pattern[at] in _SEPARATORS + b"._-"]

@@ -15,6 +15,7 @@ WATCH = "watch"
 DATABASE = "database"
 SINGLE_NODE = "single-node"
 NO_CLUSTER = "no-cluster"
+CROSS_SHARD_QUERY = "cross-shard-query"
 UNDECLARED_IN_SLOT = "undeclared-in-slot"
 UNKNOWN_COMMAND = "unknown-command"
 
@@ -52,6 +53,10 @@ KINDS = {
         "Scripts with the flag no-cluster, which a cluster refuses to run",
         "Make those scripts use the keys of only one slot, and remove their flag no-cluster.",
     ),
+    CROSS_SHARD_QUERY: ProblemKind(
+        "Search and time series commands in a transaction or script, which fail if they need other shards",
+        "Send {commands} outside transactions and scripts.",
+    ),
     UNDECLARED_IN_SLOT: ProblemKind(
         "Scripts that use undeclared keys in their own slot, which is safe except while that slot moves", "", True
     ),
@@ -61,6 +66,10 @@ SLOT_KINDS = (CROSS_SLOT, UNDECLARED_KEYS, WATCH)
 """The kinds that hash tags can fix."""
 CHECKED_WITH_ONE_KEY = frozenset(("move", "copy", "sort", "sort_ro", "multi", *SCRIPT_COMMANDS))
 """The only commands that can have a problem in database 0 although they name just one key."""
+SPLIT_BY_CLIENTS = frozenset(("MGET", "MSET", "DEL", "UNLINK", "EXISTS", "TOUCH"))
+"""The commands that cluster clients can split by slot."""
+_LABEL_QUERIES = frozenset(("ts.mget", "ts.mrange", "ts.mrevrange", "ts.queryindex"))
+_LOCAL_SEARCH_COMMANDS = ("ft.config", "ft.explain", "ft.sug", "ft.syndump")
 
 Finding = tuple[str, LoggedOperation, Sequence[bytes]]
 """The kind of a problem, the operation or the part of it that has it, and the keys concerned."""
@@ -80,6 +89,8 @@ def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Call
                 found.setdefault(UNKNOWN_COMMAND, (UNKNOWN_COMMAND, command, ()))
             elif _reaches_one_node(command):
                 found.setdefault(SINGLE_NODE, (SINGLE_NODE, command, ()))
+            elif command is not operation and needs_other_shards(command):
+                found.setdefault(CROSS_SHARD_QUERY, (CROSS_SHARD_QUERY, command, ()))
         elif command.name in ("sort", "sort_ro") and _sorts_by_other_slots(command, find_slot):
             found.setdefault(CROSS_SLOT, (CROSS_SLOT, command, [*command.keys, *_find_sort_patterns(command)]))
         if command.is_no_cluster:
@@ -87,6 +98,25 @@ def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Call
         if (command.request.database or command.name in _DATABASE_COMMANDS) and uses_other_database(command):
             found.setdefault(DATABASE, (DATABASE, operation, used))
     return list(found.values())
+
+
+def choose_remedy(command: str, declares_keys: bool) -> str:
+    """Return what to do about an operation of `command` whose keys stay in different slots."""
+    if not declares_keys:
+        return "Pass the script's keys in KEYS. Without any, a client cannot choose the node."
+    if command in SPLIT_BY_CLIENTS:
+        return f"Send {command} once per slot. Many cluster clients can do that for you."
+    if command.lower() in SCRIPT_COMMANDS:
+        return "No ID ties these keys together. Put one key's ID into the others, or split the script."
+    if command == "MULTI":
+        return "No ID ties these keys together. Put one key's ID into the others, or use a pipeline without MULTI."
+    return "No ID ties these keys together. Put one key's ID into the others, or send one request per slot."
+
+
+def needs_other_shards(operation: LoggedOperation) -> bool:
+    """Return whether the node that runs the command `operation` may have to wait for the other shards."""
+    name = operation.name
+    return name in _LABEL_QUERIES or (name.startswith("ft.") and not name.startswith(_LOCAL_SEARCH_COMMANDS))
 
 
 def _find_slot_problem(operation: LoggedOperation, used: Sequence[bytes], find_slot: Callable[[bytes], int]) -> str:
@@ -136,10 +166,14 @@ def _reaches_one_node(operation: LoggedOperation) -> bool:
     return operation.command is not None and is_for_whole_database(operation.command)
 
 
+def locate_sort_patterns(args: Sequence[bytes]) -> list[int]:
+    """Return the positions of the BY and GET patterns that name other keys, in the `args` of SORT."""
+    return [at for at in range(3, len(args)) if args[at - 1].lower() in (b"by", b"get") and b"*" in args[at]]
+
+
 def _find_sort_patterns(sort: LoggedOperation) -> list[bytes]:
-    """Return the patterns of the BY and GET options of `sort` that name other keys."""
-    args = sort.request.args
-    return [args[at + 1] for at in range(2, len(args) - 1) if args[at].lower() in (b"by", b"get") and b"*" in args[at + 1]]
+    """Return the patterns of `sort` that name other keys."""
+    return [sort.request.args[at] for at in locate_sort_patterns(sort.request.args)]
 
 
 def _sorts_by_other_slots(sort: LoggedOperation, find_slot: Callable[[bytes], int]) -> bool:

@@ -1,117 +1,199 @@
 """Propose hash tags that bring the keys of each operation into one slot. No I/O.
 
-A tag around an ID that the keys share, as in `user:{*}:*`, keeps the load spread. A tag around a prefix, as in `{rq}:*`,
-always works, but puts all those keys on one shard. So there are up to two proposals: tags around IDs alone, and with
-prefixes. Every candidate is tried on the sampled operations, and must not separate keys that share a slot now.
+Key patterns that operations use together, directly or through other patterns, form a family. Each family gets the first
+of these that works for all its operations, and separates no other keys:
+
+    user:{*}:*      an ID that the keys share, which keeps the load spread
+    {rq}:*          a name that they share, which puts the family into one slot
+    +{cart}order:*  an added prefix, which does the same for keys that have nothing in common
+
+That proposal fixes all that a renaming can fix. The alternatives spread the load better, and leave some operations.
 """
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from functools import cache
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import cache, lru_cache
+from itertools import chain, islice
 
-from hashslot.plan.groups import OperationGroup
-from hashslot.plan.patterns import list_prefixes
-from hashslot.plan.problems import SLOT_KINDS
-from hashslot.plan.tags import TagRules, compile_pattern, remove_braces
+from hashslot.cluster.slots import hash_tag
+from hashslot.plan import candidates
+from hashslot.plan.groups import MIN_SAMPLES, KeySet, OperationGroup
+from hashslot.plan.problems import SLOT_KINDS, SPLIT_BY_CLIENTS
+from hashslot.plan.tags import TagRules, remove_braces
 from hashslot.plan.workload import WORKING
 
-SPLIT_BY_CLIENTS = frozenset(("MGET", "MSET", "DEL", "UNLINK", "EXISTS", "TOUCH"))
-"""The commands that cluster clients can split by slot. That is better than putting unrelated keys on one shard."""
+_MAX_FAMILIES = 40
 _MAX_TRIED_GROUPS = 30
 _MAX_SCORED_GROUPS = 150
+_SAMPLES_OF_OTHER_FAMILIES = 3
+
+
+@dataclass(slots=True)
+class CheckedRules:
+    """Tag `rules`, the number of operations that they fix, and the number that remains of each group."""
+
+    rules: list[str]
+    fixes: int
+    remaining: list[tuple[OperationGroup, int]]
+
+
+@dataclass(slots=True)
+class _KeyFamily:
+    """Key `patterns` that are used together, and the `groups` of operations that use them."""
+
+    patterns: set[str]
+    groups: list[OperationGroup]
 
 
 class TagSearch:
-    """The search for tags, on top of the `given` ones, for the `groups` of a workload."""
+    """The search for tags for the `groups` of a workload."""
 
-    def __init__(self, groups: Sequence[OperationGroup], find_pattern: Callable[[bytes], bytes], given: list[str]) -> None:
-        """Prepare the search. `groups` are sorted by size, and `find_pattern` returns the pattern of a key."""
-        self._failing = [group for group in groups if group.kind in SLOT_KINDS][:_MAX_SCORED_GROUPS]
-        self._working = [group for group in groups if group.kind == WORKING][:_MAX_SCORED_GROUPS]
-        self._find_pattern = find_pattern
-        self._given = given
+    def __init__(
+        self,
+        groups: Sequence[OperationGroup],
+        find_pattern: Callable[[bytes], bytes],
+        given: TagRules,
+        keys: Collection[bytes],
+    ) -> None:
+        """Prepare to add to the `given` tags. `groups` are sorted by size, and `keys` represent all of the workload's."""
+        self._find_pattern = cache(lambda key: _decode_pattern(find_pattern(key)))
+        self._compile = lru_cache(16)(_compile_check)
+        self._given, self._keys = given, keys
+        self._failing = [group for group in groups if group.kind in SLOT_KINDS]
+        self._fixable = [group for group in self._failing if group.declares_keys]
+        self._key_sets = {group: Counter(group.samples) for group in self._failing}
+        is_tagged = self._compile(*given.rules)  # Keys that share a slot only by chance may be separated.
+        for group in groups if self._fixable else ():
+            if group.kind == WORKING and (tagged := Counter(filter(is_tagged, group.samples))):
+                self._key_sets[group] = tagged
+        self._working = [group for group in self._key_sets if group.kind == WORKING]
 
-    def propose(self) -> list[tuple[list[str], int]]:
-        """Return the rules of each proposal, with about how many operations they fix."""
-        proposals: list[tuple[list[str], int]] = []
-        rules, fixed = self._given, 0
-        for find_candidates in (self._tag_shared_id, self._tag_shared_prefix):
-            for group in self._failing[:_MAX_TRIED_GROUPS]:
-                for candidate in find_candidates(group, rules) if _fix_share(group, TagRules(rules).find_slot) < 1 else ():
-                    if (count := self._count_fixed(candidate)) > fixed:
-                        rules, fixed = candidate, count
-                        break
-            if fixed > (proposals[-1][1] if proposals else 0):
-                proposals.append((rules, fixed))
-        return proposals
+    def propose(self) -> list[CheckedRules]:
+        """Return the proposals that fix something and break nothing, sorted by how much they fix."""
+        found = [self._tag_families(self._fixable)]
+        if any("{*}" not in rule for rule in found[0] if rule not in self._given.rules):
+            atomic = [group for group in self._fixable if group.command not in SPLIT_BY_CLIENTS]
+            found += [self._tag_ids(), *([self._tag_families(atomic)] if atomic != self._fixable else [])]
+        by_fixes: dict[int, CheckedRules] = {}
+        for rules in found:
+            if rules != self._given.rules and self._fixes_all(rules, self._working):
+                checked = self._check(rules)
+                by_fixes.setdefault(checked.fixes, checked)
+        return [by_fixes[fixes] for fixes in sorted(by_fixes, reverse=True) if fixes]
 
-    def _count_fixed(self, rules: list[str]) -> int:
-        """Return about how many operations `rules` fix, or 0 if they break one."""
-        find_slot = cache(TagRules(rules).find_slot)
-        if any(_fix_share(group, find_slot) < 1 for group in self._working if self._is_tagged(group)):
-            return 0
-        return round(sum(group.count * _fix_share(group, find_slot) for group in self._failing))
+    def prefix_all_keys(self) -> CheckedRules:
+        """Return the proposal that puts all keys into one slot, and so needs no test."""
+        remaining = [(group, group.count) for group in self._failing if not group.declares_keys]
+        return CheckedRules([candidates.PREFIX_ALL_KEYS], sum(group.count for group in self._fixable), remaining)
 
-    def _is_tagged(self, group: OperationGroup) -> bool:
-        """Return whether the keys of `group` share a slot by design, and not by chance."""
-        return bool(self._given) or all(b"{" in pattern for pattern in group.patterns)
+    def _check(self, rules: list[str]) -> CheckedRules:
+        """Test `rules` on all samples."""
+        remaining = [(group, count) for group in self._failing if (count := self._count_remaining(rules, group))]
+        fixes = sum(group.count for group in self._failing) - sum(count for _, count in remaining)
+        return CheckedRules(rules, fixes, sorted(remaining, key=lambda entry: -entry[1]))
 
-    def _tag_shared_id(self, group: OperationGroup, rules: list[str]) -> Iterator[list[str]]:
-        """Yield `rules` with tags around an ID that each operation of `group` has in all keys: short, then exact."""
-        values: dict[tuple[bytes, int], set[bytes]] = {}
-        votes: Counter[tuple[bytes, int]] = Counter()
-        for keys in group.samples:
-            patterns = [remove_braces(self._find_pattern(key)) for key in keys]
-            ids = [_extract_ids(remove_braces(key), pattern) for key, pattern in zip(keys, patterns, strict=True)]
-            shared = set.intersection(*map(set, ids)) - {b""}
-            for pattern, found in zip(patterns, ids, strict=True):
-                for index, value in enumerate(found):
-                    if value in shared:
-                        values.setdefault((pattern, index), set()).add(value)
-                        votes[pattern, index] += 1
-        # A number that never changes although the keys do, such as a version, is a prefix and not an ID.
-        min_values = 2 if len(set(map(frozenset, group.samples))) > 2 else 1
-        chosen: dict[bytes, int] = {}
-        for pattern, index in sorted(votes, key=lambda place: (-votes[place], -len(values[place]), place)):
-            if len(values[pattern, index]) >= min_values:
-                chosen.setdefault(pattern, index)
-        exact = [_put_braces(pattern, index) for pattern, index in sorted(chosen.items())]
-        if exact:
-            yield list(dict.fromkeys([*rules, *(re.sub(r"(\}[^*])(.+)", r"\1*", rule) for rule in exact)]))
-            yield list(dict.fromkeys([*rules, *exact]))
+    def _count_remaining(self, rules: list[str], group: OperationGroup, limit: int | None = None) -> int:
+        """Return how many operations of `group` still fail with `rules`, judging by up to `limit` of its key sets."""
+        if not group.declares_keys:
+            return group.count
+        shares_tag, tested = self._compile(*rules), dict(islice(self._key_sets[group].items(), limit))
+        return round(
+            group.count * sum(count for keys, count in tested.items() if not shares_tag(keys)) / sum(tested.values())
+        )
 
-    def _tag_shared_prefix(self, group: OperationGroup, rules: list[str]) -> Iterator[list[str]]:
-        """Yield `rules` with a tag around each prefix that all keys of `group` share, the longest first."""
-        patterns = sorted(map(remove_braces, group.patterns))
-        if group.command in SPLIT_BY_CLIENTS or not patterns:
-            return
-        for prefix in list_prefixes(patterns[0]):
-            if all(pattern.startswith(prefix) for pattern in patterns) and prefix.strip(b"*:"):
-                text = prefix.decode("utf-8", "surrogateescape")
-                others = [rule for rule in rules if not re.sub("[{}]", "", rule).startswith(text)]
-                yield [*others, f"{{{text[:-1]}}}{text[-1]}*"]
+    def _fixes_all(self, rules: list[str], groups: Iterable[OperationGroup], limit: int | None = None) -> bool:
+        """Return whether `rules` give one tag to each key set of `groups`, or to the first `limit` of each group."""
+        return all(map(self._compile(*rules), self._list_key_sets(groups, limit)))
+
+    def _list_key_sets(self, groups: Iterable[OperationGroup], limit: int | None) -> list[KeySet]:
+        """Return up to `limit` key sets of each of `groups`."""
+        return [keys for group in groups for keys in islice(self._key_sets[group], limit)]
+
+    def _tag_families(self, failing: list[OperationGroup]) -> list[str]:
+        """Return rules that fix all of the `failing` groups."""
+        rules, settled = self._given.rules, list(self._working)
+        for family in self._find_families(failing):
+            for candidate in self._list_candidates(family, rules):
+                if self._fixes_all(candidate, family.groups) and self._fixes_all(
+                    candidate, settled, _SAMPLES_OF_OTHER_FAMILIES
+                ):
+                    rules = candidate
+                    break
+            else:
+                return [candidates.PREFIX_ALL_KEYS]
+            settled += family.groups
+        return rules
+
+    def _find_families(self, failing: list[OperationGroup]) -> list[_KeyFamily]:
+        """Return the families of the `failing` groups, the largest first. Beyond `_MAX_FAMILIES`, they count as one."""
+        families: list[_KeyFamily] = []
+        for group in (*failing, *self._working):
+            keys = chain.from_iterable(self._key_sets[group])
+            patterns = set(map(_decode_pattern, group.patterns) if group.patterns else map(self._find_pattern, keys))
+            related = [family for family in families if not patterns.isdisjoint(family.patterns)]
+            families = [family for family in families if patterns.isdisjoint(family.patterns)]
+            families.append(_join_families([*related, _KeyFamily(patterns, [group])]))
+        families = sorted(filter(_count_failing, families), key=_count_failing, reverse=True)
+        return families[:_MAX_FAMILIES] + ([_join_families(rest)] if (rest := families[_MAX_FAMILIES:]) else [])
+
+    def _list_candidates(self, family: _KeyFamily, rules: list[str]) -> Iterator[list[str]]:
+        """Yield `rules`, and then `rules` with each candidate for `family` in place of the given tags of its keys."""
+        yield rules
+        key_sets, patterns = self._list_key_sets(family.groups, MIN_SAMPLES), sorted(family.patterns)
+        keys = list(chain.from_iterable(key_sets))
+        replaced = {self._given.apply(key)[0] for key in keys}
+        for added in chain(
+            self._list_id_candidates(key_sets),
+            candidates.add_existing_tag(keys, self._find_pattern),
+            candidates.tag_shared_name(patterns),
+            candidates.add_prefix(patterns),
+            [[candidates.PREFIX_ALL_KEYS]],
+        ):
+            yield list(dict.fromkeys([*(rule for rule in rules if rule not in replaced), *added]))
+
+    def _list_id_candidates(self, key_sets: Sequence[KeySet]) -> Iterator[list[str]]:
+        """Yield the rules that tag an ID of `key_sets`."""
+        for rules in candidates.tag_shared_id(key_sets, self._find_pattern):
+            yield list(candidates.end_tags_at_separator(rules, self._keys))
+            yield rules
+
+    def _tag_ids(self) -> list[str]:
+        """Return the rules that fix the most operations with tags around IDs alone."""
+        rules, scored = self._given.rules, self._fixable[:_MAX_SCORED_GROUPS]
+        remaining = sum(group.count for group in scored)
+        for group in scored[:_MAX_TRIED_GROUPS]:
+            if self._fixes_all(rules, [group], MIN_SAMPLES):
+                continue
+            for added in self._list_id_candidates(self._list_key_sets([group], MIN_SAMPLES)):
+                candidate = list(dict.fromkeys([*rules, *added]))
+                count = sum(self._count_remaining(candidate, each, MIN_SAMPLES) for each in scored)
+                if count < remaining and self._fixes_all(candidate, self._working, MIN_SAMPLES):
+                    rules, remaining = candidate, count
+                    break
+        return rules
 
 
-def _fix_share(group: OperationGroup, find_slot: Callable[[bytes], int]) -> float:
-    """Return the fraction of the sampled operations of `group` whose keys `find_slot` puts into one slot.
-
-    An operation with one key is a script that does not declare it, which no tag fixes.
-    """
-    return sum(len(keys) > 1 and len(set(map(find_slot, keys))) == 1 for keys in group.samples) / len(group.samples)
-
-
-def _put_braces(pattern: bytes, index: int) -> str:
-    """Return `pattern` as a rule whose tag is its `*` number `index`."""
-    parts = pattern.decode("utf-8", "surrogateescape").split("*")
-    return "*".join(parts[: index + 1]) + "{*}" + "*".join(parts[index + 1 :])
+def _compile_check(*rules: str) -> Callable[[KeySet], bool]:
+    """Return a function that says whether some keys have the same hash tag after `rules` have renamed them."""
+    apply = TagRules(rules).apply
+    find_tag = cache(lambda key: hash_tag(apply(key)[1]))
+    return cache(lambda keys: len(set(map(find_tag, keys))) == 1)
 
 
-def _extract_ids(key: bytes, pattern: bytes) -> list[bytes]:
-    """Return what each `*` of `pattern` stands for in `key`."""
-    match = compile_pattern(pattern.replace(b"*", b"{*}")).fullmatch(key)
-    if match is None:
-        return []
-    return [key[match.start(2 * index + 1) : match.start(2 * index + 2)] for index in range(pattern.count(b"*"))]
+def _decode_pattern(pattern: bytes) -> str:
+    """Return `pattern` as rules have it: as text, and without its own braces."""
+    return remove_braces(pattern).decode("utf-8", "surrogateescape")
+
+
+def _join_families(families: Sequence[_KeyFamily]) -> _KeyFamily:
+    """Return one family with the patterns and groups of all `families`."""
+    patterns = set(chain.from_iterable(family.patterns for family in families))
+    return _KeyFamily(patterns, list(chain.from_iterable(family.groups for family in families)))
+
+
+def _count_failing(family: _KeyFamily) -> int:
+    """Return the number of operations of `family` that have a problem."""
+    return sum(group.count for group in family.groups if group.kind != WORKING)

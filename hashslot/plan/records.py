@@ -9,6 +9,8 @@ from hashslot.plan.options import PlanError as PlanError
 
 SCRIPT_CLIENT = b"lua"
 """What MONITOR shows in place of the client's address if a script runs the command."""
+MAX_REPORTED_BYTES = 256
+"""The length at which the fields of a report cut a key off."""
 _MAX_SHOWN_BYTES = 80
 
 

@@ -15,7 +15,15 @@ from hashslot.client.retrying import RequestUnit
 from hashslot.cluster.slots import key_slot
 from hashslot.node.protocol.registry import Flag
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation
-from hashslot.plan.problems import CROSS_SLOT, NO_CLUSTER, UNDECLARED_KEYS, is_for_whole_database
+from hashslot.plan.problems import (
+    CROSS_SHARD_QUERY,
+    CROSS_SLOT,
+    NO_CLUSTER,
+    UNDECLARED_KEYS,
+    is_for_whole_database,
+    locate_sort_patterns,
+    needs_other_shards,
+)
 from hashslot.plan.tags import TagRules
 
 REDIRECT, RETRY = "redirect", "retry"
@@ -28,6 +36,7 @@ _REJECTIONS = {
     "non local key": UNDECLARED_KEYS,
     "hash to the same slot": UNDECLARED_KEYS,
     "'no-cluster' flag": NO_CLUSTER,
+    "needs other shards": CROSS_SHARD_QUERY,
 }
 """Part of an error of Redis, Valkey or hashslot -> the kind of problem. The first match is used."""
 _STAND_IN_SCRIPT = b"""
@@ -76,7 +85,7 @@ class RequestBuilder:
         requests: list[Request] = []
         for command in (operation.parts or ()) if is_transaction else (operation,):
             self._learn_scripts(command)
-            if _is_replayed(command):
+            if _is_replayed(command, is_part=is_transaction):
                 is_script = command.name in SCRIPT_COMMANDS
                 requests.append(self._build_script_call(command, setup) if is_script else self._rename_keys(command))
         if not requests:
@@ -104,18 +113,19 @@ class RequestBuilder:
         args = command.request.args
         if self._tags.rules and command.command is not None:
             args = list(args)
-            for position in command.command.find_key_positions(args):
+            patterns = locate_sort_patterns(args) if command.name in ("sort", "sort_ro") else ()
+            for position in {*command.command.find_key_positions(args), *patterns}:
                 args[position] = self._tags.rename(args[position])
         return args
 
     def _build_script_call(self, script: LoggedOperation, setup: list[tuple[bytes, ...]]) -> Request:
         """Return the request that runs `script`, and add what a node must load for it to `setup`.
 
-        A stand-in runs its logged commands instead if its source is unknown, if it makes up key names that the tags
-        change, or if it runs a command such as FLUSHALL.
+        A stand-in runs its logged commands instead if its source is unknown, if it runs a command such as FLUSHALL, or if
+        the tags rename a key that it uses, because it may also take that name from its arguments or from stored data.
         """
         args, calls = self._rename_keys(script), script.parts or ()
-        keeps_its_keys = all(key in script.keys or self._tags.rename(key) == key for call in calls for key in call.keys)
+        keeps_its_keys = script.is_no_cluster or all(self._tags.rename(key) == key for call in calls for key in call.keys)
         if keeps_its_keys and not any(map(_is_administrative, calls)):
             if script.name in ("eval", "eval_ro"):
                 return args
@@ -126,7 +136,7 @@ class RequestBuilder:
                 setup += [(b"FUNCTION", b"LOAD", b"REPLACE", code) for code in codes]
                 return args
         setup.append((b"SCRIPT", b"LOAD", _STAND_IN_SCRIPT))
-        commands = [self._rename_keys(call) for call in calls if _is_replayed(call)]
+        commands = [self._rename_keys(call) for call in calls if _is_replayed(call, is_part=True)]
         packed = [item for command in commands for item in (len(command), *command)]
         return [b"EVALSHA", self._stand_in_sha, len(script.keys), *map(self._tags.rename, script.keys), *packed]
 
@@ -139,12 +149,17 @@ def _is_administrative(operation: LoggedOperation) -> bool:
     return bool(writes_all_keys or command.flags & Flag.ADMIN or operation.name in _NEVER_SENT)
 
 
-def _is_replayed(operation: LoggedOperation) -> bool:
-    """Return whether a replay sends the command `operation`: it uses data, and is not administrative."""
+def _is_replayed(operation: LoggedOperation, *, is_part: bool) -> bool:
+    """Return whether a replay sends the command `operation`: it uses data, and is not administrative.
+
+    A query of all shards would block the connection, so it is sent only if it `is_part` of a transaction or script.
+    """
     if operation.command is None or _is_administrative(operation):
         return False
     if operation.keys or operation.name == "publish" or operation.name in SCRIPT_COMMANDS:
         return True
+    if needs_other_shards(operation):
+        return is_part and not operation.command.flags & Flag.WRITE
     return is_for_whole_database(operation.command)
 
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+from typing import Literal
 
 from msgspec import Struct, to_builtins
+
+Verdict = Literal["yes", "no", "uncertain", "unknown"]
 
 
 class SourceSummary(Struct):
@@ -30,12 +33,39 @@ class ClusterProblem(Struct):
     line: int
 
 
+class TagMatches(Struct):
+    """The number of `keys` that follow a `tag`, and one of them `before` and `after` it is renamed."""
+
+    tag: str
+    keys: int
+    before: str
+    after: str
+    is_estimate: bool
+
+
+class RemainingGroup(Struct):
+    """The `count` operations of a `ClusterProblem` that a proposal does not fix, and what to do about them."""
+
+    kind: str
+    count: int
+    command: str
+    patterns: list[str]
+    remedy: str
+
+
 class TagProposal(Struct):
-    """Hash `tags`, about how many operations they fix, and the `busiest_to_mean` of each layout with them."""
+    """Hash `tags`, how many operations they fix, and the `busiest_to_mean` of each layout with them.
+
+    If it `is_estimate`, `fixes` and `remaining` come from a sample of the operations.
+    """
 
     tags: list[str]
     fixes: int
     busiest_to_mean: list[float]
+    busiest_slot_share: float
+    matches: list[TagMatches]
+    remaining: list[RemainingGroup]
+    is_estimate: bool
 
 
 class ShardLoad(Struct):
@@ -67,7 +97,7 @@ class ShardLayout(Struct):
 
 
 class HotSpot(Struct):
-    """A key or a hash tag. The `requests` of a key are the commands, transactions and scripts that use it."""
+    """A key or a hash tag. The `requests` of a key include all those of a transaction that uses it."""
 
     name: str
     slot: int
@@ -97,6 +127,9 @@ class PlanReport(Struct):
         checked_requests: The part of them that was checked for problems. A key list has no commands.
         estimated: The names of the fields that are estimates, because there were too many keys to count.
         runs_on_cluster: Whether there are no `problems`.
+        verdict: "no" if a problem is certain, "unknown" without requests for keys, "uncertain" with `doubts`, else "yes".
+        doubts: Why problems may be missing or false. `caveats` are the limits that any recording has.
+        proposals: The first fixes every operation that a renaming can fix.
         warnings: Like problems, but they do not keep the workload from running.
         tags: The hash tags that were assumed. `untagged_busiest_to_mean` has each layout's balance without them.
         metric: What `busiest_to_mean` compares: "requests", or else the first of "memory", "bytes" and "keys" that is known.
@@ -122,6 +155,15 @@ class PlanReport(Struct):
     hot_tags: list[HotSpot]
     large_keys: list[HotSpot]
     limits: list[ShardLimit]
+    verdict: Verdict
+    doubts: list[str]
+    caveats: list[str]
+    tag_matches: list[TagMatches]
+    hides_keys: bool = False
+
+    def passes_check(self, *, strict: bool = False) -> bool:
+        """Return whether `--check` passes or, with `strict`, whether `--strict` does."""
+        return self.verdict == "yes" if strict else self.runs_on_cluster
 
     def json(self) -> str:
         """Return the report as a JSON object."""

@@ -1,4 +1,8 @@
-"""Rules that put hash tags into key names, such as `user:{*}:*`, which renames user:7:cart to user:{7}:cart. No I/O."""
+"""Rules that put hash tags into key names. No I/O.
+
+user:{*}:*      puts braces around a part: user:7:cart becomes user:{7}:cart
++{shop}cart:*   adds a prefix: cart:7 becomes {shop}cart:7
+"""
 
 from __future__ import annotations
 
@@ -9,17 +13,24 @@ from hashslot.cluster.slots import key_slot
 from hashslot.plan.records import PlanError
 
 _RULE = re.compile(r"[^{}]*\{[^{}]+\}[^{}]*")
+_ADDED_PREFIX = re.compile(r"^\+(\{[^*]+\})")
 
 
-def compile_pattern(pattern: bytes) -> re.Pattern[bytes]:
+def compile_pattern(pattern: str) -> re.Pattern[bytes]:
     """Return a regular expression for `pattern`, in which `*` matches as little as it can.
 
     Each brace becomes an empty group that marks its position.
     """
-    first, *others = (re.sub(rb"\\[{}]", b"()", re.escape(part)) for part in pattern.split(b"*"))
+    parts = _encode(pattern).split(b"*")
+    first, *others = (re.sub(rb"\\[{}]", b"()", re.escape(part)) for part in parts)
     # Atomic groups keep the time linear. The text after `{*}` decides where that tag ends.
     middle = [b"(?>.*?%b)" % part for part in others[:-1]]
     return re.compile(b"".join([first, *middle, *(b".*?" + part for part in others[-1:])]), re.DOTALL)
+
+
+def _encode(text: str) -> bytes:
+    """Return the bytes that `text` had on the command line."""
+    return text.encode("utf-8", "surrogateescape")
 
 
 def remove_braces(key: bytes) -> bytes:
@@ -38,19 +49,41 @@ class TagRules:
         self.rules = list(dict.fromkeys(rules))
         for rule in self.rules:
             if not _RULE.fullmatch(rule):
-                raise PlanError(f"Invalid tag {rule!r}. Write a key pattern with one part in braces: 'user:{{*}}:*'.")
-        longest_first = sorted(self.rules, key=lambda rule: -len(rule.replace("*", "")))
-        self._matchers = [compile_pattern(rule.encode("utf-8", "surrogateescape")).fullmatch for rule in longest_first]
+                raise PlanError(
+                    f"Invalid tag {rule!r}. Write a key pattern with one part in braces, such as 'user:{{*}}:*', "
+                    "or a prefix to add, such as '+{app}*'."
+                )
+        patterns = {rule: _ADDED_PREFIX.sub("{}", rule) for rule in self.rules}
+        longest_first = sorted(self.rules, key=lambda rule: -len(patterns[rule].replace("*", "")))
+        self._expressions = {rule: compile_pattern(patterns[rule]) for rule in longest_first}
+        self._match = re.compile(b"|".join(each.pattern for each in self._expressions.values()), re.DOTALL).fullmatch
+        self._by_last_group = {
+            2 * number: (rule, _encode(prefix[1]) if (prefix := _ADDED_PREFIX.match(rule)) else b"")
+            for number, rule in enumerate(longest_first, 1)
+        }
+        """Each rule and the prefix that it adds, by the group of `_match` that marks its closing brace."""
+
+    def apply(self, key: bytes) -> tuple[str, bytes]:
+        """Return the rule that `key` follows and its new name, or "" and `key` if none matches."""
+        bare = remove_braces(key) if 123 in key or 125 in key else key  # These are "{" and "}".
+        match = self._match(bare)
+        if match is None or (group := match.lastindex) is None:
+            return "", key
+        rule, prefix = self._by_last_group[group]
+        if prefix:
+            return rule, prefix + key
+        start, end = match.start(group - 1), match.start(group)
+        return rule, b"%b{%b}%b" % (bare[:start], bare[start:end], bare[end:])
 
     def rename(self, key: bytes) -> bytes:
         """Return `key` with the hash tag that the rules give it, or as it is if none matches."""
-        bare = remove_braces(key) if 123 in key else key  # 123 is "{".
-        for matches in self._matchers:
-            if match := matches(bare):
-                start, end = match.start(1), match.start(2)
-                return b"%b{%b}%b" % (bare[:start], bare[start:end], bare[end:])
-        return key
+        return self.apply(key)[1]
+
+    def find_example(self, rule: str, keys: Iterable[bytes]) -> bytes | None:
+        """Return the first of `keys` that follows `rule`, or None."""
+        matches = self._expressions[rule].fullmatch
+        return next((key for key in keys if matches(remove_braces(key)) and self.apply(key)[0] == rule), None)
 
     def find_slot(self, key: bytes) -> int:
         """Return the slot of `key` after it has been renamed."""
-        return key_slot(self.rename(key))
+        return key_slot(self.apply(key)[1])

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 
 from hashslot.plan import wording
 from hashslot.plan.problems import KINDS
-from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport
+from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, RemainingGroup, TagMatches
 
 _MAX_PROBLEMS = 3
 _MAX_HOT_SPOTS = 3
@@ -20,10 +21,12 @@ def format_text(report: PlanReport, emphasize: Callable[[str], str] = str) -> st
     if report.tags:
         balance = [layout.busiest_to_mean for layout in report.layouts]
         lines.append(f"With the tags {' '.join(report.tags)}")
+        lines += _format_matches(report.tag_matches, "  ")
         lines.append(f"  {wording.describe_balance(report, balance, report.untagged_busiest_to_mean)}")
     lines += ["", f"{emphasize('Will it run on a cluster?')} {wording.state_verdict(report)}", *_format_problems(report)]
+    lines += format_doubts(report)
     if report.problems:
-        lines += ["", emphasize("What would fix it?"), *_format_fixes(report)]
+        lines += ["", emphasize("What would fix it?"), *format_fixes(report)]
     return "\n".join([*lines, "", emphasize("How many shards?"), *_format_layouts(report), "", *format_limits(report)])
 
 
@@ -39,6 +42,12 @@ def format_sources(report: PlanReport) -> list[str]:
 def _shorten(text: str, width: int = _MAX_WIDTH) -> str:
     """Return `text`, cut to `width` characters."""
     return text if len(text) <= width else f"{text[: width - 3]}..."
+
+
+def format_doubts(report: PlanReport) -> Iterator[str]:
+    """Yield what the verdict does not cover."""
+    for sentence in (*report.doubts, *report.caveats):
+        yield from textwrap.wrap(sentence, _MAX_WIDTH, initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False)
 
 
 def _format_problems(report: PlanReport) -> Iterator[str]:
@@ -61,20 +70,48 @@ def _format_problem(problem: ClusterProblem) -> Iterator[str]:
     heading = _shorten(f"  {problem.count:>9,}  {problem.command or 'stored keys'} {' '.join(problem.patterns)}".rstrip())
     place = f"line {problem.line:,}" if problem.line else "such as"
     if problem.example == problem.command:
-        yield f"{heading} ({place})"
+        yield f"{heading} ({place})" if problem.line else heading
     else:
         yield heading
         yield _shorten(f"{'':13}{place}: {problem.example}")
 
 
-def _format_fixes(report: PlanReport) -> Iterator[str]:
+def format_fixes(report: PlanReport, format_tags: Callable[[list[str]], str] = wording.format_tag_options) -> Iterator[str]:
     """Yield the proposed tags with their cost, and the remedies for other problems."""
     before = [layout.busiest_to_mean for layout in report.layouts]
     for index, proposal in enumerate(report.proposals):
         balance = wording.describe_balance(report, proposal.busiest_to_mean, before)
-        yield f"  {'or ' if index else ''}{wording.format_tag_options(proposal.tags)}"
+        yield f"  {'or ' if index else ''}{format_tags(proposal.tags)}"
+        shown = [matches for earlier in report.proposals[:index] for matches in earlier.matches]
+        yield from _format_matches([matches for matches in proposal.matches if matches not in shown], "    ")
         yield f"    {wording.describe_fixes(report, proposal)}; {balance}"
+        yield from (f"    {caveat}" for caveat in wording.list_proposal_caveats(report, proposal))
+        yield from _format_remaining(proposal.remaining)
     yield from (f"  {remedy}" for remedy in wording.list_remedies(report))
+
+
+def _format_matches(all_matches: Sequence[TagMatches], indent: str) -> Iterator[str]:
+    """Yield one key of each tag before and after it is renamed, and the number of keys."""
+    for matches in all_matches:
+        count = wording.describe_matches(matches)
+        if not matches.keys:
+            yield f"{indent}{matches.tag}  {count}"
+        elif len(line := f"{indent}{matches.before} -> {matches.after} ({count})") <= _MAX_WIDTH:
+            yield line
+        else:
+            yield from (f"{indent}{matches.before}", f"{indent}  -> {matches.after} ({count})")
+
+
+def _format_remaining(remaining: Sequence[RemainingGroup]) -> Iterator[str]:
+    """Yield the largest groups that a proposal leaves, followed by their remedy."""
+    for remedy in dict.fromkeys(group.remedy for group in remaining):
+        groups = [group for group in remaining if group.remedy == remedy]
+        for group in groups[:_MAX_PROBLEMS]:
+            yield _shorten(f"    leaves {group.count:,}  {group.command} {' '.join(group.patterns)}")
+        if others := groups[_MAX_PROBLEMS:]:
+            count = sum(group.count for group in others)
+            yield f"    leaves {count:,}  in {wording.format_count(len(others), 'more group')}"
+        yield f"      {remedy}"
 
 
 def _format_layouts(report: PlanReport) -> Iterator[str]:
@@ -104,7 +141,7 @@ def format_limits(report: PlanReport) -> Iterator[str]:
 
     def describe_share(spot: HotSpot) -> str:
         """Return the share of the requests that `spot` has, or its memory if there are none."""
-        return wording.format_share(spot.requests / report.requests) if spot.requests else wording.format_bytes(spot.memory)
+        return wording.format_request_share(report, spot.requests) if spot.requests else wording.format_bytes(spot.memory)
 
     about = " (estimated)" if "hot_keys" in report.estimated else ""
     yield from _format_spots(f"Hottest keys{about}", report.hot_keys, describe_share)

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable, Sequence
 
-from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS
-from hashslot.plan.proposals import SPLIT_BY_CLIENTS
-from hashslot.plan.report import ClusterProblem, PlanReport, ShardLimit, ShardLoad, TagProposal
+from hashslot.plan.candidates import PREFIX_ALL_KEYS
+from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS
+from hashslot.plan.report import ClusterProblem, PlanReport, ShardLimit, ShardLoad, TagMatches, TagProposal
 from hashslot.plan.sources import AOF
 
 METRIC_NAMES = {"requests": "requests", "bytes": "request bytes", "keys": "keys", "memory": "memory"}
 _FAR_LIMIT_SHARDS = 100
+_NOTABLE_SLOT_SHARE = 0.1
 
 
 def format_count(count: int, noun: str) -> str:
@@ -36,6 +38,11 @@ def format_metric(metric: str, value: int) -> str:
 def format_share(fraction: float) -> str:
     """Return `fraction` as a percentage, with decimals only if it is small."""
     return f"{fraction:.0%}" if fraction >= 0.095 else f"{100 * fraction:.2g}%"
+
+
+def format_request_share(report: PlanReport, requests: int) -> str:
+    """Return `requests` as a percentage of those that have keys, which is how the share of a slot is counted too."""
+    return format_share(requests / (sum(shard.requests for shard in report.layouts[0].per_shard) or 1))
 
 
 def list_known_metrics(report: PlanReport) -> list[str]:
@@ -64,17 +71,25 @@ def list_notes(report: PlanReport) -> list[str]:
         notes.append("An AOF has only writes, and shows a script as a transaction. A MONITOR log has all requests.")
     if "hot_keys" in report.estimated:
         notes.append("There are too many keys to count each, so key counts, hot keys and hot tags are estimates.")
+    if report.hides_keys:
+        notes.append("The names of keys are hidden: k1, k2 and so on stand for their parts.")
     return notes
 
 
 def state_verdict(report: PlanReport) -> str:
     """Return the answer to "Will it run on a cluster?"."""
-    with_tags = ", with these tags" if report.tags else ""
-    if report.problems:
+    requests = format_count(report.checked_requests, "request")
+    if report.verdict == "no":
         return f"Not yet{', even with these tags' if report.tags else ''}."
-    if not report.checked_requests:
-        return "Unknown: these sources have no commands. Add a MONITOR log."
-    return f"Yes{with_tags}: none of the {format_count(report.checked_requests, 'request')} needs a change."
+    if report.verdict == "unknown":
+        return (
+            f"Unknown: these sources have no commands{' with keys' if report.checked_requests else ''}. Add a MONITOR log."
+        )
+    if report.problems:
+        return "Uncertain: these problems may not be real."
+    if report.verdict == "uncertain":
+        return f"Uncertain: no problem was found in {requests}, but the check is incomplete."
+    return f"Yes, with {'these tags and ' if report.tags else ''}a cluster client: no problem was found in {requests}."
 
 
 def format_tag_options(tags: Iterable[str]) -> str:
@@ -85,7 +100,28 @@ def format_tag_options(tags: Iterable[str]) -> str:
 def describe_fixes(report: PlanReport, proposal: TagProposal) -> str:
     """Return how many of the problems with slots `proposal` fixes."""
     total = _count_slot_problems(report)
-    return f"should fix all {total:,}" if proposal.fixes == total else f"should fix {proposal.fixes:,} of {total:,}"
+    share = f"all {total:,}" if proposal.fixes == total else f"{proposal.fixes:,} of {total:,}"
+    return f"should fix {share}, judging by a sample" if proposal.is_estimate else f"fixes {share}"
+
+
+def describe_matches(matches: TagMatches) -> str:
+    """Return how many keys follow a tag, or a warning if none does."""
+    if matches.keys:
+        return ("about " if matches.is_estimate else "") + format_count(matches.keys, "key")
+    hint = f" To add it as a prefix, write '+{matches.tag}'." if re.fullmatch(r"\{[^*]+\}\*", matches.tag) else ""
+    return f"Warning: this tag matches no {'sampled ' if matches.is_estimate else ''}key.{hint}"
+
+
+def list_proposal_caveats(report: PlanReport, proposal: TagProposal) -> list[str]:
+    """Return what a reader must know before choosing `proposal`."""
+    if proposal.tags == [PREFIX_ALL_KEYS]:
+        return [
+            "Many libraries have a setting for such a prefix. All keys are then on one shard, so more shards do not help."
+        ]
+    share = proposal.busiest_slot_share
+    if share > _NOTABLE_SLOT_SHARE and share > report.limits[0].share:
+        return [f"One slot then has {format_share(share)} of the {METRIC_NAMES[report.metric]}, and cannot be split."]
+    return []
 
 
 def _count_slot_problems(report: PlanReport) -> int:
@@ -100,14 +136,15 @@ def describe_balance(report: PlanReport, tagged: Sequence[float], untagged: Sequ
 
 
 def list_remedies(report: PlanReport) -> list[str]:
-    """Return what to do about the problems that no proposal fixes."""
+    """Return what to do about the problems that the proposals do not cover, and what can replace their tags."""
     split = [each for each in report.problems if each.kind == CROSS_SLOT and each.command in SPLIT_BY_CLIENTS]
-    unfixed = _count_slot_problems(report) - max((proposal.fixes for proposal in report.proposals), default=0)
     remedies = []
-    if split and unfixed > 0:
-        remedies.append(f"Send {_join_commands(split)} once per slot. Many cluster clients can do that for you.")
-    for kind, problems in group_by_kind(each for each in report.problems if each not in split).items():
-        if kind not in SLOT_KINDS or unfixed > sum(problem.count for problem in split):
+    if split and not any(group.command in SPLIT_BY_CLIENTS for each in report.proposals for group in each.remaining):
+        remedies.append(
+            f"Sending {_join_commands(split)} once per slot needs no tag. Many cluster clients can do that for you."
+        )
+    for kind, problems in group_by_kind(report.problems).items():
+        if kind not in SLOT_KINDS or not report.proposals:
             remedies.append(KINDS[kind].remedy.format(commands=_join_commands(problems)))
     return remedies
 

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from hashslot.admin.load_sampler import BYTES_IN, KEY_COUNT, MEMORY_BYTES
 from hashslot.cluster.slots import key_slot
 from hashslot.plan.groups import OperationGroups
 from hashslot.plan.key_table import MAX_KEYS, KeyTable, SlotTotals, create_slot_totals
-from hashslot.plan.operations import LoggedOperation, group_operations
+from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation, group_operations
 from hashslot.plan.problems import CHECKED_WITH_ONE_KEY, DATABASE, SLOT_KINDS, find_problems
-from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, StoredKey
+from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, SourceRecord, StoredKey
 from hashslot.plan.sources import WorkloadSource
 from hashslot.plan.tags import TagRules
 
@@ -25,6 +26,24 @@ _WORKING_SAMPLE_STEP = 17
 _RECORDS_PER_TRIM = 128
 
 
+@dataclass(slots=True)
+class CheckCoverage:
+    """What the checked requests include, as far as that limits the verdict.
+
+    Attributes:
+        formats: The formats of the sources that had requests.
+        orphaned_commands: The commands of scripts whose call is not in the log.
+        unix_transactions: The transactions over a Unix socket. `unix_problems` of them seem to span slots.
+    """
+
+    formats: set[str] = field(default_factory=set)
+    has_keys: bool = False
+    has_scripts: bool = False
+    orphaned_commands: int = 0
+    unix_transactions: int = 0
+    unix_problems: int = 0
+
+
 class WorkloadTotals:
     """The sum of any number of sources, with keys placed as if they had the hash `tags`.
 
@@ -33,9 +52,12 @@ class WorkloadTotals:
         duration_s: The time that the longest log covers.
     """
 
-    def __init__(self, tags: TagRules, max_keys: int = MAX_KEYS) -> None:
-        """Start with no load. Counts are exact for up to `max_keys` keys."""
-        self.tags = tags
+    def __init__(
+        self, tags: TagRules, max_keys: int = MAX_KEYS, on_problem: Callable[[str, LoggedOperation], None] | None = None
+    ) -> None:
+        """Start with no load. Counts are exact for up to `max_keys` keys. `on_problem` receives each kind and operation."""
+        self.tags, self._on_problem = tags, on_problem
+        self.coverage = CheckCoverage()
         self.find_slot = lru_cache(4096)(tags.find_slot) if tags.rules else key_slot
         self.keys = KeyTable(self.find_slot, max_keys)
         self.groups = OperationGroups()
@@ -52,33 +74,48 @@ class WorkloadTotals:
         """The requests that clients sent. MULTI and EXEC count, and the commands that a script runs do not."""
         return self.checked + self._listed
 
+    @property
+    def has_skipped_working(self) -> bool:
+        """Whether the `WORKING` groups have only a sample of their operations."""
+        return self._working_count >= _WORKING_SAMPLED_FROM
+
     def add_source(self, source: WorkloadSource) -> None:
         """Read `source` to its end, and add it.
 
         Raises: PlanError if it cannot be read or understood.
         """
-        first_s = last_s = None
+        checked = self.checked
         try:
-            for number, item in enumerate(group_operations(source.read())):
-                if not number % _RECORDS_PER_TRIM:
-                    self.keys.trim()
-                if isinstance(item, LoggedOperation):
-                    last_s = item.request.time_s
-                    first_s = first_s or last_s
-                    self._add_operation(item, source.name)
-                elif isinstance(item, KeyCount):
-                    usage = self.keys.usage[item.key]
-                    usage.uses += item.requests
-                    usage.requests += item.requests
-                    self._listed += item.requests
-                elif isinstance(item, StoredKey):
-                    self.keys.usage[item.key].memory += item.memory
-                    if item.database:
-                        self.groups.add(DATABASE, None, [item.key], source.name)
-                elif isinstance(item, SlotStatistics):
-                    self._add_statistics(item)
+            self.add_records(source.read(), source.name)
         except PlanError as error:
             raise source.locate_error(error) from None
+        if self.checked > checked:
+            self.coverage.formats.add(source.format)
+
+    def add_records(self, records: Iterable[SourceRecord], source: str) -> None:
+        """Add the `records` of the source named `source`.
+
+        Raises: PlanError if a request lacks the arguments that hold its keys.
+        """
+        first_s = last_s = None
+        for number, item in enumerate(group_operations(records)):
+            if not number % _RECORDS_PER_TRIM:
+                self.keys.trim()
+            if isinstance(item, LoggedOperation):
+                last_s = item.request.time_s
+                first_s = first_s or last_s
+                self._add_operation(item, source)
+            elif isinstance(item, KeyCount):
+                usage = self.keys.usage[item.key]
+                usage.uses += item.requests
+                usage.requests += item.requests
+                self._listed += item.requests
+            elif isinstance(item, StoredKey):
+                self.keys.usage[item.key].memory += item.memory
+                if item.database:
+                    self.groups.add(DATABASE, None, [item.key], source)
+            elif isinstance(item, SlotStatistics):
+                self._add_statistics(item)
         self.keys.trim()
         if first_s and last_s and math.isfinite(last_s - first_s):
             self.duration_s = max(self.duration_s, last_s - first_s)
@@ -86,34 +123,47 @@ class WorkloadTotals:
     def _add_operation(self, operation: LoggedOperation, source: str) -> None:
         """Count `operation` for its keys, and its problems. Its requests count for the slot of its first key."""
         request, keys = operation.request, operation.keys
-        if request.client == SCRIPT_CLIENT:  # The log lacks the request that ran the script.
+        if request.client == SCRIPT_CLIENT:
+            self.coverage.orphaned_commands += 1
             return
         count, size = 1, len(b"".join(request.args))
         if len(keys) != 1 or request.database or operation.name in CHECKED_WITH_ONE_KEY:
             if operation.name == "multi":
                 count = operation.request_count
-                size += len(b"EXEC") + sum([len(arg) for part in operation.parts or () for arg in part.request.args])
+                size += len(b"EXEC")
+                for part in operation.parts or ():
+                    size += len(b"".join(part.request.args))
             keys = operation.list_used_keys()
             self._check(operation, keys, source)
             for key in keys[1:]:
-                self.keys.usage[key].uses += 1
+                self.keys.usage[key].uses += count
         self.checked += count
         if keys:
             usage = self.keys.usage[keys[0]]
-            usage.uses += 1
+            self.coverage.has_keys = True
+            usage.uses += count
             usage.requests += count
             usage.bytes += size
 
     def _check(self, operation: LoggedOperation, keys: list[bytes], source: str) -> None:
         """Add the problems of `operation`, which uses `keys`, to the groups."""
-        is_working = len(keys) > 1
+        is_working = len(keys) > 1 or (bool(operation.watched) and set(operation.watched) != set(keys))
+        is_unix = operation.name == "multi" and operation.request.client.startswith(b"unix:")
+        if is_unix:
+            self.coverage.unix_transactions += 1
+        elif operation.name in SCRIPT_COMMANDS:
+            self.coverage.has_scripts = True
         for kind, culprit, concerned in find_problems(operation, keys, self.find_slot):
             self.groups.add(kind, culprit, concerned, source)
-            is_working &= kind not in SLOT_KINDS
+            if kind in SLOT_KINDS:
+                is_working = False
+                self.coverage.unix_problems += is_unix
+            if self._on_problem is not None:
+                self._on_problem(kind, operation)
         if is_working:
             self._working_count += 1
             if self._working_count < _WORKING_SAMPLED_FROM or not self._working_count % _WORKING_SAMPLE_STEP:
-                self.groups.add(WORKING, operation, keys, source)
+                self.groups.add(WORKING, operation, [*keys, *operation.watched], source)
 
     def _add_statistics(self, statistics: SlotStatistics) -> None:
         """Add the slot `statistics`."""

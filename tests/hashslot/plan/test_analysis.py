@@ -63,6 +63,8 @@ def draw_zipf_keys(count: int, distinct: int) -> list[str]:
         (["[1 x:1] GET a", "MOVE a 1", "COPY {t}a {t}b DB 1", "SWAPDB 0 1"], ["database"] * 4),
         (["[1 x:1] MGET a b"], ["cross-slot", "database"]),
         (["KEYS *", "SCAN 0", "FLUSHALL", "FLUSHDB", "DBSIZE", "RANDOMKEY", "PSUBSCRIBE __key*"], ["single-node"] * 7),
+        (["FT.SEARCH i x", "TS.MGET FILTER a=b", "MULTI", "FT.SUGGET a b", "FT.EXPLAIN i x", "EXEC"], []),
+        (["MULTI", "TS.MGET FILTER a=b", "EXEC", "EVAL s 0", "[0 lua] FT.SEARCH i x"], ["cross-shard-query"] * 2),
         (["EVAL s 0", "[0 lua] KEYS *"], ["single-node"]),
         ([f"EVAL '{FLAGGED}' 1 a", f"EVALSHA_RO {FLAGGED_SHA.upper()} 0", "EVALSHA other 0"], ["no-cluster"] * 2),
         ([f"SCRIPT LOAD '{FLAGGED}'", "MULTI", f"EVALSHA {FLAGGED_SHA} 1 a", "EXEC"], ["no-cluster"]),
@@ -121,20 +123,21 @@ def test_names_are_grouped_like_numbers_and_get_a_tag(tmp_path: Path, count: int
     assert tagged.untagged_busiest_to_mean == [report.layouts[0].busiest_to_mean]
 
 
-def test_ids_are_tagged_before_prefixes_and_unrelated_keys_not_at_all(tmp_path: Path) -> None:
+def test_alternatives_leave_commands_that_clients_split_and_then_all_but_ids(tmp_path: Path) -> None:
     requests = [f"RENAME v1:cart:{n} v1:shop:7:order:{n}" for n in range(100, 130)]
     requests += ["RPOPLPUSH queue:mail:wait queue:mail:busy"] * 50 + [f"MGET item:{n} item:{n + 1}" for n in range(20)]
     report = plan.run(write_log(tmp_path, *requests), shards=4)
-    by_id, by_prefix = report.proposals
+    complete, by_prefix, by_id, one_prefix = report.proposals
+    assert (complete.tags, complete.fixes, one_prefix.tags) == ([*by_prefix.tags, "{item}:*"], 100, ["+{app}*"])
     assert (by_id.tags, by_id.fixes) == (["v*:cart:{*}", "v*:shop:*:order:{*}"], 30)
-    assert (by_prefix.tags, by_prefix.fixes) == ([*by_id.tags, "{queue:mail}:*"], 80)
+    assert (by_prefix.tags, by_prefix.fixes) == (["{queue:mail}:*", *by_id.tags], 80)
     assert "Send MGET once per slot" in report.text()
 
 
 def test_proposal_does_not_separate_keys_that_share_a_tag(tmp_path: Path) -> None:
     working = [f"SMOVE {{shop}}:user:{n}:cart {{shop}}:stock x" for n in range(5)]
     log = write_log(tmp_path, *working, *(f"RENAME {{shop}}:user:{n}:cart wish:{n}" for n in range(20)))
-    assert plan.run(log, shards=1).proposals == []
+    assert [proposal.tags for proposal in plan.run(log, shards=1).proposals] == [["+{shop}wish:*"]]
 
 
 def test_longest_rule_renames_a_key() -> None:
@@ -165,6 +168,11 @@ def test_hash_tag_that_sets_the_limit_is_named(tmp_path: Path) -> None:
     assert (report.hot_tags[0].name, report.hot_tags[0].keys) == ("{big}", 500)
     assert "More than 2 shards do not help: the slot of hash tag {big} has 50% of the requests." in report.text()
     assert "Unknown: these sources have no commands" in report.text()
+
+
+def test_key_and_its_slot_have_the_same_share(tmp_path: Path) -> None:
+    text = plan.run(write_log(tmp_path, "MULTI", "GET a", "DEL a", "EXEC", "GET b", "PING"), shards=1).text()
+    assert "Hottest keys: a (80%)" in text and "the slot of key a has 80%" in text
 
 
 def test_memory_is_compared_if_there_are_no_requests(tmp_path: Path) -> None:

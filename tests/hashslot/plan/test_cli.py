@@ -28,6 +28,55 @@ def test_check_fails_until_a_tag_fixes_the_problem(tmp_path: Path) -> None:
     ]
 
 
+def format_unix_log(*requests: str) -> str:
+    return format_log(*(f"[0 unix:/run/r.sock] {request}" for request in requests))
+
+
+@pytest.mark.parametrize(
+    ("source", "verdict", "reason", "check_status"),
+    [
+        (format_unix_log("GET a"), "Yes", "needs a cluster client", 0),
+        ("a\nb\n", "Unknown", "no commands", 0),
+        (format_log("PING"), "Unknown", "no commands with keys", 0),
+        (format_log("GET a", "[0 lua] set a 1", "[0 lua] set b 1"), "Uncertain", "2 commands of scripts", 0),
+        (format_log("GET a", "GRAPH.QUERY g q"), "Uncertain", "the keys of 1 request", 0),
+        (format_log("GET a") + "Error: Server closed the connection\n", "Uncertain", "ended the recording", 0),
+        ("*2\r\n$3\r\nDEL\r\n$1\r\na\r\n", "Uncertain", "Not checked: reads", 0),
+        (format_unix_log("MULTI", "GET page:1", "INCR visits", "EXEC"), "Uncertain", "Unix socket", 1),
+        (format_unix_log("MULTI", "GET a", "EXEC", "MGET a b"), "Not yet", "Unix socket", 1),
+        ("database,key,size_in_bytes\n3,a,100\n", "Not yet", "Databases other than 0", 1),
+    ],
+)
+def test_verdict_gives_its_limits_and_only_yes_passes_strict(
+    source: str, verdict: str, reason: str, check_status: int
+) -> None:
+    check, strict = (run_plan("-", "--shards", "1", flag, stdin=source) for flag in ("--check", "--strict"))
+    assert f"cluster? {verdict}" in check.stdout and reason in check.stdout
+    assert (check.exit_code, strict.exit_code) == (check_status, int(verdict != "Yes"))
+
+
+def test_hidden_keys_are_in_no_report(tmp_path: Path) -> None:
+    requests = ["RENAME zza:1:zzb zza:1:zzc", "RENAME zzd zze@zzf", "EVAL s 1 {zzg}zzh", "[0 lua] GET {zzg}zzi", "GET +zzj"]
+    (tmp_path / "sizes.csv").write_text("db,key,size\n1,zzk,100\n")
+    arguments = [
+        write_log(tmp_path, *requests),
+        tmp_path / "sizes.csv",
+        "--tag",
+        "{zzl}*",
+        "--tag",
+        "+{zzm}zzk",
+        "--hide-keys",
+    ]
+    text, as_json = run_plan(*arguments, "-o", tmp_path / "r.html").stdout, run_plan(*arguments, "--json").stdout
+    for output in (text, as_json, (tmp_path / "r.html").read_text()):
+        assert (
+            "zz" not in output.replace(str(tmp_path), "")
+            and "k1:*:k2" in output
+            and "k1:{*}:*" in output
+            and "+{app}*" in output
+        )
+
+
 def test_json_is_all_that_standard_output_has(tmp_path: Path) -> None:
     log = format_log("MULTI", "GET a", "GET b", "EXEC", "GET a")
     result = run_plan("-", "--json", "--shards", "2, 7", "-o", tmp_path / "report.html", stdin=log)

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from redis.cluster import RedisCluster
 
+from hashslot import plan
 from hashslot.cluster.slots import key_slot
 from hashslot.plan.records import PlanError
 from hashslot.plan.replay import LogReplay, ReplayStats
@@ -100,6 +101,24 @@ def test_rdb_file_is_loaded_first_and_tags_rename_keys(cluster: ProcessCluster, 
     assert (stats.keys_loaded, stats.served, stats.rejected) == (2, 4, {})
     assert client.get("user:{1}:visits") == b"42" and 0 < client.ttl("user:{1}:visits") <= 1001
     assert client.lrange("user:{1}:cart", 0, -1) == [b"book", b"pen"]
+
+
+def test_added_prefix_reaches_sort_patterns_and_keys_that_scripts_build(
+    cluster: ProcessCluster, client: Any, tmp_path: Path
+) -> None:
+    script = [f"EVAL \"return redis.call('incr', ARGV[1])\" 2 '' {FAR} {FAR}", f"[0 lua] incr {FAR}"]
+    log = write_log(tmp_path, *script, f"RPUSH ids {FAR}", "SORT ids ALPHA GET * STORE sorted")
+    stats = replay(cluster, log, tags=["+{app}*"])
+    assert (stats.rejected, stats.error_replies, client.lrange("{app}sorted", 0, -1)) == ({}, {}, [b"1"])
+
+
+@pytest.mark.parametrize("shared_cluster", ["hashslot"], indirect=True)
+def test_queries_in_transactions_are_rejected_as_planned(cluster: ProcessCluster, tmp_path: Path) -> None:
+    cluster.execute(0, "FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG")
+    queries = ["FT.SEARCH i x", "FT.AGGREGATE i x", "FT.INFO i", "FT.TAGVALS i g", "TS.MGET FILTER a=b", "TS.QUERYINDEX a=b"]
+    log = write_log(tmp_path, *(request for query in queries for request in ("MULTI", query, "EXEC")))
+    assert replay(cluster, log).rejected == {"cross-shard-query": len(queries)}
+    assert [problem.kind for problem in plan.run(log, shards=1).problems] == ["cross-shard-query"] * len(queries)
 
 
 def test_sets_and_streams_of_an_rdb_file_are_loaded_into_redis_7_0(tmp_path: Path) -> None:

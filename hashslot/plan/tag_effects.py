@@ -1,0 +1,110 @@
+"""Measure what hash tags do to a workload, and choose the proposals that are worth showing. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import chain
+from operator import attrgetter
+
+from hashslot.cluster.admin.moves import SlotsByNode
+from hashslot.cluster.slots import key_slot
+from hashslot.plan.candidates import PREFIX_ALL_KEYS
+from hashslot.plan.groups import OperationGroup
+from hashslot.plan.key_table import KeyUsage
+from hashslot.plan.layouts import compute_busiest_to_mean
+from hashslot.plan.problems import SLOT_KINDS, choose_remedy
+from hashslot.plan.proposals import CheckedRules, TagSearch
+from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
+from hashslot.plan.report import RemainingGroup, TagMatches, TagProposal
+from hashslot.plan.tags import TagRules
+from hashslot.plan.workload import WORKING, WorkloadTotals
+
+_NEARLY_ALL = 0.9
+"""If several tags put this share of the load into one slot, one prefix for all keys is simpler and hardly worse."""
+_MOST = 0.5
+"""Above this share, at most two shards are useful, so that prefix is the first alternative."""
+
+
+class TagEffects:
+    """Applies tags to the keys of one workload."""
+
+    def __init__(
+        self,
+        workload: WorkloadTotals,
+        groups: Sequence[OperationGroup],
+        representatives: Mapping[bytes, KeyUsage],
+        layouts: Sequence[SlotsByNode],
+        metric: str,
+    ) -> None:
+        """Prepare to compare `metric` in `layouts`. `groups` and `representatives` are those of `workload`."""
+        self._workload, self._representatives, self._layouts, self._metric = workload, representatives, layouts, metric
+        self._groups = [group for group in groups if group.kind in (*SLOT_KINDS, WORKING)]
+        self._key_costs: list[float] = list(map(attrgetter(metric), representatives.values()))
+        self._key_counts = [usage.keys for usage in representatives.values()]
+        self._is_sampled = workload.has_skipped_working or any(group.is_sampled for group in self._groups)
+
+    def list_proposals(self) -> list[TagProposal]:
+        """Return the proposals. The first fixes every operation that a renaming can fix."""
+        given = self._workload.tags
+        search = TagSearch(self._groups, self._workload.groups.patterns.find, given, self._representatives)
+        prefix = search.prefix_all_keys()
+        if not prefix.fixes:
+            return []
+        proposals = list(map(self._describe, search.propose()))
+        if not proposals or proposals[0].fixes < prefix.fixes:
+            return [self._describe(prefix), *proposals]
+        first, *others = proposals
+        if len(first.tags) == 1 or all("{*}" in tag or tag in given.rules for tag in first.tags):
+            return proposals
+        if first.busiest_slot_share >= _NEARLY_ALL:
+            return [self._describe(prefix), *others]
+        proposals.insert(1 if first.busiest_slot_share > _MOST else len(proposals), self._describe(prefix))
+        return proposals
+
+    def _describe(self, checked: CheckedRules) -> TagProposal:
+        """Return the proposal of the `checked` rules."""
+        costs, matches = self.place_keys(checked.rules)
+        matches = [each for each in matches if each.keys or each.is_estimate]  # A longer rule may take all keys of another.
+        remaining = [
+            RemainingGroup(
+                group.kind, count, group.command, group.format_patterns(), choose_remedy(group.command, group.declares_keys)
+            )
+            for group, count in checked.remaining
+        ]
+        return TagProposal(
+            tags=[each.tag for each in matches],
+            fixes=checked.fixes,
+            busiest_to_mean=self.compute_balance(costs),
+            busiest_slot_share=round(max(costs) / (sum(costs) or 1), 6),
+            matches=matches,
+            remaining=remaining,
+            is_estimate=self._is_sampled and checked.rules != [PREFIX_ALL_KEYS],
+        )
+
+    def compute_balance(self, costs: Sequence[float]) -> list[float]:
+        """Return the `busiest_to_mean` of each layout, if the slots have these `costs`."""
+        return [compute_busiest_to_mean(slots, costs) for slots in self._layouts]
+
+    def place_keys(self, rules: Sequence[str]) -> tuple[list[float], list[TagMatches]]:
+        """Return the cost of each slot if keys had the tags `rules`, and the keys that each rule renames."""
+        tags, table, metric = TagRules(rules), self._workload.keys, self._metric
+        costs, counts = list(self._workload.unnamed[metric]), dict.fromkeys(["", *rules], 0.0)
+        if tags.rules == [PREFIX_ALL_KEYS]:
+            costs[tags.find_slot(b"")] += sum(self._key_costs)
+            counts[PREFIX_ALL_KEYS] = sum(self._key_counts)
+        else:
+            renamed = map(tags.apply, self._representatives)
+            for (rule, name), cost, count in zip(renamed, self._key_costs, self._key_counts, strict=True):
+                costs[key_slot(name)] += cost
+                counts[rule] += count
+        related = [key for group in self._groups for key in group.samples[0] if key]
+        matches = []
+        for rule in rules:
+            example = tags.find_example(rule, chain(related, table.usage))
+            if example is None:
+                matches.append(TagMatches(rule, 0, "", "", not table.is_exact))
+            else:
+                before, after = (format_key(key, MAX_REPORTED_BYTES) for key in (example, tags.rename(example)))
+                is_estimate = self._representatives is not table.usage
+                matches.append(TagMatches(rule, max(1, round(counts[rule])), before, after, is_estimate))
+        return costs, matches

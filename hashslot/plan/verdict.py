@@ -1,0 +1,52 @@
+"""Decide whether a workload runs on a cluster, and list what its sources cannot show. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from hashslot.plan.monitor_log import CLOSED_BY_SERVER
+from hashslot.plan.problems import UNKNOWN_COMMAND
+from hashslot.plan.report import ClusterProblem, SourceSummary, Verdict
+from hashslot.plan.sources import AOF
+from hashslot.plan.wording import format_count
+from hashslot.plan.workload import CheckCoverage
+
+
+def decide_verdict(coverage: CheckCoverage, problems: Sequence[ClusterProblem], doubts: Sequence[str]) -> Verdict:
+    """Return the answer to "Will it run on a cluster?"."""
+    if sum(problem.count for problem in problems) > coverage.unix_problems:
+        return "no"
+    if not coverage.has_keys:
+        return "unknown"
+    return "uncertain" if doubts else "yes"
+
+
+def list_doubts(
+    coverage: CheckCoverage, sources: Sequence[SourceSummary], warnings: Sequence[ClusterProblem]
+) -> Iterator[str]:
+    """Yield the reasons why problems may be missing or false."""
+    if coverage.unix_transactions:
+        yield (
+            "MONITOR shows all clients of a Unix socket as one, so their commands may be mixed in "
+            f"{format_count(coverage.unix_transactions, 'transaction')}. "
+            "Problems and tags may be wrong or missing there. Record over TCP."
+        )
+    if coverage.orphaned_commands:
+        yield (
+            f"Not checked: {format_count(coverage.orphaned_commands, 'command')} of scripts whose EVAL or FCALL is not in"
+            " the log. Redis 7.0.5 does not log FCALL."
+        )
+    if unknown := sum(warning.count for warning in warnings if warning.kind == UNKNOWN_COMMAND):
+        yield f"Not checked: the keys of {format_count(unknown, 'request')} whose command hashslot does not know."
+    if coverage.formats == {AOF}:
+        yield "Not checked: reads, WATCH and the declared keys of scripts, which an AOF lacks. Add a MONITOR log."
+    if any(CLOSED_BY_SERVER in source.notes for source in sources):
+        yield "Not checked: what ran after the server ended the recording. For a test suite, use `pytest --hashslot-plan`."
+
+
+def list_caveats(coverage: CheckCoverage) -> Iterator[str]:
+    """Yield the limits that even a flawless recording has."""
+    if coverage.has_keys:
+        yield "The application needs a cluster client, such as RedisCluster. Only the recorded requests were checked."
+    if coverage.has_scripts:
+        yield "Scripts were checked for the keys that they used, and for the flag no-cluster if their code was recorded."

@@ -1,0 +1,121 @@
+"""Proposals follow from the keys that must share a slot, and do what they claim when they are given as tags."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from hashslot import plan
+from hashslot.plan import groups
+from hashslot.plan.report import PlanReport
+from hashslot.plan.tags import TagRules
+from tests.hashslot.plan.logs import write_log
+
+OTHER_LOAD = [f"GET page:{number}" for number in range(300)]
+NAMES = ["tea", "mug", "pot", "cup", "tray"]
+SLUGS = [f"{color}-{name}-{size}ml" for color in ("red", "blue") for name in NAMES for size in (250, 500)]
+
+
+def transaction(*keys: str) -> list[str]:
+    return ["MULTI", *(f"INCR '{key}'" for key in keys), "EXEC"]
+
+
+def plan_and_verify(directory: Path, requests: list[str], tags: tuple[str, ...] = ()) -> PlanReport:
+    """Return the report, after checking that each proposal leaves exactly the operations that it lists."""
+    log = write_log(directory, *requests)
+    report = plan.run(log, shards=1, tags=tags)
+    for proposal in report.proposals:
+        tagged = plan.run(log, shards=1, tags=proposal.tags)
+        assert sum(problem.count for problem in tagged.problems) == sum(group.count for group in proposal.remaining)
+        assert not proposal.is_estimate and all(matches.keys for matches in proposal.matches)
+    return report
+
+
+@pytest.mark.parametrize(
+    ("requests", "tags"),
+    [
+        ([f"RENAME stock:{name} held:{name}" for name in NAMES], ["held:{*}", "stock:{*}"]),
+        ([f"RENAME stock:{slug} held:{slug}" for slug in SLUGS], ["held:{*}", "stock:{*}"]),
+        ([f"RENAME stock_{name} held_{name}" for name in NAMES], ["held_{*}", "stock_{*}"]),
+        ([f"RENAME {name}:stock {name}:held" for name in NAMES], ["{*}:held", "{*}:stock"]),
+        (["RENAME user:7 cart:7", "GET user:7:orders"], ["cart:{*}", "user:{*}", "user:{*}:*"]),
+        (transaction("pending", "pending_index"), ["{pending}*"]),
+        (["BRPOP jobs jobs\x06\x163 jobs\x06\x166 1"], ["{jobs}*"]),
+        (["EVAL s 1 broker", "[0 lua] GET broker:mail.msgs", "[0 lua] GET broker:acks"], ["{broker}*"]),
+        ([f"BRPOP {n}.reply {n}.reply\x06\x163 1" for n in (10, 11)], ["{*}.reply*"]),
+        (["RPOPLPUSH wait:mail busy:mail"], ["busy:{mail}", "wait:{mail}"]),
+        (["BRPOP jobs mail jobs\x06\x163 mail\x06\x163 1"], ["+{jobs}jobs*", "+{jobs}mail*"]),
+        (["RENAME a:x:1 a:x:2", "RENAME a:x:1 a:y:3"], ["{a}:*"]),
+        (["SORT list:ids BY list:weight:*"], ["{list}:*"]),
+        (["WATCH {t}lock", *transaction("{t}:a:1"), "RENAME {t}:a:1 b:1"], ["+{t}b:*"]),
+    ],
+)
+def test_first_proposal_is_the_narrowest_tag_that_fixes_all(tmp_path: Path, requests: list[str], tags: list[str]) -> None:
+    first = plan_and_verify(tmp_path, [*requests, *OTHER_LOAD]).proposals[0]
+    assert (first.tags, first.remaining) == (tags, [])
+
+
+def test_one_prefix_replaces_several_tags_that_cover_all_load(tmp_path: Path) -> None:
+    report = plan_and_verify(tmp_path, ["EVAL s 2 '' query:1", "[0 lua] SADD tables:post x"])
+    assert [proposal.tags for proposal in report.proposals] == [["+{app}*"]]
+    assert "query:1 -> {app}query:1 (3 keys)" in report.text() and "All keys are then on one shard" in report.text()
+
+
+def test_alternative_lists_the_groups_that_remain_with_their_remedies(tmp_path: Path) -> None:
+    requests = [f"RENAME user:{n}:a user:{n}:b" for n in range(9)] + ["EVAL s 0", "[0 lua] MGET x y"]
+    requests += [request for n in range(5) for request in transaction(f"cart:{n}", f"order:{n + 100}")]
+    report = plan_and_verify(tmp_path, requests)
+    complete, _, by_id = report.proposals
+    assert [(group.command, group.count) for group in complete.remaining] == [("EVAL", 1)]
+    assert [(group.patterns, group.count) for group in by_id.remaining] == [(["cart:*", "order:*"], 5), (["x", "y"], 1)]
+    assert by_id.busiest_slot_share < complete.busiest_slot_share
+    for output in (report.text(), report.html()):
+        assert "pipeline without MULTI" in output and "keys in KEYS" in output and "user:{0}:a" in output
+
+
+def test_one_operation_in_a_thousand_rules_out_an_id(tmp_path: Path) -> None:
+    requests = [f"RENAME user:{n}:a user:{n + (n == 700)}:b" for n in range(1000)]
+    assert [proposal.fixes for proposal in plan_and_verify(tmp_path, requests).proposals] == [1000, 999]
+
+
+def test_given_tag_that_is_in_the_way_is_replaced(tmp_path: Path) -> None:
+    report = plan_and_verify(tmp_path, ["RENAME q:job:1 q:list", "MGET u:1:a u:1:b"], ("q:job:{*}", "u:{*}:*"))
+    assert report.proposals[0].tags == ["u:{*}:*", "{q}:*"]
+
+
+def test_proposal_from_a_sample_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(groups, "_MAX_KEPT_KEYS", 10)
+    report = plan.run(write_log(tmp_path, *(f"RENAME a:{n} b:{n}" for n in range(50))), shards=1)
+    assert "should fix all 50, judging by a sample" in report.text()
+
+
+def test_prefix_is_the_first_alternative_to_tags_that_put_most_load_into_one_slot(tmp_path: Path) -> None:
+    report = plan_and_verify(tmp_path, ["RENAME q:a q:b"] * 3 + ["RENAME u:1:a u:1:b"])
+    assert [proposal.tags for proposal in report.proposals] == [["{q}:*", "u:{*}:*"], ["+{app}*"], ["u:{*}:*"]]
+
+
+@pytest.mark.parametrize("seed", [0, 1, 2, 193])
+def test_first_proposal_fixes_random_workloads(tmp_path: Path, seed: int) -> None:
+    random = Random(seed)
+    parts = ["job", "jobs", "q", "v1", "%", "%", "{%}", "{q}", "é", "\x06", "", "+", "*", "a@b"]
+    shapes = [random.choice(":._").join(random.choices(parts, k=random.randint(1, 3))) for _ in range(12)]
+    requests = []
+    for used in (random.sample(shapes, 2) for _ in range(5)):
+        for value in random.choice([NAMES, ["7", "42", "365"]]):
+            requests += transaction(*(shape.replace("%", value) for shape in used))
+    assert plan_and_verify(tmp_path, requests).proposals[0].remaining == []
+
+
+def test_added_prefix_keeps_the_whole_key_and_yields_to_a_longer_pattern() -> None:
+    rules = TagRules(["+{application}*", "u:{*}", "+{c}q:*", "+{*}"])
+    renamed = {b"": b"{application}", b"u:7": b"u:{7}", b"q:{7}": b"{c}q:{7}", b"+49": b"+{49}"}
+    assert {key: rules.rename(key) for key in renamed} == renamed
+
+
+def test_given_tags_get_an_example_or_a_warning(tmp_path: Path) -> None:
+    report = plan.run(write_log(tmp_path, "MGET user:7:a user:7:b"), shards=1, tags=["user:{*}:*", "usr:{*}", "{q}*"])
+    assert [(each.keys, each.after) for each in report.tag_matches] == [(2, "user:{7}:a"), (0, ""), (0, "")]
+    for output in (report.text(), report.html()):
+        assert output.count("Warning: this tag matches no key") == 2 and "+{q}*" in output
