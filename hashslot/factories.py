@@ -78,6 +78,8 @@ OWN_RELEASED_OPTIONS: WeakKeyDictionary[pytest.Config, set[tuple[str, str]]] = W
 """For each pytest session, those of them that the plugin has registered. The others belong to the project."""
 SESSIONS: WeakKeyDictionary[pytest.Config, SessionServers] = WeakKeyDictionary()
 """The servers of each pytest session that has used one of these fixtures."""
+PLANNER_PLUGIN = "hashslot-plan"
+"""The name of the plugin that `--hashslot-plan` registers."""
 
 
 def get_option_name(fixture: str, name: str) -> str:
@@ -453,7 +455,9 @@ def _get_session(config: pytest.Config) -> SessionServers:
     from hashslot.testing.isolation import SessionServers
 
     if config not in SESSIONS:
-        SESSIONS[config] = SessionServers(not _resolve_options(config, "redis", no_isolation=None).get("no_isolation"))
+        isolates = not _resolve_options(config, "redis", no_isolation=None).get("no_isolation")
+        planner = config.pluginmanager.get_plugin(PLANNER_PLUGIN)
+        SESSIONS[config] = SessionServers(isolates, planner.recorder if planner else None)
     return SESSIONS[config]
 
 

@@ -29,6 +29,11 @@ redis_sentinel = factories.redis_sentinel()
 redis_sentinel_async = factories.redis_sentinel_async()
 
 _GROUP = ("hashslot", "Redis servers and clusters for tests (hashslot)")
+_PLAN_FLAGS = {
+    "hashslot_plan": "List the requests to standalone fixtures that a cluster would reject, and propose hash tags.",
+    "hashslot_plan_check": "Like --hashslot-plan, and fail if there is such a request.",
+    "hashslot_plan_strict": "Like --hashslot-plan-check, but an unknown or uncertain verdict fails too.",
+}
 _EXPLORED: dict[pytest.Item, ExploredTest] = {}
 """The tests whose exploration is in progress."""
 _CALLED: set[pytest.Item] = set()
@@ -48,6 +53,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup(*_GROUP)
     group.addoption("--hashslot-explore", action="store_true", help="Run each test again with each fault at each request.")
     group.addoption("--hashslot-replay", metavar="ID", type=_check_run_id, help="Perform only this run of an exploration.")
+    for dest, help_text in _PLAN_FLAGS.items():
+        group.addoption(_format_flag(dest), action="store_true", help=help_text)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Register the hooks of `--hashslot-plan`, if it is given."""
+    if any(config.getoption(dest, False) for dest in _PLAN_FLAGS):
+        from hashslot.testing.planning.hooks import SuitePlanner
+
+        config.pluginmanager.register(SuitePlanner(), factories.PLANNER_PLUGIN)
 
 
 def _check_run_id(text: str) -> str:

@@ -7,13 +7,14 @@ fixture. What a session, module or class fixture writes becomes a seed layer, wh
 from __future__ import annotations
 
 from collections.abc import Container, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     import pytest
 
+    from hashslot.testing.planning.recording import SuiteRecorder
     from hashslot.testing.seeds import SeedLayer
     from hashslot.testing.servers import ManagedServers
 
@@ -21,9 +22,9 @@ if TYPE_CHECKING:
 class SessionServers:
     """The servers of one pytest session."""
 
-    def __init__(self, isolates: bool) -> None:
+    def __init__(self, isolates: bool, recorder: SuiteRecorder | None = None) -> None:
         """Start without servers. Without `isolates`, only a client fixture or a failure causes a reset."""
-        self.isolates = isolates
+        self.isolates, self._recorder = isolates, recorder
         self.running: dict[ManagedServers, str] = {}
         """The servers that the plugin's fixtures have started, each with the name of its fixture."""
         self._clean: list[Any] = []
@@ -34,7 +35,7 @@ class SessionServers:
     @contextmanager
     def run(self, servers: ManagedServers, fixture: str) -> Iterator[None]:
         """Run `servers` for the fixture named `fixture` inside the context."""
-        with servers:
+        with servers, self._recorder.record(servers) if self._recorder else nullcontext():
             self.running[servers] = fixture
             if self.isolates:
                 self._clean.append(servers)

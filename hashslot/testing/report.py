@@ -52,8 +52,9 @@ class ReportingServers(NodeProcesses):
                 self._log_starts[path] = os.stat(path).st_size
 
     def _start_recording(self, nodes: Iterable[NodeHandle]) -> None:
-        """Make `nodes`, which have just started, record their last requests."""
-        self._execute(nodes, ["REHEARSE", "RECORD"])
+        """Make `nodes`, which have just started, record their last requests, and continue any trace of commands."""
+        is_traced = self._shared_directory.commands_path.exists()
+        self._execute(nodes, ["REHEARSE", "RECORD"], *([["REHEARSE", "TRACE", "COMMANDS"]] if is_traced else []))
 
     def _save_for_report(self, node: NodeHandle) -> None:
         """Fetch the role and the last requests of `node`. While a script keeps it busy, it gives only the requests."""

@@ -22,6 +22,12 @@ class Monitors:
         """Start with no monitoring client. `redact` removes the passwords from a request."""
         self._commands, self._config, self._context, self._flags, self._redact = commands, config, context, flags, redact
         self.clients: dict[int, Client] = {}
+        self._observer: Callable[[Client, Args, bool], None] | None = None
+
+    def set_observer(self, observer: Callable[[Client, Args, bool], None]) -> None:
+        """Pass the arguments of `feed` to `observer` from now on, with passwords redacted."""
+        self._observer = observer
+        self._flags.set(SlowPathFlags.MONITORED, True)
 
     def set_monitoring(self, client: Client, enabled: bool) -> None:
         """Put `client` into MONITOR mode if `enabled` is true, and otherwise take it out."""
@@ -30,13 +36,17 @@ class Monitors:
             self.clients[client.id] = client
         else:
             self.clients.pop(client.id, None)
-        self._flags.set(SlowPathFlags.MONITORED, bool(self.clients))
+        self._flags.set(SlowPathFlags.MONITORED, bool(self.clients or self._observer))
 
     def feed(self, client: Client, args: Args, *, from_script: bool = False) -> None:
         """Send `client`'s request `args` to all clients in MONITOR mode, with passwords redacted.
 
         With `from_script`, the line shows "lua" in place of the client's address.
         """
+        if self._observer is not None:
+            self._observer(client, self._redact(args), from_script)
+        if not self.clients:
+            return
         seconds, ms = divmod(self._context.now_ms, 1000)
         formatted = b" ".join(quote_bytes(arg) for arg in self._redact(args))
         address = f"unix:{self._config.unixsocket}" if client.unix else client.address

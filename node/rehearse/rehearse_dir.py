@@ -9,6 +9,7 @@ Performs I/O: files. It holds the state that must be the same on all nodes at on
     used-PORT   exists while the node on that port has had a client's request since its last reset
     fault-HEX   one byte for each request that has matched an injected fault or a breakpoint
     trace       the requests of an explored block (`trace.py`)
+    commands    all commands of applications, for `pytest --hashslot-plan`
 """
 
 from __future__ import annotations
@@ -126,12 +127,29 @@ class RehearseDirectory:
 
         Raises: OSError if the file cannot be written.
         """
-        handle = open_descriptor(self.trace_path, os.O_WRONLY | os.O_APPEND, 0o600)
-        try:
-            os.write(handle, line)
-        finally:
-            os.close(handle)
+        _append_line(self.trace_path, line)
+
+    @property
+    def commands_path(self) -> Path:
+        """The file of the traced commands. The controlling program creates it."""
+        return self._path / "commands"
+
+    def append_to_commands(self, line: bytes) -> None:
+        """Append `line` to the traced commands, atomically.
+
+        Raises: OSError if the file cannot be written.
+        """
+        _append_line(self.commands_path, line)
 
     def _get_fault_path(self, name: bytes) -> Path:
         """Return the file that counts the matches of the fault `name`. Any name stays inside the directory."""
         return self._path / f"fault-{name.hex()}"
+
+
+def _append_line(path: Path, line: bytes) -> None:
+    """Append `line` to the existing file at `path`. Raises: OSError if that fails."""
+    handle = open_descriptor(path, os.O_WRONLY | os.O_APPEND, 0o600)
+    try:
+        os.write(handle, line)
+    finally:
+        os.close(handle)

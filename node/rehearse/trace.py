@@ -70,6 +70,20 @@ class ScriptLoaded(Struct, frozen=True, tag=True):
 TraceEvent = Arrived | Replied | Stopped | ScriptLoaded
 
 
+class CommandRan(Struct, frozen=True, array_like=True):
+    """An application's command has run. These events have a file of their own, in the order in which MONITOR shows them.
+
+    Attributes:
+        client: A name for its connection, or None if a script has run it.
+        args: Its arguments. Long values are shortened, but keys and the code of scripts are not.
+    """
+
+    time_ns: int
+    database: int
+    client: str | None
+    args: list[bytes]
+
+
 class Breakpoint(Struct, frozen=True):
     """The request at which the nodes stop.
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -23,7 +24,16 @@ from hashslot.node.protocol.resp import Reply
 from hashslot.node.rehearse.recent_requests import format_request, shorten_request, summarize_reply
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.reply_hook import asks_for_retry, run_with_reply_hook
-from hashslot.node.rehearse.trace import Arrived, Breakpoint, Replied, RequestOutcome, ScriptLoaded, Stopped, TraceEvent
+from hashslot.node.rehearse.trace import (
+    Arrived,
+    Breakpoint,
+    CommandRan,
+    Replied,
+    RequestOutcome,
+    ScriptLoaded,
+    Stopped,
+    TraceEvent,
+)
 from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
 
@@ -32,6 +42,7 @@ _EMPTY_REPLIES = frozenset((b"$-1\r\n", b"*-1\r\n", b"_\r\n", b":0\r\n", b"*0\r\
 _SHOWN_COMMANDS_MAX = 12
 _QUEUED_BYTES_MAX = 60
 _SUMMARIZED_BYTES_MAX = 2048
+_VALUE_BYTES_MAX = 256
 
 
 def is_traced(command: Command) -> bool:
@@ -45,6 +56,26 @@ def _format_queued(args: Args) -> bytes:
     """Return one command of a transaction. Of a long one, only the name and the first argument are shown."""
     text = format_request(args)
     return text if len(text) <= _QUEUED_BYTES_MAX or len(args) <= 2 else format_request(args[:2]) + b" ..."
+
+
+def trace_command(core: NodeCore, directory: RehearseDirectory, client: Client, args: Args, from_script: bool) -> None:
+    """Report the command `args` of `client` if that is an application.
+
+    If that fails, the file is deleted, so that the controlling program knows that it is incomplete.
+    """
+    if not client.is_application:
+        return
+    if max(map(len, args)) > _VALUE_BYTES_MAX and (command := core.commands.find(args[0])) and not command.subcommands:
+        whole = {1, *command.find_key_positions(args)}  # The first argument of EVAL is its code.
+        args = [arg if at in whole else arg[:_VALUE_BYTES_MAX] for at, arg in enumerate(args)]
+    name = None if from_script else f"{client.id} {client.address}"
+    try:
+        directory.append_to_commands(
+            msgspec.json.encode(CommandRan(core.io.ticks_ns(), client.database.index, name, args)) + b"\n"
+        )
+    except OSError:
+        with suppress(OSError):
+            directory.commands_path.unlink()
 
 
 class RequestTracer:

@@ -21,7 +21,7 @@ from typing import Any
 
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.recent_requests import RecentRequests, shorten_request
-from hashslot.node.rehearse.trace import Arrived
+from hashslot.node.rehearse.trace import Arrived, CommandRan
 
 _CLIENT_PACKAGES = ("redis", "valkey")
 _MODULES = ("client", "cluster", "connection", "asyncio.client", "asyncio.cluster", "asyncio.connection")
@@ -53,11 +53,16 @@ class CallLog:
         self._unsent: dict[int, list[Call]] = {}
         """The calls of each thread since it has last sent something."""
 
-    def find(self, request: Arrived) -> Call | None:
+    def find(self, request: Arrived | CommandRan) -> Call | None:
         """Return the last call before `request` that has its arguments."""
-        calls = self._calls.get((request.args[0].upper(), *request.args[1:]), [])
+        name, *args = shorten_request(request.args)
+        calls = self._calls.get((name.upper(), *args), [])
         index = bisect_right(calls, request.time_ns, key=lambda call: call.time_ns)
         return calls[index - 1] if index else None
+
+    def clear(self) -> None:
+        """Forget the calls so far."""
+        self._calls.clear()
 
     @contextmanager
     def observe(self) -> Iterator[None]:

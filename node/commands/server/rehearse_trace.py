@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import msgspec
 
 from hashslot.node.commands.arguments import parse_integer
@@ -9,25 +11,27 @@ from hashslot.node.commands.redaction import redact_passwords
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint
-from hashslot.node.rehearse.tracer import RequestTracer
+from hashslot.node.rehearse.tracer import RequestTracer, trace_command
 from hashslot.node.state.context import Context
 
 
 def rehearse_trace(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE TRACE START | END | BREAK counter breakpoint | RESUME client-id`.
+    """Handle `REHEARSE TRACE COMMANDS | START | END | BREAK counter breakpoint | RESUME client-id`.
 
+    COMMANDS reports what MONITOR would show until the node stops, regardless of resets and of the other subcommands.
     Without a trace, the last three do nothing, because the node may have been restarted or reset since START.
     END returns whether there was one.
     """
     node, injector = ctx.node, ctx.node.fault_injection
     match args[2].upper(), args[3:]:
+        case b"COMMANDS", []:
+            node.monitors.set_observer(partial(trace_command, node.core, _require_directory(ctx)))
         case b"START", []:
-            if injector.directory is None:
-                raise CommandError("ERR A trace needs the setting rehearse-dir. Use `hashslot up --rehearse`.")
             tracer = RequestTracer(
                 node.core,
-                injector.directory,
+                _require_directory(ctx),
                 redact_passwords,
                 lambda sha: sha in node.scripts.by_name,
                 lambda: node.rdb_saver.unsaved_changes + node.context.dirty,
@@ -52,3 +56,10 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
         case _:
             raise CommandError(SYNTAX)
     return OK
+
+
+def _require_directory(ctx: Context) -> RehearseDirectory:
+    """Return the directory for traces. Raises: CommandError if the node has none."""
+    if (directory := ctx.node.fault_injection.directory) is None:
+        raise CommandError("ERR A trace needs the setting rehearse-dir. Use `hashslot up --rehearse`.")
+    return directory

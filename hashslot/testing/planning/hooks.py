@@ -1,0 +1,80 @@
+"""The pytest hooks of `--hashslot-plan`. With pytest-xdist, each worker records, and the controller reports."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from hashslot.testing.planning.recording import SuiteRecorder
+
+_OUTPUT_NAME = "hashslot_plan"
+
+
+class SuitePlanner:
+    """The plugin that records a session, and ends it with the plan."""
+
+    def __init__(self) -> None:
+        """Start with an empty recording."""
+        self.recorder = SuiteRecorder()
+        self._lines: list[str] = []
+        self._failure = ""
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtestloop(self) -> Iterator[None]:
+        """Observe the clients' calls while tests run."""
+        with self.recorder.calls.observe():
+            yield
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_setup(self, item: pytest.Item) -> Iterator[None]:
+        """Record the setup of `item`."""
+        with self.recorder.attribute_to(item.nodeid, is_body=False):
+            yield
+
+    pytest_runtest_teardown = pytest_runtest_setup
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> Iterator[None]:
+        """Record the body of `item`."""
+        with self.recorder.attribute_to(item.nodeid, is_body=True):
+            yield
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_testnodedown(self, node: Any) -> None:
+        """Take over the recording of a worker. One that has crashed has none."""
+        recordings, is_incomplete = getattr(node, "workeroutput", {}).pop(_OUTPUT_NAME, ([], True))
+        self.recorder.recordings += recordings
+        self.recorder.is_incomplete |= is_incomplete
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Pass a worker's recording on. Otherwise check all recordings, and fail the session if a flag asks for that."""
+        config, recorder = session.config, self.recorder
+        if hasattr(config, "workeroutput"):
+            config.workeroutput[_OUTPUT_NAME] = recorder.recordings, recorder.is_incomplete
+            return
+        if config.getoption("collectonly"):
+            return
+        from hashslot.testing.planning.summary import SuiteSummary  # Workers need not import `plan`.
+
+        has_passed = session.exitstatus == pytest.ExitCode.OK
+        doubts = [] if has_passed else ["Not checked: the rest of the tests that failed or were interrupted."]
+        if recorder.is_incomplete:
+            doubts.append("Not checked: the requests of a worker that crashed, or of a server whose trace was lost.")
+        summary = SuiteSummary(recorder.recordings, doubts)
+        self._lines = list(summary.format_lines(lists_all_tests=config.getoption("verbose") > 0))
+        strict = config.getoption("hashslot_plan_strict")
+        if (strict or config.getoption("hashslot_plan_check")) and not summary.passes_check(strict=strict):
+            self._failure = f"The run fails because of --hashslot-plan-{'strict' if strict else 'check'}."
+            if has_passed:
+                session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        """Print the plan."""
+        if self._lines:
+            terminalreporter.section("cluster plan")
+            terminalreporter.line("\n".join(self._lines))
+        if self._failure:
+            terminalreporter.line(self._failure, red=True, bold=True)

@@ -1,0 +1,106 @@
+"""Records the commands that a suite sends to standalone servers, with their tests and lines. Performs I/O: reads traces.
+
+As in an exploration, the nodes report what runs, whichever client or process has sent it, and `CallLog` adds the line.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from hashslot.node.rehearse.trace import CommandRan
+from hashslot.testing.cluster import Cluster
+from hashslot.testing.exploration.call_sites import CallLog
+from hashslot.testing.servers import ManagedServers
+
+_DECODER = msgspec.json.Decoder(CommandRan)
+_BATCH_DECODER = msgspec.msgpack.Decoder(tuple[str, list[tuple[str, CommandRan]]])
+_CLEANUP_COMMANDS = (b"FLUSHALL", b"FLUSHDB")
+
+
+@dataclass(slots=True)
+class _FollowedTrace:
+    """The trace at `path`, whose commands before `offset` are in `batches`."""
+
+    path: Path
+    batches: list[bytes]
+    offset: int = 0
+
+
+class SuiteRecorder:
+    """The recording of one pytest process.
+
+    Attributes:
+        recordings: For each server, the compressed batches that `read_batches` takes. pytest-xdist can send them.
+        is_incomplete: Whether a part of the recording has been lost.
+        calls: The source of the lines. The caller has it observe the clients.
+    """
+
+    def __init__(self) -> None:
+        """Start without servers."""
+        self.recordings: list[list[bytes]] = []
+        self.is_incomplete = False
+        self._traces: list[_FollowedTrace] = []
+        self.calls = CallLog()
+        self._test, self._is_body = "", False
+
+    @contextmanager
+    def record(self, servers: ManagedServers) -> Iterator[None]:
+        """Record the commands of the running `servers` inside the context, unless they are a cluster already."""
+        with nullcontext() if isinstance(servers, Cluster) else self._follow(servers):
+            yield
+
+    @contextmanager
+    def _follow(self, servers: ManagedServers) -> Iterator[None]:
+        """Start the trace of `servers`, and read it until the context ends."""
+        target = servers.exploration_target
+        trace = _FollowedTrace(target.directory.commands_path, [])
+        trace.path.write_bytes(b"")
+        target.execute(target.list_nodes(), ["REHEARSE", "TRACE", "COMMANDS"])
+        self.recordings.append(trace.batches)
+        self._traces.append(trace)
+        try:
+            yield
+        finally:
+            self._read(trace)
+            self._traces.remove(trace)
+
+    @contextmanager
+    def attribute_to(self, test: str, *, is_body: bool) -> Iterator[None]:
+        """Count the commands inside the context for `test`. Outside its body, FLUSHALL is cleanup and is left out."""
+        self._test, self._is_body = test, is_body
+        yield
+        for trace in self._traces:
+            self._read(trace)
+        self.calls.clear()
+
+    def _read(self, trace: _FollowedTrace) -> None:
+        """Add the new commands of `trace` to its batches."""
+        try:
+            with trace.path.open("rb") as file:
+                file.seek(trace.offset)
+                lines, ending, _ = file.read().rpartition(b"\n")
+            trace.offset += len(lines) + len(ending)
+            commands = _DECODER.decode_lines(lines)
+        except (OSError, msgspec.DecodeError):
+            self.is_incomplete = True
+            return
+        located = [
+            (call.site if command.client and (call := self.calls.find(command)) else "", command)
+            for command in commands
+            if self._is_body or command.args[0].upper() not in _CLEANUP_COMMANDS
+        ]
+        if located:
+            trace.batches.append(zlib.compress(msgspec.msgpack.encode((self._test, located)), 1))
+
+
+def read_batches(batches: Iterable[bytes]) -> Iterator[tuple[str, str, CommandRan]]:
+    """Yield the test, the source line or "", and the event of each command in `batches`."""
+    for batch in batches:
+        test, located = _BATCH_DECODER.decode(zlib.decompress(batch))
+        yield from ((test, site, command) for site, command in located)

@@ -1,0 +1,84 @@
+"""`pytest --hashslot-plan` lists what a cluster would reject, by test and source line."""
+
+import pytest
+
+pytestmark = pytest.mark.real
+pytest_plugins = ["pytester"]
+
+SHOP = """
+def checkout(client, user):
+    client.pipeline().set(f"user:{user}:cart", "secret" * 999).incr(f"user:{user}:orders").execute()
+"""
+SUITE = """
+import socket, pytest, shop
+
+@pytest.fixture(autouse=True)
+def clean(redis_node):
+    yield
+    redis_node.flushdb()
+
+def test_harmless(redis_node):
+    redis_node.mset({"k" * 999 + "{t}": 1, "l" * 999 + "{t}": 2})
+
+def test_restart(redis_node, redis_node_proc):
+    redis_node_proc.restart()
+    redis_node.eval("return redis.call('get', 'user:3:cart')", 1, "user:3:orders")
+
+@pytest.mark.parametrize("user", [1, 2])
+def test_checkout(redis_node, user):
+    shop.checkout(redis_node, user)
+
+def test_other_client(redis_node_proc):
+    with socket.create_connection((redis_node_proc.host, redis_node_proc.port)) as connection:
+        connection.sendall(b"KEYS *\\r\\n")
+        connection.recv(9)
+
+def test_explored(redis_node, redis_node_proc):
+    with redis_node_proc.explore(faults="closed"):
+        redis_node.get("a")
+
+def test_lost_trace(redis_node, redis_node_proc):
+    redis_node_proc.exploration_target.directory.commands_path.unlink()
+    redis_node.mget("a", "b")
+"""
+
+
+@pytest.fixture
+def suite(run):
+    run.makepyfile(shop=SHOP, test_shop=SUITE)
+    return run
+
+
+@pytest.mark.parametrize(("flags", "status"), [(["--hashslot-plan"], 0), (["--hashslot-plan-check", "-n2"], 1)])
+def test_problems_are_listed_with_their_tests_and_lines(suite, flags, status):
+    result = suite.runpytest_inprocess(*flags, "-k", "not lost_trace")
+    result.assert_outcomes(passed=6)
+    expected = [
+        "Will it run on a cluster? Not yet.",
+        "  Keys in different slots*",
+        "* 2  MULTI; SET user:?:cart; INCRBY user:?:orders; EXEC",
+        "* at shop.py:2",
+        "* in test_shop.py::test_checkout?1?",
+        "* in test_shop.py::test_checkout?2?",
+        "  Scripts that use undeclared keys*",
+        "* 1  EVAL user:3:orders, which runs GET user:3:cart",
+        "* at test_shop.py:13",
+        "* in test_shop.py::test_restart",
+        "  Commands that would reach only one node:",
+        "* 1  KEYS",
+        "* at an unknown line*",
+        "* in test_shop.py::test_other_client",
+        "  The application needs a cluster client*",
+    ]
+    result.stdout.fnmatch_lines(expected, consecutive=True)
+    assert result.ret == status and "  hash tags user:{*}:*" in result.outlines and "secret" not in result.stdout.str()
+
+
+@pytest.mark.parametrize(
+    ("selection", "verdict", "status"),
+    [("harmless", "Yes", 0), ("harmless or lost_trace", "Uncertain", 1), ("plain", "Unknown", 1)],
+)
+def test_strict_passes_only_with_a_complete_recording(suite, selection, verdict, status):
+    suite.makepyfile(test_plain="def test_plain(): pass")
+    result = suite.runpytest_inprocess("--hashslot-plan-strict", "-k", selection)
+    assert result.ret == status and f"Will it run on a cluster? {verdict}" in result.stdout.str()
