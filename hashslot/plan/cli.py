@@ -12,29 +12,12 @@ from typing import TYPE_CHECKING
 import click
 
 from hashslot.admin.options import with_connection_options
-from hashslot.formats.units import parse_value
+from hashslot.formats.option_types import COUNTS, TAG_OPTION, Duration
 from hashslot.plan import run
 from hashslot.plan.options import DEFAULT_MONITOR_S, DEFAULT_SHARDS, PlanError, format_monitor_warning
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
-
-
-def _parse_shards(_context: click.Context, _option: click.Parameter, text: str) -> list[int]:
-    """Parse a list of numbers such as "3,5,8" (a click callback)."""
-    try:
-        return [int(part) for part in text.split(",") if part.strip()]
-    except ValueError:
-        raise click.BadParameter(f"{text!r} is not a list of whole numbers, such as 3,5,8") from None
-
-
-def _parse_seconds(_context: click.Context, _option: click.Parameter, text: str) -> float:
-    """Parse a duration such as "30s" or "2min", or a number of seconds (a click callback)."""
-    text = text.strip()
-    duration_ms = parse_value(text + {"m": "in"}.get(text[-1:], "" if text[-1:].isalpha() else "s"))
-    if isinstance(duration_ms, str) or duration_ms < 0:
-        raise click.BadParameter(f"{text!r} is not a duration, such as 30s or 2min")
-    return duration_ms / 1000
 
 
 @click.command()
@@ -44,24 +27,17 @@ def _parse_seconds(_context: click.Context, _option: click.Parameter, text: str)
     "--shards",
     default=",".join(map(str, DEFAULT_SHARDS)),
     show_default=True,
-    metavar="N,N...",
-    callback=_parse_shards,
+    type=COUNTS,
     help="The numbers of shards to compare.",
 )
-@click.option(
-    "--tag",
-    "tags",
-    multiple=True,
-    metavar="PATTERN",
-    help="Try a hash tag, such as 'user:{*}:*', or an added prefix, such as '+{app}*'. Repeatable.",
-)
+@TAG_OPTION
 @click.option(
     "--for",
+    "--duration",
     "monitor_s",
     default=f"{DEFAULT_MONITOR_S:g}s",
     show_default=True,
-    metavar="TIME",
-    callback=_parse_seconds,
+    type=Duration(),
     help="How long to run MONITOR on a running server. With 0, only its keys are measured.",
 )
 @click.option("--check", is_flag=True, help="Exit with status 1 if something would not run on a cluster.")

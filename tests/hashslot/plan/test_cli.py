@@ -92,7 +92,7 @@ def test_json_is_all_that_standard_output_has(tmp_path: Path) -> None:
         (["--shards", "0"], "between 1 and 1,000"),
         (["--shards", "three"], "such as 3,5,8"),
         (["--tag", "user:*"], "one part in braces"),
-        (["--for", "soon"], "such as 30s"),
+        (["--for", "soon"], "such as 500ms, 30s"),
         (["-o", "report.pdf"], "must end in .html"),
         (["missing.log"], "no such file"),
         ([], "no requests and no keys"),
