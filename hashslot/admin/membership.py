@@ -8,7 +8,7 @@ from hashslot.admin.connection import AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.remote_cluster import RemoteCluster, query_node
 from hashslot.cluster.admin.checks import format_slots
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
-from hashslot.cluster.admin.zones import rank_shard_for_replica
+from hashslot.cluster.admin.zones import list_shard_zones, rank_shard_for_replica
 from hashslot.gossip.ids import NodeId
 from hashslot.node.net.sockets import is_loopback
 
@@ -51,7 +51,7 @@ def format_owned_slots(member: ObservedNode) -> str:
 def choose_primary_for_replica(observed: ObservedCluster, zone: str, exclude: NodeId | None = None) -> ObservedNode:
     """Return the reachable slot-owning primary, other than `exclude`, that most needs a replica in `zone`.
 
-    Without zones, that is the one with the fewest replicas.
+    Without zones, that is the one with the fewest live replicas.
 
     Raises: AdminError if there is none.
     """
@@ -59,12 +59,7 @@ def choose_primary_for_replica(observed: ObservedCluster, zone: str, exclude: No
     if not candidates:
         raise AdminError("no reachable primary owns slots, so there is none to replicate")
     all_zones = {other.zone for other in candidates}
-    return min(
-        candidates,
-        key=lambda other: rank_shard_for_replica(
-            [other.zone, *(replica.zone for replica in observed.replicas_of(other.id))], zone, all_zones
-        ),
-    )
+    return min(candidates, key=lambda other: rank_shard_for_replica(list_shard_zones(observed, other), zone, all_zones))
 
 
 def choose_replacement_primary(observed: ObservedCluster, leaving: ObservedNode, zone: str) -> ObservedNode:

@@ -38,3 +38,12 @@ def test_shards_are_spread_over_zones_and_check_warns_when_they_are_not(kind: st
         problems = json.loads(run("check", nodes[0], "--json").output)["problems"]
         found = {problem["kind"]: problem for problem in problems if problem["severity"] == "warning"}
         assert found["zone-shard"]["nodes"] == [primary["id"]] and len(found["zone-majority"]["nodes"]) == 2
+
+        for server in servers:
+            server.execute("CONFIG", "SET", "availability-zone", "")
+        chosen = run("add-node", spare, nodes[0], "--replica", "--dry-run").output
+        shards = zip(report["nodes"][::2], report["nodes"][1::2], strict=True)
+        primary, replica = next(shard for shard in shards if f"replica of 127.0.0.1:{shard[0]['port']}" not in chosen)
+        next(server for server in servers if server.port == replica["port"]).kill()
+        chosen = run("add-node", spare, nodes[0], "--replica", "--dry-run").output
+        assert f"replica of 127.0.0.1:{primary['port']}" in chosen, "a dead replica does not count"
