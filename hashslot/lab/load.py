@@ -249,11 +249,12 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         self.ask_count += ask
 
     def _count_replayed_requests(self, replay: LabReplay, interval: IntervalStats) -> None:
-        """Add to `interval` what `replay` has done since the previous call."""
+        """Add to `interval` what `replay` has done since the previous call. A rejected operation is one error."""
         stats, before = replay.log.stats, self._replayed
-        self._replayed = IntervalStats(0.0, stats.served, stats.errors, stats.moved, stats.ask)
+        errors = stats.errors + stats.rejected.total()
+        self._replayed = IntervalStats(0.0, stats.served, errors, stats.moved, stats.ask)
         interval.requests += stats.served - before.requests
-        self._count(stats.errors - before.errors, stats.moved - before.moved, stats.ask - before.ask)
+        self._count(errors - before.errors, stats.moved - before.moved, stats.ask - before.ask)
         interval.latencies += replay.log.take_latencies()
         interval.ticks += 1
         interval.delay_s += stats.lag_s if stats.served > before.requests and stats.lag_s > _MAX_CATCH_UP_S else 0

@@ -5,14 +5,21 @@ The readers are imported when they are used, because they load the whole command
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache
 from os.path import expanduser
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
+from hashslot.cluster.slots import key_slot
 from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, ReplaySpec
+
+if TYPE_CHECKING:
+    from hashslot.plan.operations import LoggedOperation
+
+_MAX_NAMES, _MAX_NAME_BYTES = 4, 60
+"""The most commands or keys that an event lists, and the length at which it shortens one."""
 
 AddEvent = Callable[[str, str], None]
 """Adds a line of the given kind and text to the timeline."""
@@ -42,6 +49,32 @@ def read_key_weights(source: str) -> Mapping[bytes, float]:
         return load_key_weights(expanduser(source), LoadSpec().keys, seed=1)
     except ScenarioError as error:
         raise InvalidLoadError(str(error)) from None
+
+
+def describe_operation(operation: LoggedOperation, tags: Iterable[str]) -> str:
+    """Return the commands of `operation` and its keys as `tags` rename them, such as "MULTI (GET, SET) on a, b".
+
+    Keys of different slots come first, so that a shortened list still shows the conflict.
+    """
+    from hashslot.plan.tags import TagRules
+
+    name, *parts = (each.request.args[0].upper() for each in operation.flatten())
+    keys = list(map(TagRules(tags).rename, operation.list_used_keys()))
+    first_of_slot: dict[int, bytes] = {}
+    for key in keys:
+        first_of_slot.setdefault(key_slot(key), key)
+    commands = _list_names([name]) + (f" ({_list_names(parts)})" if parts else "")
+    return f"{commands} on {_list_names([*first_of_slot.values(), *keys])}" if keys else commands
+
+
+def _list_names(names: Iterable[bytes]) -> str:
+    """Return the first few distinct `names` as printable text."""
+    distinct = list(dict.fromkeys(names))
+    shown = [
+        repr(name[:_MAX_NAME_BYTES].decode(errors="replace"))[1:-1] + "..." * (len(name) > _MAX_NAME_BYTES)
+        for name in distinct[:_MAX_NAMES]
+    ]
+    return ", ".join(shown) + (f" and {len(distinct) - _MAX_NAMES:,} more" if len(distinct) > _MAX_NAMES else "")
 
 
 class LabReplay:
@@ -80,7 +113,7 @@ class LabReplay:
             stats = await self.log.run()
         except PlanError as error:
             self._outcome = "failed"
-            self._add_event("error", f"the replay has stopped: {error}")
+            self._add_event("error", f"the replay has stopped: {error}".replace("`", '"'))
         else:
             self._outcome = "finished"
             self._add_event("result", f"the replay has ended: {stats.served:,} served, {stats.rejected.total():,} rejected")
@@ -88,8 +121,9 @@ class LabReplay:
     def _on_rejected(self, line: int, kind: str) -> None:
         """Log the first rejected request of each `kind`, with its `line` in the log."""
         if self.log.stats.rejected[kind] == 1:
-            text = f"line {line:,} of the log was rejected ({kind}). `hashslot plan` lists all such requests."
-            self._add_event("error", text)
+            request = describe_operation(self.log.stats.first_rejected[kind], self._spec.tags)
+            advice = "Run hashslot plan on the log to list all such requests."
+            self._add_event("error", f"line {line:,} of the log was rejected ({kind}): {request}. {advice}")
 
     def describe(self) -> dict[str, Any]:
         """Return a frame's "log" field: the replay's state and totals."""

@@ -127,7 +127,7 @@ function showFigures({ figures, client, log }) {
     "p50 latency, 10 s": formatDuration(client.p50), "p99 latency, 10 s": formatDuration(client.p99), "p99.9 latency, 10 s": formatDuration(client.p999),
     "Redirects": formatCount(client.redirects_in_all ?? 0), "Errors": formatCount(client.errors_in_all ?? 0),
     "Keys last migrated": formatCount(figures.keys_moved), "Bus traffic": figures.bus_bytes === null ? "not reported" : `${formatBytes(figures.bus_bytes)}/s`,
-    ...log && { "Replayed": formatCount(log.served), "Skipped in the log": formatCount(log.skipped), "Error replies": formatCounts(log.error_replies) || "0" },
+    ...log && { "Replayed": formatCount(log.served), "Skipped in the log": formatCount(log.skipped), "Other error replies": formatCounts(log.error_replies) || "0" },
   };
   const list = $("figures");
   if (list.children.length !== Object.keys(values).length) list.replaceChildren(...Object.keys(values).map((name) => html("div", {}, html("dt", {}, name), html("dd"))));
