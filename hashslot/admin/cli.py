@@ -18,8 +18,8 @@ from hashslot.admin.options import (
     admin_command,
     combine_options,
     confirm_plan,
-    parse_host_argument,
 )
+from hashslot.formats.option_types import ADDRESS, NODE, TIMEOUT, Duration
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 def cluster() -> None:
     """Create, check, repair and reshard a running cluster.
 
-    CLUSTER is the HOST:PORT of any node, which may be hashslot, Redis or Valkey. NODE is a node ID, a unique prefix of
-    one, HOST:PORT or a human-readable node name.
+    An ADDRESS is HOST:PORT, or a redis:// or rediss:// URL. CLUSTER is the address of any node, which may be hashslot,
+    Redis or Valkey. NODE is an address, a node ID, a unique prefix of one, or a human-readable node name.
 
     Commands that change the cluster print their plan and ask for confirmation: --yes skips the question, and --dry-run
     only prints the plan. Ctrl-C stops after the current step. Run the same command again to resume.
@@ -81,9 +81,8 @@ def info(connect_options: ConnectOptions, entry: HostPort, as_json: bool) -> Non
 @_SEARCH_OWNERS_OPTION
 @click.option(
     "--wait",
-    type=click.FloatRange(0),
-    default=0.0,
-    metavar="SECONDS",
+    type=Duration(),
+    default="0s",
     help="Wait up to this long for the nodes to agree first.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -138,10 +137,10 @@ _MOVE_OPTIONS = combine_options(
     ),
     click.option(
         "--migrate-timeout",
-        type=click.FloatRange(0.1),
-        default=60.0,
+        type=TIMEOUT,
+        default="60s",
         show_default=True,
-        help="Timeout of each MIGRATE, in seconds (classic only).",
+        help="Timeout of each MIGRATE (classic only).",
     ),
     click.option("--replace", is_flag=True, help="Overwrite keys that already exist on the target (classic only)."),
 )
@@ -173,7 +172,7 @@ def _plan_and_move(
 
 @admin_command(cluster, "reshard")
 @click.option("--from", "sources", multiple=True, metavar="NODE", help="Source primary; repeatable. [default: all others]")
-@click.option("--to", "target", required=True, metavar="NODE", help="Target primary.")
+@click.option("--to", "target", required=True, type=NODE, help="Target primary.")
 @click.option(
     "--slots", type=click.IntRange(1), help="Number of slots to move, taken from the sources in proportion to their size."
 )
@@ -214,7 +213,7 @@ def reshard(
         target_id = find_primary(observed, target).id
         if slots is None:
             return moves.plan_reshard_of_slots(observed.slots, exact_slots, target_id)
-        source_names = [name for text in sources for name in text.split(",") if name and name != "all"]
+        source_names = [NODE(name) for text in sources for name in text.split(",") if name and name != "all"]
         source_ids = [find_primary(observed, name).id for name in source_names] or [
             node for node in observed.slots if node != target_id
         ]
@@ -239,24 +238,21 @@ _LOAD_OPTIONS = combine_options(
     click.option(
         "--sample",
         "sample_s",
-        type=click.FloatRange(0.1, 86_400),
-        metavar="SECONDS",
-        help="How long to measure cpu or requests.  [default: 10]",
+        type=Duration(0.1, 86_400),
+        help="How long to measure cpu or requests.  [default: 10s]",
     ),
     click.option("--watch", is_flag=True, help="Keep balancing by load until Ctrl-C, without asking."),
     click.option(
         "--interval",
         "interval_s",
-        type=click.FloatRange(0.1, 86_400),
-        metavar="SECONDS",
-        help="With --watch: the time between samples.  [default: 2]",
+        type=Duration(0.1, 86_400),
+        help="With --watch: the time between samples.  [default: 2s]",
     ),
     click.option(
         "--cooldown",
         "cooldown_s",
-        type=click.FloatRange(0),
-        metavar="SECONDS",
-        help="With --watch: the time without moves after a move or a failure.  [default: 10]",
+        type=Duration(),
+        help="With --watch: the time without moves after a move or a failure.  [default: 10s]",
     ),
     click.option(
         "--max-slots-per-minute",
@@ -318,7 +314,7 @@ def rebalance(
     from hashslot.cluster.admin import moves
     from hashslot.cluster.admin.observed import ObservedCluster
 
-    named_weights = parse_weights(weights)
+    named_weights = [(NODE(name), weight) for name, weight in parse_weights(weights)]
     _check_load_options(by, {"threshold": threshold, **more_options})
     if by != "slots":
         _rebalance_by_load(connect_options, entry, by, named_weights, use_empty, threshold=threshold, **more_options)
@@ -339,9 +335,8 @@ def _check_load_options(by: str, options: dict[str, Any]) -> None:
 
     Raises: click.UsageError otherwise.
     """
-    for name, option in {"threshold": "--threshold", "sample_s": "--sample", **_WATCH_ONLY_OPTIONS}.items():
-        if math.isnan(options[name] or 0):
-            raise click.UsageError(f"{option} must be a number")
+    if math.isnan(options["threshold"] or 0):
+        raise click.UsageError("--threshold must be a number")
     if options["watch"] and by == "slots":
         raise click.UsageError("--watch needs --by cpu, requests, memory or keys")
     if options["sample_s"] is not None and (options["watch"] or by not in ("cpu", "requests")):
@@ -401,10 +396,10 @@ def _rebalance_by_load(
 @click.option("--pipeline", type=click.IntRange(1), default=100, show_default=True, help="Keys per MIGRATE command.")
 @click.option(
     "--migrate-timeout",
-    type=click.FloatRange(0.1),
-    default=60.0,
+    type=TIMEOUT,
+    default="60s",
     show_default=True,
-    help="Timeout of each MIGRATE, in seconds.",
+    help="Timeout of each MIGRATE.",
 )
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
@@ -431,7 +426,7 @@ def fix(connect_options: ConnectOptions, entry: HostPort, yes: bool, dry_run: bo
 @click.option("--replicas", type=click.IntRange(0), default=0, show_default=True, help="Number of replicas per primary.")
 @click.option("--allow-few", is_flag=True, help="Allow fewer than three primaries, which rules out automatic failover.")
 @PLAN_OPTIONS
-@click.argument("nodes", nargs=-1, required=True, metavar="HOST:PORT...", callback=parse_host_argument)
+@click.argument("nodes", nargs=-1, required=True, metavar="ADDRESS...", type=ADDRESS)
 def create(
     connect_options: ConnectOptions, nodes: tuple[HostPort, ...], replicas: int, allow_few: bool, yes: bool, dry_run: bool
 ) -> None:
@@ -461,14 +456,14 @@ def create(
 
 
 @admin_command(cluster, "add-node")
-@click.option("--replica-of", metavar="NODE", help="Add it as a replica of this primary.")
+@click.option("--replica-of", type=NODE, help="Add it as a replica of this primary.")
 @click.option(
     "--replica",
     is_flag=True,
-    help="Add it as a replica of a shard that lies in one other zone, or else has the fewest replicas.",
+    help="Add it as a replica of a shard that lies in one other zone, or else has the fewest live replicas.",
 )
 @PLAN_OPTIONS
-@click.argument("new", metavar="HOST:PORT", callback=parse_host_argument)
+@click.argument("new", metavar="ADDRESS", type=ADDRESS)
 @CLUSTER_ARGUMENT
 def add_node(
     connect_options: ConnectOptions,
@@ -497,7 +492,7 @@ def add_node(
 @PLAN_OPTIONS
 @_MOVE_OPTIONS
 @CLUSTER_ARGUMENT
-@click.argument("node")
+@click.argument("node", type=NODE)
 def del_node(connect_options: ConnectOptions, entry: HostPort, node: str, evacuate: bool, **more_options: Any) -> None:
     """Remove a node from the cluster and reset it.
 
@@ -514,7 +509,7 @@ def del_node(connect_options: ConnectOptions, entry: HostPort, node: str, evacua
 @admin_command(cluster, "forget")
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
-@click.argument("node")
+@click.argument("node", type=NODE)
 def forget(connect_options: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
     """Make all nodes forget a node that is gone for good.
 
@@ -529,7 +524,7 @@ def forget(connect_options: ConnectOptions, entry: HostPort, node: str, yes: boo
 @admin_command(cluster, "failover")
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
-@click.argument("node")
+@click.argument("node", type=NODE)
 def failover(connect_options: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
     """Promote a replica without losing writes.
 
@@ -569,16 +564,16 @@ def call(connect_options: ConnectOptions, entry: HostPort, only: str | None, wor
 
 @admin_command(cluster, "set-timeout")
 @CLUSTER_ARGUMENT
-@click.argument("milliseconds", type=click.IntRange(100))
-def set_timeout(connect_options: ConnectOptions, entry: HostPort, milliseconds: int) -> None:
+@click.argument("milliseconds", metavar="TIME", type=Duration(100, 2**53, unit="ms"))
+def set_timeout(connect_options: ConnectOptions, entry: HostPort, milliseconds: float) -> None:
     """Set cluster-node-timeout on all nodes.
 
-    Also saves it in the configuration file of each node that has one.
+    Also saves it in the configuration file of each node that has one. A TIME without a unit is in ms.
 
     \b
-      hashslot cluster set-timeout 127.0.0.1:7000 5000
+      hashslot cluster set-timeout 127.0.0.1:7000 5s
     """
     from hashslot.admin.call import set_node_timeout
 
-    if not set_node_timeout(entry, connect_options, milliseconds):
+    if not set_node_timeout(entry, connect_options, round(milliseconds)):
         sys.exit(1)

@@ -1,6 +1,6 @@
 """Options and error handling shared by all `hashslot cluster` commands.
 
-Only click is imported at module level, so that `hashslot --help` stays fast.
+Only click and the option types are imported at module level, so that `hashslot --help` stays fast.
 """
 
 from __future__ import annotations
@@ -13,8 +13,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from hashslot.formats.option_types import ADDRESS, TIMEOUT
+
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
+    from hashslot.formats.addresses import ServerAddress
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
@@ -22,33 +25,7 @@ AUTH_VARIABLES = ["HASHSLOT_AUTH", "REDISCLI_AUTH"]
 INTERRUPTED_STATUS = 130
 
 
-def parse_host_argument(context: click.Context, parameter: click.Parameter, value: Any) -> Any:
-    """Parse one HOST:PORT argument, or a tuple of them. This is a click callback.
-
-    Raises: click.BadParameter if one is malformed.
-    """
-    from hashslot.admin.connection import parse_host_port
-
-    if value is None:
-        return None
-    try:
-        return tuple(map(parse_host_port, value)) if isinstance(value, tuple) else parse_host_port(value)
-    except ValueError as error:
-        raise click.BadParameter(str(error), context, parameter) from None
-
-
-def parse_setting_options(texts: tuple[str, ...]) -> dict[str, str]:
-    """Parse the `--setting NAME=VALUE` options into a dict.
-
-    Raises: click.UsageError if one has no `=`.
-    """
-    pairs = [text.partition("=") for text in texts]
-    if invalid := next((text for text, separator, _ in pairs if not separator), ""):
-        raise click.UsageError(f"Invalid --setting {invalid!r}. Use NAME=VALUE, such as cluster-node-timeout=5000.")
-    return {name.strip().lower(): value.strip() for name, _, value in pairs}
-
-
-CLUSTER_ARGUMENT = click.argument("entry", metavar="CLUSTER", callback=parse_host_argument)
+CLUSTER_ARGUMENT = click.argument("entry", metavar="CLUSTER", type=ADDRESS)
 """The address of any node of the cluster."""
 
 
@@ -59,14 +36,15 @@ def get_default_address() -> str:
     return f"127.0.0.1:{port if port.isdecimal() else 7000}"
 
 
-OPTIONAL_CLUSTER_ARGUMENT = click.argument(
-    "entry", metavar="[CLUSTER]", default=get_default_address, callback=parse_host_argument
-)
+OPTIONAL_CLUSTER_ARGUMENT = click.argument("entry", metavar="[CLUSTER]", default=get_default_address, type=ADDRESS)
 """For read-only commands: like `CLUSTER_ARGUMENT`, but defaults to the local node."""
 
-_CONNECTION_OPTIONS = [
+_LOGIN_OPTIONS = [
     click.option("-a", "--password", envvar=AUTH_VARIABLES, help="Password  [env: HASHSLOT_AUTH, REDISCLI_AUTH]"),
     click.option("--user", default="", help="ACL user name. [default: the default user]"),
+]
+_CONNECTION_OPTIONS = [
+    *_LOGIN_OPTIONS,
     click.option("--askpass", is_flag=True, help="Prompt for the password."),
     click.option("--tls", is_flag=True, help="Connect with TLS."),
     click.option("--cacert", type=click.Path(exists=True), help="File with the trusted CA certificates."),
@@ -74,13 +52,7 @@ _CONNECTION_OPTIONS = [
     click.option("--cert", type=click.Path(exists=True), help="Client certificate."),
     click.option("--key", type=click.Path(exists=True), help="Private key of the client certificate."),
     click.option("--insecure", is_flag=True, help="Do not verify server certificates."),
-    click.option(
-        "--timeout",
-        type=click.FloatRange(0.1),
-        default=10.0,
-        show_default=True,
-        help="Connection and reply timeout, in seconds.",
-    ),
+    click.option("--timeout", type=TIMEOUT, default="10s", show_default=True, help="Connection and reply timeout."),
 ]
 
 
@@ -109,13 +81,13 @@ def admin_command(group: click.Group, name: str, **click_settings: Any) -> Calla
 
 def with_connection_options(function: Callable[..., None]) -> Callable[..., None]:
     """Add the connection options to a click command. `function` receives them as a `ConnectOptions` in
-    its first argument.
+    its first argument, with the login and TLS of any URL. It receives each `ADDRESS` as a `HostPort`.
     """
 
     @functools.wraps(function)
     def run(**params: Any) -> None:
         """Replace the password, user, TLS and timeout options in `params` by one `ConnectOptions`, and call `function`."""
-        connect_options = _pop_connection_options(params)
+        connect_options = _pop_connection_options(params, _replace_addresses(params))
         function(connect_options, **params)
 
     # List these after the command's own options in its help. click lists options in reverse order of declaration.
@@ -142,23 +114,47 @@ def to_command_line_args(options: ConnectOptions) -> list[str]:
     return args
 
 
-def _pop_connection_options(params: dict[str, Any]) -> ConnectOptions:
-    """Remove the connection options from click's `params` and return them combined. Prompts for the password with
-    --askpass.
+def _replace_addresses(params: dict[str, Any]) -> list[ServerAddress]:
+    """Replace each `ServerAddress` in click's `params` by its `HostPort`, and return the addresses."""
+    from hashslot.cluster.admin.observed import HostPort
+    from hashslot.formats.addresses import ServerAddress
 
-    Raises: click.UsageError if a TLS option is given without --tls.
+    addresses: list[ServerAddress] = []
+    for name, value in params.items():
+        if isinstance(value, ServerAddress):
+            addresses.append(value)
+            params[name] = HostPort(value.host, value.port)
+        elif isinstance(value, tuple) and value and isinstance(value[0], ServerAddress):
+            addresses += value
+            params[name] = tuple(HostPort(address.host, address.port) for address in value)
+    return addresses
+
+
+def _pop_connection_options(params: dict[str, Any], addresses: list[ServerAddress]) -> ConnectOptions:
+    """Remove the connection options from click's `params`, and return them combined with those of `addresses`.
+
+    Prompts for the password with --askpass.
+
+    Raises: click.UsageError if a TLS option is given without TLS, or the addresses have different logins.
     """
+    from hashslot.admin.connection import apply_url_options
     from hashslot.client.options import TLS_FILE_OPTIONS, ConnectOptions, TlsOptions
 
-    tls, insecure = params.pop("tls"), params.pop("insecure")
+    if len({(address.user, address.password) for address in addresses} - {("", "")}) > 1:
+        raise click.UsageError("The URLs have different logins, but all nodes must accept the same one. Give it once.")
+    has_tls_source = any(source.startswith("rediss://") for source in params.get("sources", ()))  # Files or addresses.
+    tls, insecure = params.pop("tls") or any(address.tls for address in addresses), params.pop("insecure")
     files = {name: path for name in TLS_FILE_OPTIONS if (path := params.pop(name))}
-    if (files or insecure) and not tls:
-        raise click.UsageError("--cacert, --cacertdir, --cert, --key and --insecure require --tls")
-    tls_options = TlsOptions(files, "nothing" if insecure else "host")
+    if (files or insecure) and not (tls or has_tls_source):
+        raise click.UsageError("--cacert, --cacertdir, --cert, --key and --insecure require --tls or a rediss:// URL")
+    tls_options = TlsOptions(files, "nothing" if insecure else "host") if tls or files or insecure else None
     password, askpass = params.pop("password"), params.pop("askpass")
     if askpass:
         password = click.prompt("Password", hide_input=True, err=True)
-    return ConnectOptions(params.pop("user"), password or "", params.pop("timeout"), tls_options if tls else None)
+    options = ConnectOptions(params.pop("user"), password or "", params.pop("timeout"), tls_options)
+    for address in addresses:
+        options = apply_url_options(address, options)
+    return options
 
 
 def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
@@ -203,6 +199,7 @@ def combine_options(*options: Callable[[CommandT], CommandT]) -> Callable[[Comma
     return decorate
 
 
+LOGIN_OPTIONS = combine_options(*_LOGIN_OPTIONS)
 PLAN_OPTIONS = combine_options(
     click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation."),
     click.option("--dry-run", "-n", is_flag=True, help="Print the plan without changing anything."),

@@ -86,6 +86,7 @@ def _parse_setting(text: str) -> tuple[str, str]:
 ADDRESS = OptionType("address", _parse_address)
 NODE = OptionType("node", _parse_node_name)
 COUNTS = OptionType("n,n...", _parse_counts)
+TIMEOUT = Duration(0.1, 10**9)  # A socket refuses a much longer one.
 SETTING = OptionType("name=value", _parse_setting)
 
 TAG_OPTION = click.option(

@@ -16,8 +16,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hashslot.admin.options import parse_host_argument, parse_setting_options, with_connection_options
-from hashslot.local.node_options import SYNC_SETTINGS
+from hashslot.admin.options import with_connection_options
+from hashslot.formats.option_types import ADDRESS, TAG_OPTION, OptionType
+from hashslot.local.cluster_options import (
+    CommandWithSettings,
+    list_given_cluster_options,
+    resolve_cluster_options,
+    with_cluster_options,
+)
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
@@ -26,11 +32,18 @@ if TYPE_CHECKING:
     from hashslot.lab.metrics import Frame
 
 
-@click.command("lab", context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--nodes", type=click.IntRange(1), default=6, show_default=True, help="Number of nodes to start.")
-@click.option(
-    "--replicas", type=click.IntRange(0), help="Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]"
-)
+def _parse_cluster_or_log(text: str) -> object:
+    """Return the address `text`, or else its `Path`. Raises: click.BadParameter if it names no file either."""
+    try:
+        return ADDRESS(text)
+    except click.BadParameter as error:
+        if os.path.isfile(text):
+            return Path(text)
+        raise click.BadParameter(f"{error.message}, and there is no such file") from None
+
+
+@click.command("lab", cls=CommandWithSettings, context_settings={"help_option_names": ["-h", "--help"]})
+@with_cluster_options
 @click.option("--zones", type=click.IntRange(1), help="Spread the nodes of each shard over this many availability zones.")
 @click.option("--port", type=click.IntRange(0), default=0, help="Port of the first node.  [default: free ports]")
 @click.option(
@@ -38,54 +51,51 @@ if TYPE_CHECKING:
     help="Load to generate, file=LOG to replay a MONITOR log, keys=FILE for your own keys, or 'none'.  "
     "[default: zipf:1.1,keys=10000,rate=500; no load on an existing cluster]",
 )
+@TAG_OPTION
 @click.option("--page", default="127.0.0.1:0", metavar="HOST:PORT", help="Address of the web page.  [default: a free port]")
 @click.option("--no-open", is_flag=True, help="Do not open a browser.")
-@click.option("--watch", is_flag=True, help="Display in this terminal instead of a web page.")
+@click.option("--terminal", "--watch", "watch", is_flag=True, help="Display in this terminal instead of a web page.")
 @click.option("--json", "as_json", is_flag=True, help="Print the metrics as JSON Lines instead of serving a page.")
 @click.option("--record", type=click.Path(dir_okay=False, path_type=Path), help="Also record the session to this file.")
 @click.option(
-    "--replay", "recording", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Replay a recording."
+    "--replay", "recording", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Play back a --record file."
 )
 @click.option(
-    "--speed", type=click.FloatRange(0.1, 1000), default=1.0, show_default=True, help="Speed of --replay or --load file=."
+    "--speed", type=click.FloatRange(0.1, 1000), default=1.0, show_default=True, help="Speed of a LOG or of --replay."
 )
 @click.option(
     "--allow-changes",
     is_flag=True,
     help="Allow moving slots, failovers, removing nodes and writing your own keys on an existing cluster.",
 )
-@click.option(
-    "--setting",
-    "settings",
-    multiple=True,
-    metavar="NAME=VALUE",
-    help="A redis.conf setting for the nodes that the lab starts. Repeatable.",
-)
-@click.option("--sync", is_flag=True, help="Run the nodes that the lab starts with synchronous replication.")
 @with_connection_options
-@click.argument("entry", metavar="[CLUSTER]", required=False, callback=parse_host_argument)
-def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, **flags: Any) -> None:
+@click.argument("entry", metavar="[CLUSTER|LOG]", required=False, type=OptionType("address", _parse_cluster_or_log))
+def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path | None, **flags: Any) -> None:
     """Watch a live cluster and inject failures.
 
-    CLUSTER is the HOST:PORT of any node of an existing cluster. Without it, the lab starts its own cluster and stops it on
-    exit.
+    CLUSTER is the HOST:PORT or URL of any node of an existing cluster. Without it, the lab starts its own cluster and
+    stops it on exit. LOG is short for --load file=LOG.
 
     \b
       hashslot lab                                        six nodes under load, in the browser
       hashslot lab 127.0.0.1:7000                         an existing hashslot, Redis or Valkey cluster
-      hashslot lab --watch --load zipf:1.4,rate=2000      in the terminal
-      hashslot lab --zones 3 --load file=shop.log         your own traffic, from `redis-cli monitor`
+      hashslot lab --terminal --load zipf:1.4,rate=2000   in the terminal
+      hashslot lab shop.log --tag 'user:{*}:*'            your own traffic, from `redis-cli monitor`
       hashslot lab --json | jq .figures                   metrics for plotting
       hashslot lab --record failover.jsonl                record, to play back later with --replay
     """
-    from hashslot.lab.load_spec import InvalidLoadError
+    from hashslot.lab.load_spec import InvalidLoadError, escape_commas
     from hashslot.lab.monitor import ClusterNotFoundError
     from hashslot.lab.recording import InvalidRecordingError, read_frames
     from hashslot.lab.session import LabOptions, replay, run_lab
     from hashslot.local.messages import NotStarted
 
+    if isinstance(entry, Path):
+        entry, flags["load"] = None, f"file={escape_commas(str(entry))},{flags['load'] or ''}"
     if flags["zones"] and (entry or recording):
         raise click.UsageError("--zones applies only to a cluster that the lab starts. Any other shows its own zones.")
+    for flag in list_given_cluster_options() if entry or recording else ():
+        click.echo(f"hashslot lab: {flag} is ignored. It applies only to a cluster that the lab starts.", err=True)
     page = _parse_page_address(flags["page"], flags["watch"] or flags["as_json"])
     open_browser = not flags["no_open"] and sys.stdout.isatty() and _has_display()
 
@@ -104,11 +114,9 @@ def lab(access: ConnectOptions, entry: HostPort | None, recording: Path | None, 
                 entry=None if entry is None else (entry.name, entry.port),
                 access=access,
                 may_change=flags["allow_changes"],
-                nodes=flags["nodes"],
-                replicas=flags["replicas"],
+                **resolve_cluster_options(flags),
                 zones=flags["zones"],
                 port=flags["port"],
-                settings=(SYNC_SETTINGS if flags["sync"] else {}) | parse_setting_options(flags["settings"]),
                 load=_prepare_load(flags, entry is None, echo),
                 page=page,
                 open_browser=open_browser,
@@ -127,13 +135,16 @@ def _prepare_load(flags: dict[str, Any], is_own_cluster: bool, echo: Callable[[s
 
     Raises: InvalidLoadError if it is invalid, or would overwrite keys of an existing cluster without permission.
     """
-    from hashslot.lab.load_spec import InvalidLoadError, parse_load
+    from hashslot.lab.load_spec import InvalidLoadError, escape_commas, parse_load
     from hashslot.lab.user_load import check_sources
 
     text = ("zipf" if is_own_cluster else "none") if flags["load"] is None else flags["load"]
     load = parse_load(text)
-    if load.replay is not None and flags["speed"] != 1:
-        load = parse_load(f"{text},speed={flags['speed']}")
+    if load.replay is not None:
+        speed = [f"speed={flags['speed']}"] if flags["speed"] != 1 else []
+        load = parse_load(",".join([text, *speed, *(f"tag={escape_commas(rule)}" for rule in flags["tags"])]))
+    elif flags["tags"]:
+        raise InvalidLoadError("--tag renames the keys of a log. Give one, as in `hashslot lab shop.log --tag ...`.")
     if load.sources:
         if not is_own_cluster and not flags["allow_changes"]:
             raise InvalidLoadError("This load writes keys under their own names. Pass --allow-changes to overwrite them.")

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.text.numbers import parse_memory
 
 _LIMITS = {"keys": 10_000_000, "size": 1_000_000, "rate": 100_000, "split": 1000, "hotslot": SLOT_COUNT - 1}
 """The maximum of each integer parameter of a generated load."""
@@ -53,7 +54,7 @@ class ReplaySpec(Struct, frozen=True):
         """Return the replay in `--load` syntax."""
         options = [f"speed={self.speed:g}"] * (self.speed != 1) + [f"rdb={self.rdb}"] * bool(self.rdb)
         options += [f"tag={rule}" for rule in self.tags] + ["repeat=no"] * (not self.repeat)
-        return ",".join([f"file={self.file}", *options])
+        return ",".join(map(escape_commas, [f"file={self.file}", *options]))
 
 
 class LoadSpec(Struct, frozen=True):
@@ -102,7 +103,12 @@ class LoadSpec(Struct, frozen=True):
             for name in _GENERATED_PARAMETERS[1:]
             if getattr(self, name) != getattr(defaults, name)
         ]
-        return (f"keys={self.key_source}" if self.key_source else f"zipf:{self.skew:g}") + "".join(overrides)
+        return (f"keys={escape_commas(self.key_source)}" if self.key_source else f"zipf:{self.skew:g}") + "".join(overrides)
+
+
+def escape_commas(value: str) -> str:
+    """Return `value` with a backslash before each comma, which would otherwise end a parameter of a load."""
+    return value.replace(",", "\\,")
 
 
 def parse_load(text: str) -> LoadSpec:
@@ -110,7 +116,7 @@ def parse_load(text: str) -> LoadSpec:
 
     Raises: InvalidLoadError if a parameter is unknown, malformed or out of range, or does not fit the others.
     """
-    pairs = [_split_parameter(token.strip()) for token in text.split(",") if token.strip()]
+    pairs = [_split_parameter(token.strip().replace("\\,", ",")) for token in re.split(r"(?<!\\),", text) if token.strip()]
     given = dict(pairs)
     if "file" in given:
         _refuse_parameters(pairs, _GENERATED_PARAMETERS, "does not apply to file=. Set the pace with speed=10")
@@ -178,7 +184,7 @@ def _parse_in_range(name: str, text: str, minimum: float, maximum: float) -> flo
 
     Raises: InvalidLoadError unless it is one from `minimum` to `maximum`.
     """
-    number = _parse_number(text)
+    number = (name == "size" and parse_memory(text)) or _parse_number(text)
     if number is None:
         token = f"zipf:{text}" if name == "skew" else f"{name}={text}"
         raise InvalidLoadError(f"Invalid --load {token!r}. Example: zipf:1.1,keys=10000,rate=500")

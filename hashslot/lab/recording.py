@@ -12,7 +12,7 @@ import msgspec
 
 from hashslot.lab.metrics import Frame
 
-_ADVICE = "Create recordings with `hashslot lab --record`"
+_ADVICE = "Create recordings with `hashslot lab --record`. For a MONITOR log, use `hashslot lab LOG`"
 
 
 class _RequiredNodeFields(msgspec.Struct):

@@ -10,8 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from hashslot.formats.option_types import COUNTS
+
 if TYPE_CHECKING:
     from hashslot.simulation.report import Report
+    from hashslot.simulation.scenario import Scenario
 
 _WIDTH = 120
 """The output width when standard output is not a terminal."""
@@ -21,9 +24,24 @@ _MAX_RUNS_WITH_TEXT = 10
 """Text results are printed for at most this many runs."""
 
 
-@click.command()
+class _SimulateCommand(click.Command):
+    """A command whose unknown options are probably parameters of the scenario."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse `args` into `ctx`. Raises: click.UsageError, with the spelling of a parameter, for an unknown option."""
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            flag = error.option_name
+            ctx.fail(f"No such option {flag}. If it is a parameter of the scenario, write {flag.lstrip('-')}=VALUE.")
+
+
+@click.command(cls=_SimulateCommand)
 @click.argument("scenario", required=False, metavar="[NAME|FILE]")
 @click.argument("settings", nargs=-1, metavar="[PARAMETER=VALUE[,VALUE]...]...")
+@click.option("--shards", type=COUNTS, help="The numbers of shards to compare.")
+@click.option("--replicas", type=COUNTS, help="Replicas per primary.")
+@click.option("--nodes", type=COUNTS, help="Total numbers of nodes, instead of --shards.")
 @click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="Random seed. Runs are reproducible.")
 @click.option(
     "--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds to run, from --seed up."
@@ -49,6 +67,7 @@ def simulate(
     figure: str,
     jobs: int | None,
     show: bool,
+    **sizes: list[int] | None,
 ) -> None:
     """Simulate failures and rebalancing.
 
@@ -73,6 +92,7 @@ def simulate(
         elif show:
             click.echo(_read_scenario_source(scenario), nl=False)
         else:
+            settings += tuple(f"{name}={count}" for name, counts in sizes.items() for count in counts or ())
             _run_and_report(scenario, settings, range(seed, seed + seeds), files, figure, jobs or 0)
     except ScenarioError as error:
         click.echo(f"hashslot simulate: {error}", err=True)
@@ -124,6 +144,8 @@ def _run_and_report(
             raise ScenarioError(f"Invalid argument {setting!r}. Use PARAMETER=VALUE.")
         parameters.setdefault(parameter, []).extend(split_values(value))
     scenario = load_scenario(name)
+    if "shards" in parameters and "shards" not in scenario.defaults and "nodes" in scenario.defaults:
+        parameters = _convert_shards_to_nodes(scenario, parameters)
     with _create_progress_bar() as on_progress:
         report = Report(scenario, run_sweep(scenario, parameters, seeds, jobs, on_progress))
     _print_report(report)
@@ -135,6 +157,24 @@ def _run_and_report(
         except OSError as error:
             raise ScenarioError(f"Cannot write {path}: {error.strerror}") from None
         click.echo(f"Wrote {path}")
+
+
+def _convert_shards_to_nodes(scenario: Scenario, parameters: dict[str, list[str]]) -> dict[str, list[str]]:
+    """Return `parameters` with the numbers of nodes that their "shards" have in `scenario`.
+
+    Raises: ScenarioError if those are not determined.
+    """
+    from hashslot.simulation.values import ScenarioError, coerce_parameter
+
+    default = scenario.defaults.get("replicas", 0)
+    replicas = parameters.get("replicas") or (default if isinstance(default, tuple) else [default])
+    if "nodes" in parameters:
+        raise ScenarioError("Give the number of shards or the number of nodes, not both.")
+    if len(replicas) > 1:
+        raise ScenarioError("--shards needs a single number of replicas. Give one with --replicas, or use --nodes.")
+    shard_size = 1 + coerce_parameter("replicas", replicas[0], 1)
+    nodes = [str(coerce_parameter("shards", count, 3) * shard_size) for count in parameters["shards"]]
+    return {name: values for name, values in parameters.items() if name != "shards"} | {"nodes": nodes}
 
 
 def _create_progress_bar() -> Any:

@@ -16,8 +16,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hashslot.admin.options import INTERRUPTED_STATUS, parse_host_argument, parse_setting_options, with_connection_options
-from hashslot.local.node_options import SYNC_SETTINGS
+from hashslot.admin.options import INTERRUPTED_STATUS, with_connection_options
+from hashslot.formats.option_types import ADDRESS, Duration
+from hashslot.local.cluster_options import (
+    CommandWithSettings,
+    list_given_cluster_options,
+    resolve_cluster_options,
+    with_cluster_options,
+)
 from hashslot.verify.fault_names import FAULTS, RELEASED_NAMES
 
 if TYPE_CHECKING:
@@ -30,30 +36,26 @@ _MAX_OPERATIONS = 20_000_000
 """The history is kept in memory, at about 300 bytes per operation."""
 _LOG_INTERVAL_S = 10
 """Without a terminal, progress is printed as a line this often."""
-_OWN_CLUSTER_OPTIONS = ("faults", "nodes", "replicas", "setting", "sync")
 _FAULT_LIST = "\b\nFaults:\n" + "\n".join(f"  {name:17}{description}" for name, description in FAULTS.items())
 
 
-@click.command("verify", context_settings={"help_option_names": ["-h", "--help"]}, epilog=_FAULT_LIST)
-@click.option("--duration", type=click.IntRange(1), default=30, show_default=True, help="Seconds to run the clients.")
+@click.command(
+    "verify", cls=CommandWithSettings, context_settings={"help_option_names": ["-h", "--help"]}, epilog=_FAULT_LIST
+)
+@click.option("--duration", "--for", type=Duration(1), default="30s", show_default=True, help="How long to run the clients.")
 @click.option("--clients", type=click.IntRange(1, 256), default=8, show_default=True, help="Number of concurrent clients.")
 @click.option("--rate", type=click.IntRange(1), default=1000, show_default=True, help="Operations per second, in total.")
 @click.option("--seed", type=int, help="Seed for the operations and faults.  [default: random]")
 @click.option("--faults", metavar="NAME,...", help="Faults to inject, or 'none'.  [default: all]")
-@click.option("--nodes", type=click.IntRange(1), help="Number of nodes to start.  [default: 6]")
-@click.option(
-    "--replicas", type=click.IntRange(0), help="Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]"
-)
-@click.option("--setting", multiple=True, metavar="NAME=VALUE", help="A redis.conf setting for those nodes. Repeatable.")
-@click.option("--sync", is_flag=True, default=None, help="Run those nodes with synchronous replication.")
+@with_cluster_options
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @with_connection_options
-@click.argument("entry", metavar="[CLUSTER]", required=False, callback=parse_host_argument)
+@click.argument("entry", metavar="[CLUSTER]", required=False, type=ADDRESS)
 def verify(access: ConnectOptions, entry: HostPort | None, as_json: bool, **flags: Any) -> None:
     """Check a cluster for lost writes and stale reads.
 
     Concurrent clients read and write without retries, and their history is checked for linearizability. Without
-    CLUSTER, this starts a temporary cluster and injects faults. With the HOST:PORT of an existing hashslot, Redis or
+    CLUSTER, this starts a temporary cluster and injects faults. With the HOST:PORT or URL of an existing hashslot, Redis or
     Valkey node, it injects no faults and uses only keys that start with "hashslot-verify:".
 
     Ctrl-C ends the run early and checks what was recorded. The exit status is 1 if there is a violation, and 2 if the
@@ -84,8 +86,8 @@ def _build_options(access: ConnectOptions, entry: HostPort | None, flags: dict[s
     """
     from hashslot.verify.run import VerifyOptions
 
-    if entry is not None and (name := next((name for name in _OWN_CLUSTER_OPTIONS if flags[name] not in (None, ())), "")):
-        raise click.UsageError(f"--{name} applies only to a cluster that verify starts. Remove it, or remove {entry}.")
+    if entry is not None and (given := list_given_cluster_options() if flags["faults"] is None else ["--faults"]):
+        raise click.UsageError(f"{given[0]} applies only to a cluster that verify starts. Remove it, or remove {entry}.")
     if flags["duration"] * flags["rate"] > _MAX_OPERATIONS:
         raise click.UsageError(f"A run can record at most {_MAX_OPERATIONS:,} operations. Lower --duration or --rate.")
     return VerifyOptions(
@@ -96,9 +98,7 @@ def _build_options(access: ConnectOptions, entry: HostPort | None, flags: dict[s
         rate=flags["rate"],
         seed=random.randrange(1_000_000) if flags["seed"] is None else flags["seed"],
         faults=_parse_faults(flags["faults"]) if entry is None else [],
-        nodes=flags["nodes"] or 6,
-        replicas=flags["replicas"],
-        settings=(SYNC_SETTINGS if flags["sync"] else {}) | parse_setting_options(flags["setting"]),
+        **resolve_cluster_options(flags),
     )
 
 

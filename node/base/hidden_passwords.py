@@ -14,19 +14,26 @@ from collections.abc import Sequence
 
 _VARIABLE = "HASHSLOT_HIDDEN_ARGUMENTS"
 _MASK = "PASSWORD"
-_OPTION = r"(?:--(?:requirepass|masterauth|primaryauth|tls-(?:client-)?key-file-pass|password)|-a)"
-_WITH_VALUE = rf"(?is)\A({_OPTION}[ =]).+"
+_SETTING = r"(?:requirepass|masterauth|primaryauth|tls[-_](?:client[-_])?key[-_]file[-_]pass)"
+_OPTION = rf"(?:--{_SETTING}|--password|-a)"
+_WITH_VALUE = rf"(?is)\A((?:--password|-a|(?:--|--setting=)?{_SETTING})[ =]).+"
+_IN_URL = r"(?is)(rediss?://[^:/]*:).+@"
 _ACL_RULE = r"(?<!\S)>\S+"
 
 
 def mask_passwords(arguments: Sequence[str]) -> list[str]:
-    """Return the command-line `arguments` with the values of password options and of ACL `>password` rules replaced."""
+    """Return the command-line `arguments` with the passwords in options, settings, URLs and ACL rules replaced."""
     return [
         _MASK
         if re.fullmatch(_OPTION, previous, re.IGNORECASE)
-        else re.sub(_ACL_RULE, f">{_MASK}", re.sub(_WITH_VALUE, rf"\1{_MASK}", argument))
+        else re.sub(_ACL_RULE, f">{_MASK}", re.sub(_WITH_VALUE, rf"\1{_MASK}", _mask_url(argument)))
         for previous, argument in zip(["", *arguments], arguments, strict=False)
     ]
+
+
+def _mask_url(argument: str) -> str:
+    """Return `argument` with the password of any URL in it replaced."""
+    return re.sub(_IN_URL, rf"\1{_MASK}@", argument) if "@" in argument else argument
 
 
 def hide_passwords(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:

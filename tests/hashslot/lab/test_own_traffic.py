@@ -26,10 +26,11 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         server.client.set("from-rdb", "kept")
         server.client.save()
     requests = ['"FLUSHALL"', '"MGET" "a" "b"', *(f'"INCR" "n:{number}"' for number in range(30))]
+    requests.insert(2, '"MSET" "u,1,a" "x" "u,1,b" "y"')
     lines = [f"{1_700_000_000 + at / 32:.6f} [0 127.0.0.1:5000] {request}\n" for at, request in enumerate(requests)]
     (directory / "Shop.log").write_text("".join(lines))
-    load = f"file={directory / 'Shop.log'},rdb={directory / 'dump.rdb'}"
-    with start_lab("--zones", "3", "--load", load, "--setting", "cluster-node-timeout=1000") as found:
+    load = [str(directory / "Shop.log"), "--load", f"rdb={directory / 'dump.rdb'}", "--tag", "u,{*},*"]
+    with start_lab("--shards", "3", "--zones", "3", *load, "--cluster-node-timeout", "1000") as found:
         yield found
 
 
@@ -53,9 +54,13 @@ def test_replay_starts_from_the_rdb_file_counts_rejections_and_skips_flushall(la
     frame = lab.until(lambda frame: frame["log"]["passes"] >= 2 and frame["client"].get("requests"))
     log, text = frame["log"], frame["load"]["text"]
     assert log["keys_loaded"] == 1 and log["skipped"] >= 2 and list(log["rejected"]) == ["cross-slot"]
-    assert sum("line 2 of the log was rejected (cross-slot)" in event for event in lab.log) == 1
+    assert sum("line 2 of the log was rejected (cross-slot): MGET on a, b." in event for event in lab.log) == 1
+    assert not any("`" in event for event in lab.log)
+    lab.until(lambda frame: frame["client"]["errors"] and frame["client"]["errors_in_all"] >= 2)
+    assert log["rejected"]["cross-slot"] <= log["passes"] + 1, "the tag keeps the MSET in one slot"
     with redis.RedisCluster.from_url(f"redis://{frame['nodes'][0]['name']}") as client:
         assert client.get("from-rdb") == b"kept" and int(client.get("n:0")) >= 2
+        assert client.mget("u,{1},a", "u,{1},b") == [b"x", b"y"]
     lab.do("load", load=f"{text},speed=2")
     assert lab.until(lambda frame: frame["load"]["replay"]["speed"] == 2)["log"]["passes"] >= log["passes"]
     for load in ("file=other.log", "keys=mine.py:function"):
