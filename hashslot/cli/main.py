@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import ExitStack, nullcontext
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
+from hashslot.formats.option_types import SETTING
+from hashslot.local.cluster_options import with_cluster_options
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -23,21 +26,35 @@ _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": Tru
 _LAZY_COMMANDS = {
     "aof": "hashslot.cli.aof",
     "cluster": "hashslot.admin.cli",
+    "down": "hashslot.cli.running",
     "lab": "hashslot.lab.cli",
+    "logs": "hashslot.cli.running",
     "plan": "hashslot.plan.cli",
     "rdb": "hashslot.cli.rdb",
     "simulate": "hashslot.simulation.cli",
+    "status": "hashslot.cli.running",
     "verify": "hashslot.verify.cli",
 }
 """Subcommands that are imported on first use, each with the module that defines it under the same name."""
+_COMMANDS_BY_TASK = {
+    "Run a cluster or a server": ("up", "status", "logs", "down", "node"),
+    "Plan and experiment": ("plan", "lab", "simulate", "verify"),
+    "Administer clusters and their files": ("cluster", "rdb", "aof"),
+}
+"""The sections of `hashslot --help`."""
+_FIXTURES_HELP = (
+    "In pytest, use the fixtures redis_node, redis_cluster and redis_sentinel, which start their own servers. "
+    "`pytest --help` lists their --hashslot-* options."
+)
 _COMMAND_HINTS = {
     "start": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
     "run": "Use `hashslot up` to start a cluster, or `hashslot node` to start one node",
     "server": "Use `hashslot node` to start one node, or `hashslot up` to start a cluster",
     "stop": "Press Ctrl-C to stop `hashslot up` and its nodes, or use `hashslot down` after `hashslot up --detach`",
     "restart": "Stop `hashslot up` with Ctrl-C and start it again. With --dir it keeps its data",
-    "status": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
-    "info": "Use `hashslot cluster info 127.0.0.1:7000` to show a running cluster",
+    **dict.fromkeys(("ps", "ls", "list"), "Use `hashslot status` to list the running clusters and servers"),
+    "info": "Use `hashslot status` to list what is running, or `hashslot cluster info` to show a cluster's nodes",
+    "test": _FIXTURES_HELP.removesuffix("."),
     "create": "Use `hashslot up` to start a new cluster, or `hashslot cluster create` to form one from running nodes",
     "cli": "Use `redis-cli -c -p 7000` to send commands to a cluster",
 }
@@ -57,6 +74,18 @@ class _LazyGroup(click.Group):
             command: click.Command = getattr(import_module(_LAZY_COMMANDS[cmd_name]), cmd_name)
             return command
         return super().get_command(ctx, cmd_name)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the subcommands to the help, grouped by task."""
+        width = max(map(len, self.list_commands(ctx)))
+        for task, names in _COMMANDS_BY_TASK.items():
+            commands = {name.ljust(width): self.get_command(ctx, name) for name in names}
+            with formatter.section(task):
+                formatter.write_dl(
+                    [(name, each.get_short_help_str(formatter.width)) for name, each in commands.items() if each]
+                )
+        with formatter.section("Test your application"):
+            formatter.write_text(_FIXTURES_HELP)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
         """Return click's (name, command, remaining arguments) for the subcommand that `args` starts with.
@@ -94,26 +123,26 @@ def _print_version(ctx: click.Context, _option: click.Parameter, is_set: bool) -
 def main() -> None:
     """A Redis-compatible cluster in Python.
 
-    \b
-      hashslot up                     six nodes on 127.0.0.1:7000-7005: three primaries with one replica each
-      hashslot up --detach            the same in the background, until `hashslot down`
-      hashslot up --nodes 1           a one-node cluster that serves all slots
-      hashslot node redis.conf        one server, configured like redis-server
-      hashslot lab                    watch a cluster in the browser and inject failures
-      hashslot cluster --help         create, check, repair, grow and shrink running clusters
-      hashslot aof check PATH         check an append-only file for corruption
-      hashslot rdb info dump.rdb      summarize an RDB file from hashslot, Redis or Valkey
-      hashslot plan monitor.log       will your workload run on a cluster, and on how many shards?
-      hashslot simulate               simulate failures and rebalancing
-      hashslot verify                 inject faults, and check for lost writes and stale reads
-
-    Connect with any Redis client: redis-cli -c -p 7000, or redis-py's RedisCluster(port=7000).
+    Start with `hashslot up`, and connect with any cluster client, such as `redis-cli -c -p 7000`. `hashslot help COMMAND`
+    shows a command's options and examples.
     """
 
 
+@main.command("help", hidden=True)
+@click.argument("names", nargs=-1, metavar="[COMMAND]...")
+@click.pass_context
+def show_help(ctx: click.Context, /, names: tuple[str, ...]) -> None:
+    """Show the help of a command."""
+    ctx, remaining = ctx.find_root(), list(names)
+    while remaining and isinstance(ctx.command, click.Group):
+        name, command, remaining = ctx.command.resolve_command(ctx, remaining)
+        assert command is not None
+        ctx = click.Context(command, ctx, name)
+    click.echo(ctx.get_help())
+
+
 @main.command(context_settings={**_PASS_THROUGH_OPTIONS, "help_option_names": ["-h", "--help"]})
-@click.option("--nodes", type=int, help="Number of nodes, on consecutive ports.  [default: 6]")
-@click.option("--replicas", type=int, help="Replicas per primary.  [default: 1 with six or more nodes, otherwise 0]")
+@with_cluster_options
 @click.option(
     "--port",
     type=int,
@@ -125,7 +154,6 @@ def main() -> None:
 @click.option("--tls/--no-tls", default=None, help="Use TLS for all connections, with generated certificates.")
 @click.option("--restart", is_flag=True, help="Restart nodes that exit.")
 @click.option("--with-parent", is_flag=True, help="Stop when the parent process exits.")
-@click.option("--sync", is_flag=True, help="Use synchronous replication. Short for --sync-eligible yes.")
 @click.option("--accept-data-loss", is_flag=True, help="Let synchronous shards that may lack writes serve what they have.")
 @click.option("--standalone", is_flag=True, help="Start one temporary server that is not in cluster mode.")
 @click.option("--rehearse", is_flag=True, help="For tests: open a control port for faults, the clock and the reset.")
@@ -142,19 +170,29 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
     """Start a local cluster and run it until Ctrl-C.
 
     Without --dir, all data is deleted on exit. With --dir, the next start needs only --dir and restores the data, topology
-    and options. Passing a larger --nodes then adds nodes and rebalances the slots.
+    and options. Passing a larger --shards or --nodes then adds nodes and rebalances the slots.
 
     Any redis.conf setting can be given as an option, and applies to all nodes:
 
-        hashslot up --cluster-node-timeout 2000 --requirepass secret
+    \b
+      hashslot up --maxmemory 100mb --requirepass secret
+      hashslot up --include redis.conf    with the settings of a file
+      hashslot up --redis-version 7.2     behave as this version of Redis
     """
     from hashslot.local.suggestions import find_invalid_argument
     from hashslot.local.supervisor import CAN_WATCH_PARENT
 
     flags = {parameter.name: parameter for parameter in ctx.command.params if isinstance(parameter, click.Option)}
-    if problem := find_invalid_argument(options, [name.lstrip("-") for flag in flags.values() for name in flag.opts]):
+    own_names = [name.lstrip("-") for flag in flags.values() for name in flag.opts]
+    for name, value in given.pop("settings"):
+        if name in own_names:
+            _fail("up", f"{name} cannot be given with --setting. Use --{name}.")
+        options += (f"--{name}", value)
+    if problem := find_invalid_argument(options, own_names):
         _fail("up", problem)
-    if given["standalone"] and (given["directory"] or given["replicas"] or given["nodes"] not in (None, 1)):
+    if given["standalone"] and (
+        given["directory"] or given["replicas"] or given["shards"] or given["nodes"] not in (None, 1)
+    ):
         _fail("up", "--standalone starts one temporary server. For one that keeps its data, use `hashslot node`.")
     if given["standalone"] and given["sync"]:
         _fail("up", "--sync needs a cluster with replicas. Remove --standalone or --sync.")
@@ -166,7 +204,7 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
         _fail("up", "--detach cannot be combined with --with-parent. Stop the cluster with `hashslot down`.")
     else:
         arguments = [argument for name, value in given.items() for argument in _format_flag(flags[name], value)]
-        _run_detached([*arguments, *options], as_json)
+        _run_detached([*arguments, *options], as_json, is_always_new=given["port"] == 0 and not given["directory"])
 
 
 def _fail(command: str, problem: str) -> NoReturn:
@@ -204,24 +242,28 @@ def _run_cluster(
     if as_json:  # Only the JSON may reach the real standard output, whichever process prints.
         json_output = os.fdopen(os.dup(sys.stdout.fileno()), "w")
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+    record = ExitStack()
     try:
         for line in launcher.prepare():
             click.echo(line)
         launcher.start()
-        from hashslot.cli.output import describe_cluster, print_connect_hints, print_nodes_table
+        from hashslot.cli.output import build_cluster_record, describe_cluster, print_connect_hints, print_nodes_table
+        from hashslot.local.run_directory import record_running
 
         statuses = launcher.wait_until_usable(click.echo)
         if launcher.has_joining_nodes:
             launcher.join_new_nodes()
             statuses = launcher.wait_until_usable(click.echo)
         control = _open_control_port(launcher, control_port) if launcher.settings.enable_rehearse_command else None
+        description = describe_cluster(launcher, statuses, control)
+        record.enter_context(record_running(build_cluster_record(launcher, description), survives_exec=True))
         print_nodes_table(launcher.children, statuses)
         print_connect_hints(launcher, control)
         if as_json:
             import json
 
             with json_output:
-                print(json.dumps(describe_cluster(launcher, statuses, control)), file=json_output)
+                print(json.dumps(description), file=json_output)
         else:
             click.echo("Ctrl-C ends all nodes.")
     except LaunchError as error:
@@ -230,7 +272,8 @@ def _run_cluster(
         sys.exit(2)
     except StartInterrupted:
         pass
-    launcher.supervise()
+    with record:
+        launcher.supervise()
 
 
 def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
@@ -249,47 +292,62 @@ def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
     return control.address
 
 
-def _run_detached(arguments: list[str], as_json: bool) -> None:
-    """Start `hashslot up` with `arguments` in the background, and print its output once the cluster is ready."""
+def _run_detached(arguments: list[str], as_json: bool, is_always_new: bool) -> None:
+    """Start `hashslot up` with `arguments` in the background, and print its output once the cluster is ready.
+
+    Unless `is_always_new`, a background cluster that has the same arguments is reported instead.
+    """
     import json
 
-    from hashslot.local.detached import DetachError, start_detached
+    from hashslot.local.detached import find_detached, start_detached
+    from hashslot.local.run_directory import LocalServerError
 
     try:
-        cluster = start_detached(arguments)
-    except DetachError as error:
+        running = {} if is_always_new else find_detached()
+        if description := next((running[cluster] for cluster in running if cluster.has_arguments(arguments)), None):
+            _report_already_running(description, as_json)
+        else:
+            cluster = start_detached(arguments)
+            description = cluster.read_description()
+            if not as_json:
+                click.echo(cluster.log_path.read_text(errors="replace"), nl=False)
+    except LocalServerError as error:
         _fail("up", str(error))
-    description = cluster.read_description()
     if as_json:
         click.echo(json.dumps(description))
     else:
-        click.echo(cluster.log_path.read_text(errors="replace"), nl=False)
-        click.echo(f"It runs in the background. Stop it with `hashslot down --port {description['port']}`.")
+        click.echo("It runs in the background: see `hashslot status` and `hashslot logs`.")
+        click.echo(f"Stop it with `hashslot down --port {description['port']}`.")
 
 
-@main.command()
-@click.option("--port", type=int, help="Stop the cluster that has a node on this port.")
-@click.option("--dir", "directory", type=click.Path(path_type=Path), help="Stop the cluster that is persisted here.")
-@click.option("--all", "stop_all", is_flag=True, help="Stop all of this user's background clusters.")
-def down(port: int | None, directory: Path | None, stop_all: bool) -> None:
-    """Stop a cluster that `up --detach` started.
+def _report_already_running(description: dict[str, Any], as_json: bool) -> None:
+    """Print that the cluster with `description` runs already. Exit with status 2 if it is degraded or down."""
+    from hashslot.local.running import check_health, find_running
 
-    Returns when all its nodes have exited. If only one is running, no option is needed.
+    for server in find_running(description["host"], description["port"]):
+        health, reason = check_health(server)
+        opening = f"Your {server.kind} {server.url} is already running"
+        if health in ("degraded", "down"):
+            _fail(
+                "up", f"{opening}, but is {health}: {reason}. See `hashslot logs`, or stop it with {server.explain_stop()}."
+            )
+        click.echo(f"{opening} with these options, and keeps its data.", err=as_json)
+
+
+def _expand_setting_options(arguments: tuple[str, ...]) -> tuple[str, ...]:
+    """Return a node's `arguments` with each `--setting NAME=VALUE` replaced by `--NAME VALUE`.
+
+    Raises: click.BadParameter if a name or value is missing.
     """
-    from hashslot.local.detached import DetachError, find_detached
-
-    try:
-        clusters = {cluster: cluster.read_description() for cluster in find_detached(port, directory)}
-        if len(clusters) > 1 and not stop_all:
-            ports = ", ".join(str(description["port"]) for description in clusters.values())
-            _fail("down", f"Several clusters are running, on ports {ports}. Choose one with --port, or use --all.")
-        for cluster, description in clusters.items():
-            cluster.stop()
-            click.echo(f"Stopped {description['url']}.")
-    except DetachError as error:
-        _fail("down", str(error))
-    if not clusters:
-        click.echo("No such cluster is running in the background.")
+    expanded, remaining = [], iter(arguments)
+    for argument in remaining:
+        flag, equals, text = argument.partition("=")
+        if flag == "--setting":
+            name, value = SETTING(text if equals else next(remaining, ""))
+            expanded += [f"--{name}", value]
+        else:
+            expanded.append(argument)
+    return tuple(expanded)
 
 
 @main.command(context_settings={**_PASS_THROUGH_OPTIONS, "help_option_names": []}, add_help_option=False)
@@ -303,7 +361,7 @@ def node(arguments: tuple[str, ...]) -> None:
       hashslot node - < redis.conf                      a config file on standard input
       hashslot node --port 7000 --cluster-enabled yes   an empty cluster node, ready for CLUSTER MEET
 
-    FILE uses redis.conf syntax. Every setting of Redis 7.2, Valkey 8 and Valkey 9 is recognized.
+    FILE uses redis.conf syntax. Every setting of Redis 7.2 and 8.2 and of Valkey 8 and 9 is recognized.
     `hashslot node --help-settings` lists them and marks those that are ignored or rejected.
     """
     from hashslot.node.settings.config_file import ConfigFileError
@@ -319,11 +377,15 @@ def node(arguments: tuple[str, ...]) -> None:
 
         click.echo(render_help_text())
         return
-    from hashslot.node.runtime.process import read_config, run_node
+    from hashslot.local.run_directory import build_node_record, record_running
+    from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
 
+    arguments = _expand_setting_options(arguments)
     try:
         config = read_config(arguments)
     except ConfigFileError as error:
         click.echo(str(error), err=True)
         sys.exit(1)
-    sys.exit(run_node(config, arguments))
+    has_launcher = os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE)
+    with nullcontext() if has_launcher else record_running(build_node_record(config)):
+        sys.exit(run_node(config, arguments))

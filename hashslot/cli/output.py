@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.gossip.ids import Address
+from hashslot.local.node_options import list_option_names
+from hashslot.local.run_directory import format_url, resolve_log_path
 from hashslot.local.tls_setup import REDIS_PY_ARGUMENTS, get_client_files
 from hashslot.node.native.choice import FALLBACK_REASON
 
@@ -53,7 +55,7 @@ def describe_cluster(launcher: Launcher, statuses: dict[str, dict[str, str]], co
         for child in launcher.children
     ]  # fmt: skip
     return {
-        "url": f"{'rediss' if tls_files else 'redis'}://{first.name}",
+        "url": format_url(first.address.ip, first.address.port, bool(tls_files)),
         "host": first.address.ip,
         "port": first.address.port,
         "nodes": nodes,
@@ -62,6 +64,16 @@ def describe_cluster(launcher: Launcher, statuses: dict[str, dict[str, str]], co
         "directory": str(launcher.directory),
         "pid": os.getpid(),
     }
+
+
+def build_cluster_record(launcher: Launcher, description: dict[str, Any]) -> dict[str, Any]:
+    """Return the run directory's record of the cluster that has `description`, a result of `describe_cluster`."""
+    has_logfile = "logfile" in list_option_names(launcher.manifest.options)
+    nodes = [
+        node | {"log": resolve_log_path(child.directory, launcher.settings.logfile) if has_logfile else child.log_path}
+        for node, child in zip(description["nodes"], launcher.children, strict=True)
+    ]
+    return description | {"kind": "cluster" if launcher.is_clustered else "server", "command": "up", "nodes": nodes}
 
 
 def print_connect_hints(launcher: Launcher, control: Address | None) -> None:

@@ -14,6 +14,8 @@ from hashslot.local.supervisor import SupervisedProcess
 from hashslot.node.base.hidden_passwords import mask_passwords
 
 LOG_FILE = "node.log"
+SECRET_FILE = "launcher.secret"
+"""The file in a cluster's directory with the password by which the launcher logs in, if it needs its own."""
 
 
 class ChildNode(SupervisedProcess):

@@ -4,6 +4,7 @@ Each has a directory in the user's run directory:
 
     cluster.json    the standard output of its `hashslot up --json`
     up.log          its standard error
+    arguments       a digest of its arguments, by which a second `up` recognizes it
     lock            locked for as long as the launcher or any node lives
 
 The lock shows whether the recorded process ID still belongs to the cluster, so `down` never signals another process.
@@ -20,19 +21,16 @@ import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
+from hashslot.local.run_directory import LocalServerError, open_run_directory
 from hashslot.local.supervisor import STOP_TIMEOUT_S
 from hashslot.node.base.files import LockHeldError, acquire_lock
 from hashslot.node.base.subprocesses import build_hashslot_command
 
-RUN_DIRECTORY_VARIABLE = "HASHSLOT_RUN_DIR"
 _POLL_INTERVAL_S = 0.01
-
-
-class DetachError(Exception):
-    """A background cluster cannot be started, found or stopped. The message gives the reason and a remedy."""
 
 
 class DetachedCluster:
@@ -61,10 +59,17 @@ class DetachedCluster:
             pass
         return False
 
+    def has_arguments(self, arguments: Sequence[str]) -> bool:
+        """Return whether the cluster was started with `arguments`."""
+        try:
+            return (self._directory / "arguments").read_bytes() == _digest_arguments(arguments)
+        except OSError:
+            return False
+
     def start(self, arguments: Sequence[str]) -> None:
         """Run `hashslot up` with `arguments` in a session of its own, and wait until the cluster is ready.
 
-        Raises: DetachError with the launcher's output if it fails.
+        Raises: LocalServerError with the launcher's output if it fails.
         """
         command, environment = build_hashslot_command(["up", "--json", *arguments])
         with (
@@ -79,8 +84,9 @@ class DetachedCluster:
         try:
             while not self.read_description():
                 if process.poll() is not None:
-                    raise DetachError(self.log_path.read_text(errors="replace").strip().removeprefix("hashslot up: "))
+                    raise LocalServerError(self.log_path.read_text(errors="replace").strip().removeprefix("hashslot up: "))
                 time.sleep(_POLL_INTERVAL_S)
+            (self._directory / "arguments").write_bytes(_digest_arguments(arguments))
         except BaseException:
             process.terminate()
             process.wait()
@@ -90,7 +96,7 @@ class DetachedCluster:
     def stop(self) -> None:
         """Stop the cluster gracefully, wait until all its processes have exited, and remove these files.
 
-        Raises: DetachError if they do not exit.
+        Raises: LocalServerError if they do not exit.
         """
         pid = self.read_description()["pid"]
         with suppress(ProcessLookupError):
@@ -98,7 +104,7 @@ class DetachedCluster:
         deadline = time.monotonic() + 2 * STOP_TIMEOUT_S
         while self.is_running():
             if time.monotonic() > deadline:
-                raise DetachError(f"The cluster's processes (launcher {pid}) have not exited. See {self.log_path}.")
+                raise LocalServerError(f"The cluster's processes (launcher {pid}) have not exited. See {self.log_path}.")
             time.sleep(_POLL_INTERVAL_S)
         self.remove()
 
@@ -110,46 +116,28 @@ class DetachedCluster:
 def start_detached(arguments: Sequence[str]) -> DetachedCluster:
     """Start `hashslot up` with `arguments` in the background, and return it once it is ready.
 
-    Raises: DetachError if it cannot be started.
+    Raises: LocalServerError if it cannot be started.
     """
-    cluster = DetachedCluster(Path(tempfile.mkdtemp(dir=_open_run_directory())))
+    cluster = DetachedCluster(Path(tempfile.mkdtemp(dir=open_run_directory())))
     cluster.start(arguments)
     return cluster
 
 
-def find_detached(port: int | None, directory: Path | None) -> list[DetachedCluster]:
-    """Return this user's running background clusters: those with a node on `port` and with `directory`, if given.
-
-    The files of clusters that have ended are removed.
-    """
-    found = []
-    for cluster in map(DetachedCluster, sorted(_open_run_directory().iterdir())):
+def find_detached() -> dict[DetachedCluster, dict[str, Any]]:
+    """Return this user's running background clusters with their descriptions, and remove the files of the others."""
+    found = {}
+    for cluster in map(DetachedCluster, sorted(open_run_directory().iterdir())):
         description = cluster.read_description()
-        if not description:  # It is starting.
+        if not description:  # It is starting, or is another kind of entry.
             continue
-        if not cluster.is_running():
+        if cluster.is_running():
+            found[cluster] = description
+        else:
             cluster.remove()
-        elif port in (None, *(node["port"] for node in description["nodes"])) and (
-            directory is None or directory.resolve() == Path(description["directory"]).resolve()
-        ):
-            found.append(cluster)
     return found
 
 
-def _open_run_directory() -> Path:
-    """Return the directory with this user's background clusters, creating it if necessary.
-
-    Raises: DetachError if it is unusable or others can write to it, or the system has no sessions.
-    """
-    if not hasattr(os, "setsid"):
-        raise DetachError("This system cannot run a cluster in the background. Run `hashslot up` in another terminal.")
-    path = Path(os.environ.get(RUN_DIRECTORY_VARIABLE) or Path(tempfile.gettempdir(), f"hashslot.run.{os.getuid()}"))
-    remedy = f"Set {RUN_DIRECTORY_VARIABLE} to a private directory."
-    try:
-        path.mkdir(0o700, parents=True, exist_ok=True)
-        status = path.lstat()
-    except OSError as error:
-        raise DetachError(f"Cannot create {path}: {error.strerror}. {remedy}") from None
-    if status.st_uid != os.getuid() or status.st_mode & 0o022:
-        raise DetachError(f"Other users can write to {path}. {remedy}")
-    return path
+def _digest_arguments(arguments: Sequence[str]) -> bytes:
+    """Return a digest of `arguments`, which may have a password. A path counts as the file that it names."""
+    resolved = [os.path.realpath(argument) if os.path.exists(argument) else argument for argument in arguments]
+    return sha256(json.dumps(resolved).encode()).digest()

@@ -103,6 +103,27 @@ def is_healthy(statuses: Sequence[StatusFields]) -> bool:
     return all(layout == first for layout in others)
 
 
+def summarize_health(statuses: Mapping[tuple[str, int], StatusFields]) -> tuple[str, str]:
+    """Return the health of the nodes that have `statuses`, by address, and the reason unless it is "healthy".
+
+    It is "down" if no node serves, "unknown" if one refuses the queries, and "degraded" for any other problem.
+    """
+    if any("refusal" in status for status in statuses.values()):
+        return "unknown", "it needs a login. Give it with --user and -a, or in HASHSLOT_AUTH"
+    members = max((parse_members(status.get("nodes", "")) for status in statuses.values()), key=len)
+    ports = {entry.port for entry in members.values()}
+    if len(ports & {port for _, port in statuses}) > 1:  # Leave out the nodes that have been removed from the cluster.
+        statuses = {address: status for address, status in statuses.items() if address[1] in ports}
+    named = {f"{host}:{port}": status for (host, port), status in statuses.items()}
+    if is_healthy(list(named.values())):
+        return "healthy", ""
+    health = "down" if all(explain_not_serving(name, status) for name, status in named.items()) else "degraded"
+    if silent := [name for name, status in named.items() if not status]:
+        return health, f"no answer from {', '.join(silent)}"
+    reasons = [explain_waiting_shard(named), *(explain_not_ready(name, status) for name, status in named.items())]
+    return health, next(filter(None, reasons), "the nodes disagree or suspect a failure. Run `hashslot cluster check`")
+
+
 def _find_failing_members(status: StatusFields) -> list[NodeEntry]:
     """Return the members that the node with `status` has flagged as FAIL or PFAIL."""
     return [entry for entry in parse_members(status["nodes"]).values() if entry.flags & {"fail", "fail?"}]

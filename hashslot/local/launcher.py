@@ -30,7 +30,7 @@ from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_st
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.local import cluster_dir, ports, tls_setup
 from hashslot.local.certificates import CertificateError
-from hashslot.local.children import LOG_FILE, ChildNode, format_node_command
+from hashslot.local.children import LOG_FILE, SECRET_FILE, ChildNode, format_node_command
 from hashslot.local.cluster_dir import ClusterManifest, StoredMember
 from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local.messages import LaunchOptions
@@ -40,6 +40,7 @@ from hashslot.local.node_options import (
     list_option_names,
     needs_launcher_login,
     override_includes,
+    resolve_node_count,
     resolve_replica_count,
     share_includes,
 )
@@ -70,7 +71,6 @@ _REPORT_WAIT_AFTER_S = 2.0
 _SURVEY_PERIOD_S = 1.0
 """How often all nodes are asked whether their shard waits, once the start has become slow."""
 _RESTART_PAUSE_S = 1.0
-_SECRET_FILE = "launcher.secret"
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
 _PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
 """Node options that the launcher sets itself, or that cannot be shared by several nodes."""
@@ -149,11 +149,10 @@ class Launcher(NodeSupervisor):
         Raises: LaunchError if the options, the directory, the ports or the TLS files are unusable.
         """
         requested = self._requested
-        if requested.nodes is not None and requested.nodes < 1:
-            raise LaunchError("A cluster needs at least one node. Use --nodes 1 or more.")
         if requested.zones is not None and requested.zones < 1:
             raise LaunchError("The number of zones must be at least 1.")
         stored = self._open_directory()
+        requested = self._requested = replace(requested, nodes=self._count_requested_nodes(stored), shards=None)
         if stored is None:
             nodes = 6 if requested.nodes is None else requested.nodes
             replicas = resolve_replica_count(nodes, requested.replicas)
@@ -184,12 +183,23 @@ class Launcher(NodeSupervisor):
                 RehearseDirectory(self.directory / REHEARSE_DIR).mark_temporary()
         if needs_launcher_login(self.settings):
             self.secret = os.urandom(20).hex()
-            write_atomically(self.directory / _SECRET_FILE, self.secret.encode(), 0o600, durability=Durability.NONE)
+            write_atomically(self.directory / SECRET_FILE, self.secret.encode(), 0o600, durability=Durability.NONE)
         if skipped := self.settings.skipped_settings:
             notices.append(
                 f"Skipping these included settings, which `hashslot up` chooses for each node: {', '.join(skipped)}."
             )
         return notices
+
+    def _count_requested_nodes(self, stored: ClusterManifest | None) -> int | None:
+        """Return the number of nodes that was asked for, if any. The shards of a `stored` cluster keep their size.
+
+        Raises: LaunchError if the requested size is invalid.
+        """
+        requested = self._requested
+        try:
+            return resolve_node_count(requested.nodes, requested.shards, (stored or requested).replicas)
+        except ValueError as error:
+            raise LaunchError(str(error)) from None
 
     def _merge_manifest(self, stored: ClusterManifest) -> ClusterManifest:
         """Return a copy of the `stored` cluster.json contents with this run's node options and TLS setting applied.
@@ -278,8 +288,11 @@ class Launcher(NodeSupervisor):
                 else []
             )
         except LockHeldError:
+            from hashslot.local.running import explain_conflict
+
             raise LaunchError(
-                f"{self.directory} is in use by another hashslot process. Stop it, or choose another --dir."
+                explain_conflict(directory=self.directory)
+                or f"{self.directory} is in use by another hashslot process. Stop it, or choose another --dir."
             ) from None
         except cluster_dir.CorruptManifestError as error:
             raise LaunchError(
@@ -388,7 +401,9 @@ class Launcher(NodeSupervisor):
         """Raise LaunchError if a node's client port or bus port cannot be bound."""
         for child in self.children:
             if problem := ports.find_bind_problem(child.address, with_bus=self.is_clustered):
-                raise LaunchError(problem)
+                from hashslot.local.running import explain_conflict
+
+                raise LaunchError(explain_conflict(child.address.ip, child.address.port) or problem)
 
     # Starting nodes ---------------------------------------------------------------------------------------------------
 
@@ -481,7 +496,7 @@ class Launcher(NodeSupervisor):
         if self.settings.enable_rehearse_command:
             options["rehearse-dir"] = str(self.directory / REHEARSE_DIR)
         if self.secret:
-            options["launcher-secret-file"] = str(self.directory / _SECRET_FILE)
+            options["launcher-secret-file"] = str(self.directory / SECRET_FILE)
         if self._temporary:
             options["save"] = ""  # The directory is deleted on exit, so saving is pointless.
         else:

@@ -46,6 +46,8 @@ class LaunchOptions(Struct, omit_defaults=True):
     sentinels: int = 0
     """How many of the first nodes are Sentinel endpoints. They have `sentinel_settings` instead of `options`."""
     sentinel_settings: dict[str, str] = field(default_factory=dict)
+    shards: int | None = None
+    """The size of the cluster, instead of `nodes`."""
 
 
 class LauncherCommand(Struct, frozen=True):

@@ -11,7 +11,8 @@ _DIRECTIVES = frozenset(("include", "include-shared", "rename-command", "user", 
 _OPTION_ALIASES = {
     "n": "nodes", "r": "replicas", "p": "port", "d": "detach", "b": "bind", "a": "requirepass", "size": "nodes",
     "count": "nodes", "password": "requirepass", "pass": "requirepass", "auth": "requirepass", "host": "bind",
-    "folder": "dir", "background": "detach", "daemon": "detach",
+    "folder": "dir", "background": "detach", "daemon": "detach", "primaries": "shards", "masters": "shards",
+    "config": "include", "conf": "include", "version": "redis-version",
 }  # fmt: skip
 """Option names that are common in other tools, mapped to their equivalents here."""
 
@@ -23,13 +24,23 @@ def is_node_option(name: str) -> bool:
 
 def find_nearest_option(name: str, own_names: Iterable[str]) -> str:
     """Return the option in `own_names` or the setting that the unknown `name` was probably meant to be, or ""."""
-    known = {*own_names, *BY_NAME}
+    known = {*own_names, *BY_NAME, "include"}
     alias = _OPTION_ALIASES.get(name)
     if alias in known:
         return "password" if alias == "requirepass" and "password" in known else alias
     from difflib import get_close_matches  # Imported late, because a correct command line does not need it.
 
     return next(iter(get_close_matches(name, sorted(known), 1)), "")
+
+
+def _guess_option(argument: str, own_names: Iterable[str]) -> str:
+    """Return the option and value that the positional `argument` of `hashslot up` was probably meant to be, or ""."""
+    name, equals, value = argument.partition("=")
+    if equals:
+        return f"--{name} {value}" if name in own_names or is_node_option(name) else ""
+    if argument.endswith((".conf", ".acl")):
+        return f"--include {argument}"
+    return f"--nodes {argument}" if argument.isdecimal() else ""
 
 
 def find_invalid_argument(options: Sequence[str], own_names: Iterable[str]) -> str:
@@ -45,7 +56,8 @@ def find_invalid_argument(options: Sequence[str], own_names: Iterable[str]) -> s
         if not argument.startswith("-"):
             if any(earlier.startswith("--") for earlier in options[:index]):
                 continue  # An additional value of a multi-value setting.
-            suggestion = f". Did you mean --nodes {argument}?" if argument.isdecimal() else ""
+            meant = _guess_option(argument, own_names)
+            suggestion = f". Did you mean {meant}?" if meant else ""
             return f"Unexpected argument {argument}: `hashslot up` takes only options{suggestion}"
         name, equals, value = argument.lstrip("-").partition("=")
         name = name.partition(" ")[0].lower()

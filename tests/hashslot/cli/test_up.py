@@ -233,10 +233,10 @@ def test_restart_with_dir_keeps_the_topology(directory: Path) -> None:
         assert f"Data is persisted in {directory}" in cluster.text().replace("\n", "")
         with UpProcess(*options, port=port, wait=False) as second:
             assert second.process.wait(20) == 2
-            assert "another hashslot" in second.text() or "in use" in second.text()
+            assert f"redis://127.0.0.1:{port} is already running in {directory}" in second.text()
         with UpProcess(*options, wait=False) as third:  # Different ports, same directory.
             assert third.process.wait(20) == 2
-            assert "another hashslot" in third.text()
+            assert "is already running" in third.text()
         assert cluster.finish() == 0
         cluster.assert_nothing_left()
     assert sorted(entry.name for entry in directory.iterdir() if entry.is_dir()) == [str(port + at) for at in range(6)]
@@ -559,7 +559,7 @@ def _working_directory_stays_clean() -> Iterator[None]:
     assert not {name for name in new if name.endswith((".conf", ".rdb", ".lock", ".log", ".json"))}
 
 
-@pytest.mark.parametrize(("word", "instead"), [("status", "cluster info"), ("stop", "Ctrl-C"), ("start", "hashslot up")])
+@pytest.mark.parametrize(("word", "instead"), [("ps", "hashslot status"), ("stop", "Ctrl-C"), ("start", "hashslot up")])
 def test_commonly_guessed_subcommands_get_a_hint(word: str, instead: str) -> None:
     result = CliRunner().invoke(main, [word], prog_name="hashslot")
     assert result.exit_code == 2 and instead in result.output

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hashslot.local.health import explain_not_ready, is_healthy, parse_status
+from hashslot.local.health import explain_not_ready, is_healthy, parse_status, summarize_health
 
 A, B = "a" * 40, "b" * 40
 NODES = f"{A} 127.0.0.1:1@2 master - 0 0 1 connected 0-16383\n{B} 127.0.0.1:3@4 slave {A} 0 0 1 connected\n"
@@ -43,3 +43,22 @@ def test_ready_nodes_are_healthy_only_if_they_agree_and_suspect_no_failure():
     assert is_healthy([PRIMARY, REPLICA])
     assert not is_healthy([PRIMARY, SUSPICIOUS])
     assert not is_healthy([PRIMARY, REPLICA | {"nodes": REPLICA["nodes"].replace("0-16383", "1-16383")}])
+
+
+@pytest.mark.parametrize(
+    ("statuses", "health"),
+    [
+        ([PRIMARY, REPLICA], "healthy"),
+        ([PRIMARY, REPLICA, {}], "healthy"),  # The third node has left the cluster.
+        ([PRIMARY, {}], "degraded"),
+        ([PRIMARY, SUSPICIOUS], "degraded"),
+        ([{}, SUSPICIOUS | {"cluster_state": "fail"}], "down"),
+        ([{}, {}], "down"),
+        ([{"refusal": "NOAUTH"}, {}], "unknown"),
+    ],
+)
+def test_summary_has_a_reason_unless_the_members_are_healthy(statuses, health):
+    found, reason = summarize_health(
+        {("127.0.0.1", port): status for port, status in zip((1, 3, 5), statuses, strict=False)}
+    )
+    assert (found, bool(reason)) == (health, health != "healthy")

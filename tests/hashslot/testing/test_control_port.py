@@ -112,7 +112,7 @@ def test_down_chooses_among_clusters_and_reset_spares_persistent_data(hashslot, 
     assert plain["control"] is None
     with pytest.raises(redis.ResponseError, match="unknown command"):
         redis.Redis(port=plain["port"]).execute_command("REHEARSE", "HELP")
-    assert "Address already in use" in hashslot(
+    assert f"{plain['url']} is already running" in hashslot(
         "up", "--detach", "--nodes", 1, "--port", plain["port"], "--standalone", status=2
     )
     kept = start(hashslot, "--nodes", 1, "--rehearse", "--sync", "--dir", tmp_path / "kept")

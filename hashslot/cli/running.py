@@ -1,0 +1,158 @@
+"""`hashslot status`, `logs` and `down`: the commands for local clusters and servers that run. Performs I/O: the terminal.
+
+Heavy modules are imported inside the commands, because `hashslot --help` imports this module.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hashslot.admin.options import LOGIN_OPTIONS, combine_options
+from hashslot.formats.option_types import ADDRESS
+from hashslot.local.run_directory import LocalServerError
+
+if TYPE_CHECKING:
+    from hashslot.formats.addresses import ServerAddress
+    from hashslot.local.running import RunningServer
+
+_FOLLOW_INTERVAL_S = 0.2
+_SELECTION = combine_options(
+    click.argument("address", type=ADDRESS, required=False),
+    click.option("--port", type=int, help="Choose the one that has a node on this port."),
+    click.option("--dir", "directory", type=click.Path(path_type=Path), help="Choose the one that has this directory."),
+)
+
+
+@contextmanager
+def _report_errors(command: str) -> Iterator[None]:
+    """Print a failure of the subcommand `command` as one line, and exit with status 2."""
+    try:
+        yield
+    except (LocalServerError, PermissionError) as error:
+        click.echo(f"hashslot {command}: {error}", err=True)
+        sys.exit(2)
+
+
+def _select_servers(address: ServerAddress | None, port: int | None, directory: Path | None) -> list[RunningServer]:
+    """Return the running clusters and servers that match all the arguments that are given."""
+    from hashslot.local.running import find_running
+
+    servers = find_running(None, port, directory)
+    return [server for server in servers if address is None or server.has_node(address.host, address.port)]
+
+
+def _explain_several(servers: Sequence[RunningServer]) -> str:
+    """Return the request to choose one of `servers`, without a full stop."""
+    return f"Several are running: {', '.join(server.url for server in servers)}. Choose one with --port or by its URL"
+
+
+@click.command()
+@_SELECTION
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@LOGIN_OPTIONS
+def status(as_json: bool, user: str, password: str | None, **selection: Any) -> None:
+    """List the running clusters and servers, with their health.
+
+    Shows those that you have started on this machine with `hashslot up` or `hashslot node`, or only the one with a node at
+    ADDRESS, a HOST:PORT or URL. For any other cluster, use `hashslot cluster check`.
+
+    If you choose one, the exit status is 1 unless it is running and healthy.
+    """
+    from msgspec import to_builtins
+
+    from hashslot.cli.output import format_table
+    from hashslot.client.options import ConnectOptions
+    from hashslot.local.running import check_health
+
+    with _report_errors("status"):
+        servers = _select_servers(**selection)
+    if address := selection["address"]:
+        user, password = address.user or user, address.password or password
+    login = ConnectOptions(user, password or "").credentials
+    checked = [(server, *check_health(server, login)) for server in servers]
+    is_chosen = any(value is not None for value in selection.values())
+    if as_json:
+        entries = [to_builtins(server) | {"health": health, "reason": reason} for server, health, reason in checked]
+        click.echo(json.dumps(entries, indent=2))
+    elif servers:
+        rows = [
+            (each.url, each.kind, str(len(each.nodes)), health, each.command, each.directory) for each, health, _ in checked
+        ]
+        click.echo(format_table([("url", "kind", "nodes", "health", "started by", "directory"), *rows]))
+        for server, _, reason in checked:
+            if reason:
+                click.echo(f"{server.url}: {reason}.")
+    elif is_chosen:
+        click.echo("You run no such cluster or server here. For any other cluster, use `hashslot cluster check ADDRESS`.")
+    else:
+        click.echo("Nothing is running. Start a cluster with `hashslot up --detach`.")
+    if is_chosen and {health for _, health, _ in checked} != {"healthy"}:
+        sys.exit(1)
+
+
+@click.command()
+@_SELECTION
+@click.option("--node", type=ADDRESS, help="Show only the log of the node with this port or address.")
+@click.option("--tail", "-n", type=click.IntRange(0), default=20, metavar="N", show_default=True, help="Lines of each log.")
+@click.option("--follow", "-f", is_flag=True, help="Keep printing new lines, until Ctrl-C or until it stops.")
+def logs(node: ServerAddress | None, tail: int, follow: bool, **selection: Any) -> None:
+    """Show the logs of a running cluster or server.
+
+    The lines of all nodes are merged by time. If `hashslot status` lists several, give the ADDRESS of one.
+    """
+    from hashslot.local.log_files import LogReader, merge_new_lines
+
+    with _report_errors("logs"), suppress(KeyboardInterrupt):
+        servers = [each for each in _select_servers(**selection) if node is None or each.has_node(node.host, node.port)]
+        if not servers:
+            raise LocalServerError("No such cluster or server is running. `hashslot status` lists those that are.")
+        if len(servers) > 1:
+            raise LocalServerError(f"{_explain_several(servers)}.")
+        (server,) = servers
+        paths = {"up": server.log} | {str(each.port): each.log for each in server.nodes}
+        readers = [
+            LogReader(name, path, tail) for name, path in paths.items() if path and (not node or name == str(node.port))
+        ]
+        if not readers:
+            raise LocalServerError(f"{server.url} has no log file. See its output, or start it with --logfile FILE.")
+        while True:
+            is_last = not follow or server not in _select_servers(**selection)
+            for line in merge_new_lines(readers):
+                click.echo(line)
+            if is_last:
+                return
+            time.sleep(_FOLLOW_INTERVAL_S)
+
+
+@click.command()
+@_SELECTION
+@click.option("--all", "stop_all", is_flag=True, help="Stop all of this user's background clusters.")
+def down(stop_all: bool, **selection: Any) -> None:
+    """Stop a cluster that `up --detach` started.
+
+    Its data is deleted unless it has a --dir. Returns when all its nodes have exited. If several are running, give the
+    ADDRESS of one, as `hashslot status` lists it.
+    """
+    from hashslot.local.detached import find_detached
+
+    with _report_errors("down"):
+        servers = _select_servers(**selection)
+        clusters = {description["pid"]: cluster for cluster, description in find_detached().items()}
+        detached = [server for server in servers if server.pid in clusters]
+        if len(detached) > 1 and not stop_all:
+            raise LocalServerError(f"{_explain_several(detached)}, or use --all.")
+        for server in detached:
+            clusters[server.pid].stop()
+            click.echo(f"Stopped {server.url}.")
+    if not detached:
+        click.echo("No such cluster is running in the background.")
+        for server in servers:
+            click.echo(f"`hashslot {server.command}` runs {server.url}. Stop it with {server.explain_stop()}.")

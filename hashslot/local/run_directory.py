@@ -1,0 +1,132 @@
+"""The user's run directory, where `hashslot up` and `hashslot node` record that they run. Performs I/O: files.
+
+A process keeps its record locked, so a record without a lock is stale, however the process has ended. Records have no
+passwords. `hashslot node` imports this module at its start, so it must import little.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from hashslot.node.base.files import acquire_lock
+
+if TYPE_CHECKING:
+    from hashslot.node.settings.config import Config
+
+RUN_DIRECTORY_VARIABLE = "HASHSLOT_RUN_DIR"
+_SUFFIX = ".running"
+_LOOPBACK_FOR_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1", "::*": "::1"}
+
+
+class LocalServerError(Exception):
+    """A local cluster or server cannot be started, found or stopped. The message gives the reason and a remedy."""
+
+
+def open_run_directory() -> Path:
+    """Return this user's run directory, creating it if necessary.
+
+    Raises: LocalServerError if it is unusable or others can write to it, or the system has no sessions.
+    """
+    if not hasattr(os, "setsid"):
+        raise LocalServerError(
+            "This system cannot run or find a cluster in the background. Run `hashslot up` in another terminal."
+        )
+    path = Path(os.environ.get(RUN_DIRECTORY_VARIABLE) or Path(_find_temporary_directory(), f"hashslot.run.{os.getuid()}"))
+    remedy = f"Set {RUN_DIRECTORY_VARIABLE} to a private directory."
+    try:
+        path.mkdir(0o700, parents=True, exist_ok=True)
+        status = path.lstat()
+    except OSError as error:
+        raise LocalServerError(f"Cannot create {path}: {error.strerror}. {remedy}") from None
+    if status.st_uid != os.getuid() or status.st_mode & 0o022:
+        raise LocalServerError(f"Other users can write to {path}. {remedy}")
+    return path.absolute()
+
+
+def _find_temporary_directory() -> str:
+    """Return the system's temporary directory. Importing `tempfile` for it would delay the start of a node."""
+    candidates = [*map(os.environ.get, ("TMPDIR", "TEMP", "TMP")), "/tmp", "/var/tmp"]
+    return next((path for path in candidates if path and os.access(path, os.W_OK | os.X_OK)), "/tmp")
+
+
+@contextmanager
+def record_running(record: Mapping[str, Any], *, survives_exec: bool = False) -> Iterator[None]:
+    """Keep `record`, the fields of a `RunningServer`, in the run directory during the block.
+
+    Without a usable run directory, as in a read-only container, the block runs unrecorded.
+    """
+    with ExitStack() as stack:
+        with suppress(LocalServerError, OSError):
+            read_records()  # Keeps stale ones from piling up.
+            draft = open_run_directory() / os.urandom(8).hex()
+            stack.callback(_remove_file, draft)
+            lock = stack.enter_context(acquire_lock(draft))
+            os.set_inheritable(lock.fileno(), survives_exec)
+            os.write(lock.fileno(), json.dumps(record).encode())
+            stack.callback(_remove_file, draft.rename(draft.with_suffix(_SUFFIX)))
+        yield
+
+
+def _remove_file(path: Path) -> None:
+    """Delete the file at `path`, if possible."""
+    with suppress(OSError):
+        path.unlink()
+
+
+def read_records() -> list[dict[str, Any]]:
+    """Return the records of the running processes, and delete the others.
+
+    Raises: LocalServerError if there is no usable run directory.
+    """
+    paths = [path for path in open_run_directory().iterdir() if path.suffix == _SUFFIX]
+    import fcntl  # Every system with a run directory has it.
+
+    records = []
+    for path in paths:
+        with suppress(OSError, ValueError), open(path, "rb") as file:
+            try:
+                fcntl.flock(
+                    file, fcntl.LOCK_SH | fcntl.LOCK_NB
+                )  # Shared, so that another reader is not taken for its owner.
+                path.unlink()
+            except BlockingIOError:
+                records.append(json.load(file))
+    return records
+
+
+def format_url(host: str, port: int, uses_tls: bool) -> str:
+    """Return the URL with which clients connect to `host` and `port`."""
+    return f"{'rediss' if uses_tls else 'redis'}://{f'[{host}]' if ':' in host else host}:{port}"
+
+
+def resolve_log_path(directory: Path, logfile: str) -> str | None:
+    """Return the path of the `logfile` of a node that runs in `directory`, or None if it logs to a stream."""
+    is_stream = not logfile or logfile.startswith(("/dev/std", "/dev/fd/", "/dev/null", "/proc/"))
+    return None if is_stream else str(directory / logfile)
+
+
+def build_node_record(config: Config) -> dict[str, Any]:
+    """Return the record of this process, which is about to run one node with `config`."""
+    directory = Path(config.dir)
+    with suppress(OSError):  # The working directory may have been deleted.
+        directory = directory.absolute()
+    bind = next(iter(config.bind), "*").removeprefix("-")
+    host, port = _LOOPBACK_FOR_WILDCARD.get(bind, bind), config.port or config.tls_port
+    files = {
+        "cacert": config.tls_ca_cert_file, "cacertdir": config.tls_ca_cert_dir,
+        "cert": config.tls_cert_file, "key": config.tls_key_file,
+    }  # fmt: skip
+    return {
+        "url": format_url(host, port, not config.port) if port else f"unix://{directory / config.unixsocket}",
+        "kind": "cluster node" if config.cluster_enabled else "server",
+        "command": "node",
+        "nodes": [{"host": host, "port": port, "log": resolve_log_path(directory, config.logfile)}],
+        "directory": str(directory),
+        "pid": None if config.daemonize else os.getpid(),
+        "tls": None if config.port else {name: str(directory / path) for name, path in files.items() if path},
+    }

@@ -1,0 +1,122 @@
+"""Finds this user's running clusters and servers, and checks their health. Performs I/O: files and sockets."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from pathlib import Path
+
+from msgspec import Struct, convert
+
+from hashslot.client.options import TlsOptions
+from hashslot.local.children import LOG_FILE, SECRET_FILE
+from hashslot.local.detached import find_detached
+from hashslot.local.health import StatusFields, summarize_health
+from hashslot.local.probe import StatusProbe
+from hashslot.local.run_directory import LocalServerError, read_records
+from hashslot.node.access.launcher_login import CONTROL_USER
+
+_MAX_PROBES = 32
+"""The number of nodes that are queried at once. Each that hangs takes a second or two."""
+
+
+class RunningNode(Struct, frozen=True):
+    """A node's address and log file. `port` is 0 if it has only a Unix socket, and `log` None if it has no such file."""
+
+    host: str
+    port: int
+    log: str | None
+
+
+class RunningServer(Struct, frozen=True):
+    """A cluster or server, as it was started.
+
+    Attributes:
+        kind: "cluster", "server" or "cluster node".
+        command: "up", "up --detach" or "node".
+        pid: The process to signal, or None for a node that has daemonized.
+        tls: The files that a client needs, by redis-cli's option names, or None without TLS.
+        log: The file with the output of `up --detach`.
+    """
+
+    url: str
+    nodes: list[RunningNode]
+    directory: str
+    pid: int | None
+    command: str
+    kind: str = "cluster"
+    tls: dict[str, str] | None = None
+    log: str | None = None
+
+    def has_node(self, host: str | None, port: int | None) -> bool:
+        """Return whether one of the nodes is at `host` and `port`. None matches any."""
+        hosts = ("localhost", "127.0.0.1", "::1") if host == "localhost" else (host,)
+        return any(port in (None, node.port) and (host is None or node.host in hosts) for node in self.nodes)
+
+    def explain_stop(self) -> str:
+        """Return how to stop it, to follow "stop it with"."""
+        if self.command == "up --detach":
+            return f"`hashslot down {self.url}`"
+        return f"Ctrl-C or `kill {self.pid}`" if self.pid else "SHUTDOWN"
+
+
+def find_running(host: str | None = None, port: int | None = None, directory: Path | None = None) -> list[RunningServer]:
+    """Return the running clusters and servers by port: those with a node at `host` and `port` and in `directory`, if given.
+
+    Raises: LocalServerError if there is no usable run directory.
+    """
+    records = read_records()
+    for cluster, description in find_detached().items():
+        record = next((record for record in records if record["pid"] == description["pid"]), None)
+        if record is None:  # An earlier version has started it, or its launcher has died.
+            logs = Path(description["directory"])
+            nodes = [node | {"log": str(logs / str(node["port"]) / LOG_FILE)} for node in description["nodes"]]
+            records.append(record := description | {"nodes": nodes})
+        record |= {"command": "up --detach", "log": str(cluster.log_path)}
+    return [
+        server
+        for server in sorted(convert(records, list[RunningServer]), key=lambda server: server.nodes[0].port)
+        if server.has_node(host, port) and (directory is None or directory.resolve() == Path(server.directory).resolve())
+    ]
+
+
+def explain_conflict(host: str | None = None, port: int | None = None, directory: Path | None = None) -> str:
+    """Return which of this user's clusters or servers has the address or `directory`, with a remedy, or "" if none does."""
+    with suppress(LocalServerError):
+        for server in find_running(host, port, directory):
+            place, option = (f"in {directory}", "--dir") if directory else (f"on port {port}", "--port")
+            return (
+                f"Your {server.kind} {server.url} is already running {place}. "
+                f"See `hashslot status`, stop it with {server.explain_stop()}, or choose another {option}."
+            )
+    return ""
+
+
+def check_health(server: RunningServer, login: Sequence[str] = ()) -> tuple[str, str]:
+    """Query the nodes of `server`, and return the result of `summarize_health`. `login` holds the arguments of AUTH."""
+    if not server.nodes[0].port:
+        return "unknown", "it has no TCP port"
+    files = server.tls or {}
+    has_authority = "cacert" in files or "cacertdir" in files
+    try:
+        tls = TlsOptions(files, "authority" if has_authority else "nothing", "").context if files else None
+    except OSError as error:
+        return "unknown", f"its TLS files cannot be loaded ({error})"
+    logins: list[Sequence[str]] = [(), login] if login else [()]  # Only a node that asks for a password is sent one.
+    with suppress(OSError):
+        logins.append((CONTROL_USER, Path(server.directory, SECRET_FILE).read_text(encoding="utf-8")))
+
+    def fetch_status(node: RunningNode) -> StatusFields:
+        """Return the status of `node`, with the first login that it accepts."""
+        for each in logins:
+            with closing(StatusProbe(node.host, node.port, each, tls)) as probe:
+                if "refusal" not in (status := probe.fetch_status()):
+                    break
+        return status
+
+    with ThreadPoolExecutor(_MAX_PROBES) as pool:
+        statuses = pool.map(fetch_status, server.nodes)
+        return summarize_health(
+            {(node.host, node.port): status for node, status in zip(server.nodes, statuses, strict=True)}
+        )

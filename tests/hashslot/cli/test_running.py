@@ -1,0 +1,116 @@
+"""`hashslot status`, `logs` and `down`, a second `up`, and the spellings and hints that the commands share."""
+
+import json
+import os
+import signal
+
+import pytest
+import redis
+from click.testing import CliRunner
+
+from hashslot.cli.main import main
+from hashslot.node.base.hidden_passwords import mask_passwords
+from tests.support.processes.forked import fork
+from tests.support.processes.polling import until
+from tests.support.processes.ports import free_port, is_listening
+
+
+def run(*arguments, status=0):
+    result = CliRunner().invoke(main, list(map(str, arguments)), catch_exceptions=False)
+    assert result.exit_code == status, result.output
+    return result.stderr if status == 2 else result.stdout
+
+
+def list_running(*options):
+    return json.loads(run("status", "--json", *options))
+
+
+@pytest.fixture(autouse=True)
+def run_directory(tmp_path, monkeypatch):
+    monkeypatch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / "run"))
+    yield tmp_path / "run"
+    run("down", "--all")
+
+
+@pytest.mark.real
+@pytest.mark.filterwarnings("ignore:subprocess .* is still running")
+def test_detached_cluster_is_listed_recognized_and_reached_by_its_url(tmp_path, run_directory):
+    assert "Nothing is running" in run("status")
+    command = ["up", "--detach", "--port", 0, "--dir", tmp_path / "data", "--shards", 1, "--replicas", 1, "--tls"]
+    command += ["--setting", "requirepass=se@cret", "--repl-diskless-sync-delay", 0]
+    up = json.loads(run(*command, "--json"))
+    url, (_, replica) = up["url"].replace("//", "//default:se%40cret@"), up["nodes"]
+    (entry,) = list_running(url)
+    assert (entry["url"], entry["health"], entry["directory"]) == (up["url"], "healthy", str(tmp_path / "data"))
+    assert "needs a login" in run("status")
+    assert not any(b"se@cret" in path.read_bytes() for path in run_directory.rglob("*") if path.is_file())
+
+    assert "already running with these options" in run(*command)
+    assert json.loads(run(*command, "--json")) == up
+    assert f"stop it with `hashslot down {up['url']}`" in run(*command, "--maxclients", 50, status=2)
+
+    node_url = f"rediss://127.0.0.1:{replica['port']}"
+    assert "Dry run" in run("cluster", "failover", url, node_url, "-n", "--cacert", up["tls"]["cacert"], "--timeout", "1min")
+    assert {line.split()[0] for line in run("logs").splitlines()} == {"up", str(up["port"]), str(replica["port"])}
+    assert run("logs", "--node", replica["port"], "-n", 1).startswith(f"{replica['pid']}:S")
+
+    os.kill(replica["pid"], signal.SIGKILL)
+    until(lambda: "killed by SIGKILL" in run("logs"), "the exit is logged")
+    next(run_directory.glob("*.running")).unlink()  # Earlier versions wrote no record.
+    assert f"no answer from 127.0.0.1:{replica['port']}" in run("status", url, status=1)
+    assert "No such cluster" in run("down", f"127.0.0.2:{up['port']}")
+    assert "Stopped" in run("down", up["url"]) and list_running() == []
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("command", [["node", "--logfile", "my.log"], ["up", "--standalone"]])
+def test_foreground_server_is_listed_until_it_is_killed_and_down_spares_it(command, tmp_path, run_directory):
+    port = free_port()
+    arguments = [*command, "--port", str(port), "--setting", "maxclients=50"]
+    process = fork(arguments, tmp_path / "out", tmp_path, HASHSLOT_RUN_DIR=str(run_directory), TMPDIR=str(tmp_path))
+    try:
+        until(lambda: [(each["kind"], each["health"]) for each in list_running()] == [("server", "healthy")], "it is listed")
+        with redis.Redis(port=port) as client:
+            assert client.config_get("maxclients") == {"maxclients": "50"}
+        assert "Ready to accept" in run("logs", port)
+        assert f"kill {process.pid}" in run("down", "--all") and is_listening(port)
+    finally:
+        process.kill()
+        process.wait(20)
+    assert list_running() == [] and not any(run_directory.iterdir())
+    run("status", port, status=1)
+
+
+@pytest.mark.parametrize(
+    ("command", "hint"),
+    [
+        ("up redis.conf", "--include redis.conf"),
+        ("up shards=3", "--shards 3"),
+        ("up --setting maxmemori=1mb", "--maxmemory?"),
+        ("up --setting port=1", "Use --port"),
+        ("verify --shards 3 --nodes 6", "not both"),
+        ("verify --maxmemori 1mb", "--maxmemory?"),
+        ("verify --maxmemory", "has no value"),
+        ("verify --port 1", "hashslot up --port"),
+        ("lab --tag {a}*", "keys of a log"),
+        ("lab missing.log", "no such file"),
+        ("simulate failover --node-timeout 1s", "node-timeout=VALUE"),
+        ("simulate failover --shards 3 --replicas 1,2", "single number"),
+        ("node --setting=maxmemory", "has no value"),
+        ("verify --timeout inf", "too long"),
+        ("lab --replay /dev/null --maxmemory 1mb", "--setting is ignored"),
+        ("logs", "hashslot status"),
+    ],
+)
+def test_mistake_gets_a_hint(command, hint):
+    assert hint in run(*command.split(), status=2)
+
+
+def test_simulated_shards_include_their_replicas():
+    assert "nodes=8 replicas=1" in run("simulate", "failover", "--shards", 4)
+    assert "nodes=4" in run("simulate", "hot-key", "shards=4", "skew=1", "cure=none", "keys=10")
+
+
+@pytest.mark.parametrize("text", ["rediss://u:{}@db:1", "of=redis://:{}@db", "requirepass={}", "--setting=masterauth {}"])
+def test_password_in_a_url_or_setting_is_hidden_from_the_process_list(text):
+    assert mask_passwords([text.format("se@cret")]) == [text.format("PASSWORD")]
