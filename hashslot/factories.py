@@ -46,7 +46,7 @@ OPTIONS = {
     "redis_cluster": {
         "shards": "Number of shards.  [default: 3]",
         "nodes": "Total number of nodes, instead of the number of shards.",
-        "replicas": "Replicas per primary.  [default: 1 from 3 shards or 6 nodes, otherwise 0]",
+        "replicas": "Replicas per primary.  [default: 1, or 0 with fewer than 3 shards or 6 nodes]",
         "zones": "Number of availability zones over which each shard is spread.",
         "port": "Port of the first node.  [default: free ports]",
         "sync": "Use synchronous replication (sync-eligible yes).",

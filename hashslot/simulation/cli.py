@@ -32,8 +32,9 @@ class _SimulateCommand(click.Command):
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
-            flag = error.option_name
-            ctx.fail(f"No such option {flag}. If it is a parameter of the scenario, write {flag.lstrip('-')}=VALUE.")
+            ctx.fail(
+                f"{error.format_message()}\nFor a parameter of the scenario, write {error.option_name.lstrip('-')}=VALUE."
+            )
 
 
 @click.command(cls=_SimulateCommand)
@@ -173,7 +174,10 @@ def _convert_shards_to_nodes(scenario: Scenario, parameters: dict[str, list[str]
     if len(replicas) > 1:
         raise ScenarioError("--shards needs a single number of replicas. Give one with --replicas, or use --nodes.")
     shard_size = 1 + coerce_parameter("replicas", replicas[0], 1)
-    nodes = [str(coerce_parameter("shards", count, 3) * shard_size) for count in parameters["shards"]]
+    shards = [coerce_parameter("shards", count, 3) for count in parameters["shards"]]
+    if any(count < 1 for count in shards):
+        raise ScenarioError("A cluster needs at least one shard.")
+    nodes = [str(count * shard_size) for count in shards]
     return {name: values for name, values in parameters.items() if name != "shards"} | {"nodes": nodes}
 
 

@@ -96,6 +96,8 @@ def test_foreground_server_is_listed_until_it_is_killed_and_down_spares_it(comma
         ("lab missing.log", "no such file"),
         ("simulate failover --node-timeout 1s", "node-timeout=VALUE"),
         ("simulate failover --shards 3 --replicas 1,2", "single number"),
+        ("simulate failover --jbos 2", "--jobs"),
+        ("simulate failover --shards 0", "at least one shard"),
         ("node --setting=maxmemory", "has no value"),
         ("verify --timeout inf", "too long"),
         ("lab --replay /dev/null --maxmemory 1mb", "--setting is ignored"),
