@@ -40,6 +40,8 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, now_m
     collision with this node.
     """
     _record_release(core, sender, header)
+    if core.slotmap.postponed_claimants and header.config_epoch >= sender.config_epoch:
+        core.slotmap.postponed_claimants.discard(sender.id)
     shard_primary = sender if sender.is_primary else sender.primary
     if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
         claimed = int.from_bytes(header.slots, "little")
@@ -83,10 +85,12 @@ def on_update(core: ClusterCore, update: Update, now_ms: int) -> None:
 
     Marks `update.node` as a primary and assigns it those of the slots that it wins: mainly unowned ones and those of a
     lower config epoch. The message is ignored unless its config epoch is higher than the one recorded for
-    `update.node`.
+    `update.node`, or it repeats a claim that was postponed.
     """
     member = core.members.get(update.node)
-    if member is None or member.config_epoch >= update.config_epoch or not epochs.is_plausible(core, update.config_epoch):
+    if member is None or member.config_epoch > update.config_epoch or not epochs.is_plausible(core, update.config_epoch):
+        return
+    if member.config_epoch == update.config_epoch and member.id not in core.slotmap.postponed_claimants:
         return
     if member is core.myself:
         core.outbox.log(Level.NOTICE, "Discarding UPDATE message about myself.")
@@ -96,6 +100,7 @@ def on_update(core: ClusterCore, update: Update, now_ms: int) -> None:
     roles.set_primary_role(core, member)
     core.raise_config_epoch(member, update.config_epoch)
     core.outbox.mark_changed()
+    core.slotmap.postponed_claimants.discard(member.id)
     claimed = _postpone_stale_claim(core, member, int.from_bytes(update.slots, "little"), now_ms)
     apply_claim(core, member, update.config_epoch, claimed)
 
@@ -232,6 +237,7 @@ def _postpone_stale_claim(core: ClusterCore, claimant: Member, claimed: int, now
         if known_ms <= recent.imported_ms and not _is_source_or_successor(core, claimant, source):
             doubtful |= recent.bits & claimed & ~slotmap.migrating_to(claimant.id)
     if doubtful:
+        slotmap.postponed_claimants.add(claimant.id)
         verification.request_verification(core.gossip, claimant, now_ms)
     return claimed & ~doubtful
 

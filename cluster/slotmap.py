@@ -123,6 +123,8 @@ class SlotMap:
         """Source -> slots received by SETSLOT NODE, kept until the source's shard can no longer claim them."""
         self.recent_exports: dict[NodeId, int] = {}
         """Target -> slots given away by SETSLOT NODE, as bits. See `unowned_slots.py`."""
+        self.postponed_claimants: set[NodeId] = set()
+        """The nodes whose config epoch is recorded, but whose claim in it to a recent import has yet to be applied."""
         self.news = SlotNews()
         self.unclaimed = 0
         """The slots, as bits, that their owner has stopped claiming. They stay assigned to it until another node claims
@@ -284,6 +286,7 @@ class SlotMap:
         """
         self.recent_imports.pop(node, None)
         self.recent_exports.pop(node, None)
+        self.postponed_claimants.discard(node)
         for open_slots in (self.migrating, self.importing):
             for slot in [slot for slot, peer in open_slots.items() if peer == node]:
                 del open_slots[slot]

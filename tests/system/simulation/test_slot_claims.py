@@ -391,3 +391,22 @@ def test_ping_in_flight_does_not_take_back_a_slot_that_has_since_moved_twice() -
             node.apply_effects(set_slot_node(node.cluster.operations, 7, target.id, False, world.now_ms))
     world.run(5000)
     assert not third.lost_slots and {owner_names(world, node, 7) for node in nodes} == {third.name}
+
+
+def take_slot(world: CheckedWorld, target: SimNode, *others: SimNode) -> None:
+    """Assign slot 7 to `target` with SETSLOT NODE, on that node and on `others`."""
+    for node in (target, *others):
+        node.apply_effects(set_slot_node(node.cluster.operations, 7, target.id, False, world.now_ms))
+    world.run(300)
+
+
+def test_postponed_claim_is_applied_from_updates_if_the_claimant_is_unreachable() -> None:
+    world = CheckedWorld(1, checks_owners=False)
+    nodes = first, second, third = world.start_planned_cluster(3, 0)
+    world.run(3000)
+    world.network.partition([second.name], [third.name])
+    take_slot(world, second, first, third)
+    world.run(700)
+    take_slot(world, third, first)
+    world.run(5000)
+    assert {owner_names(world, node, 7) for node in nodes} == {third.name}
