@@ -228,14 +228,17 @@ def _postpone_stale_claim(core: ClusterCore, claimant: Member, claimed: int, now
 
     A slot can move twice while a message is in flight, so `claimant` may be an earlier owner than the import's source.
     It is pinged at once, and its answer decides. If none comes for a node timeout, other nodes' UPDATEs count again.
+    The source's own claim is postponed only for slots that are migrating onward, because the others are defended.
     """
     slotmap = core.slotmap
     if not slotmap.recent_imports or not core.myself.is_primary or core.get_shard_name(claimant) == core.shard_name:
         return claimed
     known_ms, doubtful = max(claimant.acked_ping_ms, now_ms - core.settings.node_timeout_ms), 0
-    for source, recent in slotmap.recent_imports.items():
-        if known_ms <= recent.imported_ms and not _is_source_or_successor(core, claimant, source):
-            doubtful |= recent.bits & claimed & ~slotmap.migrating_to(claimant.id)
+    for recent in slotmap.recent_imports.values():
+        if known_ms <= recent.imported_ms:
+            doubtful |= recent.bits & claimed
+    if doubtful:
+        doubtful &= ~slotmap.migrating_to(claimant.id) & ~_slots_imported_from(core, claimant)
     if doubtful:
         slotmap.postponed_claimants.add(claimant.id)
         verification.request_verification(core.gossip, claimant, now_ms)

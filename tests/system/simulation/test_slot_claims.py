@@ -410,3 +410,18 @@ def test_postponed_claim_is_applied_from_updates_if_the_claimant_is_unreachable(
     take_slot(world, third, first)
     world.run(5000)
     assert {owner_names(world, node, 7) for node in nodes} == {third.name}
+
+
+def test_ping_in_flight_from_the_source_does_not_take_back_a_slot_that_is_migrating_onward() -> None:
+    world = CheckedWorld(6, checks_owners=False)
+    nodes = first, second, third = world.start_planned_cluster(3, 0)
+    world.run(3000)
+    first.cluster.raise_current_epoch(100)
+    first.apply_effects(first.cluster.operations.bump_epoch(world.now_ms)[2])
+    first.cluster.gossip.push_state(first.cluster.members[second.id], world.now_ms)
+    first.apply_effects(first.cluster.outbox.finish())
+    for node in nodes:
+        node.apply_effects(set_slot_node(node.cluster.operations, 7, second.id, False, world.now_ms))
+    second.apply_effects(set_slot_migrating(second.cluster.operations, 7, third.id, world.now_ms))
+    world.run(5000)
+    assert not second.lost_slots and {owner_names(world, node, 7) for node in nodes} == {second.name}
