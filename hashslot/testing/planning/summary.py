@@ -20,6 +20,7 @@ from hashslot.plan.workload import WorkloadTotals
 from hashslot.testing.planning.recording import read_batches
 
 _MAX_TESTS = 5
+_UNKNOWN_SITE = "an unknown line: a handshake, another process, or a client other than redis-py and valkey-py"
 
 
 @dataclass(slots=True)
@@ -77,7 +78,7 @@ class SuiteSummary:
                 yield f"  {KINDS[kind].title}:"
             for (site, _), problem in sorted(sites.items(), key=lambda entry: (-entry[1].tests.total(), entry[0])):
                 yield f"  {problem.tests.total():>9,}  {problem.example}"
-                yield f"{'':13}at {site or 'an unknown line: not a call of redis-py or valkey-py in this process'}"
+                yield f"{'':13}at {site or _UNKNOWN_SITE}"
                 tests = sorted(problem.tests)[: None if lists_all_tests else _MAX_TESTS]
                 yield from (f"{'':13}in {test}" for test in tests)
                 if others := len(problem.tests) - len(tests):
