@@ -66,13 +66,13 @@ def _extract_ids(key: bytes, pattern: str) -> list[bytes]:
     return [key[match.start(2 * index + 1) : match.start(2 * index + 2)] for index in range(pattern.count("*"))]
 
 
-def end_tags_at_separator(rules: Iterable[str], keys: Iterable[bytes]) -> Iterator[str]:
-    """Yield `rules`, with `user:{*}:*` after `user:{*}` if that would rename one of `keys` to user:{7:orders}."""
+def end_tags_at_separator(rules: Iterable[str], matches_a_key: Callable[[str], bool]) -> Iterator[str]:
+    """Yield `rules`, with `user:{*}:*` after `user:{*}` if that would rename a key to user:{7:orders}."""
     for rule in rules:
         yield rule
         if match := re.fullmatch(r".*?([:/|#]?)\{\*\}", rule):
             longer = f"{rule}{match[1] or ':'}*"
-            if any(map(compile_pattern(longer).fullmatch, keys)):
+            if matches_a_key(longer):
                 yield longer
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from random import Random
 
 from hashslot.plan.operations import LoggedOperation
@@ -11,7 +12,7 @@ from hashslot.plan.patterns import KeyPatterns
 from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
 
 MIN_SAMPLES = 24
-_MAX_KEPT_KEYS = 20_000
+_MAX_KEPT_KEYS = 6000
 """The keys of all operations are kept until there are this many. After that, each group keeps a random sample."""
 _MAX_SAMPLE_KEYS = 64
 _MAX_GROUPS = 1000
@@ -60,7 +61,7 @@ class OperationGroups:
 
     def add(self, kind: str, operation: LoggedOperation | None, keys: Sequence[bytes], source: str) -> None:
         """Count `operation`, which concerns `keys`, or with None a stored key."""
-        command = "" if operation is None else _format_command(operation)
+        command = "" if operation is None else _format_name(operation.name) or _format_command(operation)
         patterns = frozenset(map(self.patterns.find, keys))
         name = kind, command, patterns if len(patterns) <= _MAX_PATTERNS else frozenset(), bool(operation and operation.keys)
         group = self._groups.get(name) or self._start_group(name, operation, keys, source)
@@ -117,9 +118,15 @@ class OperationGroups:
         return sorted(self._groups.values(), key=lambda group: -group.count)
 
 
+@cache
+def _format_name(name: str) -> str:
+    """Return the `name` of an entry of the command table, as users write it."""
+    return name.upper().replace("|", " ")
+
+
 def _format_command(operation: LoggedOperation) -> str:
     """Return the name of the command of `operation`, as users write it."""
-    return operation.name.upper().replace("|", " ") or format_key(operation.request.args[0].upper(), 32)
+    return _format_name(operation.name) or format_key(operation.request.args[0].upper(), 32)
 
 
 def describe_operation(operation: LoggedOperation) -> str:

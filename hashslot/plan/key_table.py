@@ -128,15 +128,17 @@ class KeyTable:
         heavy = self._find_heavy_keys(min(len(self.usage) // 30, _MAX_REPRESENTATIVES // 4))
         chosen = {key: self.usage[key] for key in sorted(heavy)}
         light = {key: self.usage[key] for key in self._draw_sample(_MAX_REPRESENTATIVES)[1] if key not in heavy}
-        scales = {
-            metric: max(0, sum(totals[metric]) - _sum_metric(chosen, metric)) / (_sum_metric(light, metric) or 1)
+        requests, size, keys, memory = (
+            max(0, sum(totals[metric]) - _sum_metric(chosen, metric)) / (_sum_metric(light, metric) or 1)
             for metric in METRICS
-        }
+        )
         for key, usage in light.items():
-            chosen[key] = KeyUsage(**{metric: getattr(usage, metric) * scale for metric, scale in scales.items()})
+            chosen[key] = KeyUsage(
+                0, usage.requests * requests, usage.bytes * size, usage.keys * keys, usage.memory * memory
+            )
         return chosen
 
 
 def _sum_metric(usages: dict[bytes, KeyUsage], metric: str) -> float:
     """Return the sum of `metric` over `usages`."""
-    return float(sum(getattr(usage, metric) for usage in usages.values()))
+    return float(sum(map(attrgetter(metric), usages.values())))

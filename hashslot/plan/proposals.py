@@ -22,7 +22,7 @@ from hashslot.cluster.slots import hash_tag
 from hashslot.plan import candidates
 from hashslot.plan.groups import MIN_SAMPLES, KeySet, OperationGroup
 from hashslot.plan.problems import SLOT_KINDS, SPLIT_BY_CLIENTS
-from hashslot.plan.tags import TagRules, remove_braces
+from hashslot.plan.tags import TagRules, compile_pattern, remove_braces
 from hashslot.plan.workload import WORKING
 
 _MAX_FAMILIES = 40
@@ -61,7 +61,8 @@ class TagSearch:
         """Prepare to add to the `given` tags. `groups` are sorted by size, and `keys` represent all of the workload's."""
         self._find_pattern = cache(lambda key: _decode_pattern(find_pattern(key)))
         self._compile = lru_cache(16)(_compile_check)
-        self._given, self._keys = given, keys
+        self._matches_a_key = cache(lambda rule: any(map(compile_pattern(rule).fullmatch, keys)))
+        self._given = given
         self._failing = [group for group in groups if group.kind in SLOT_KINDS]
         self._fixable = [group for group in self._failing if group.declares_keys]
         self._key_sets = {group: Counter(group.samples) for group in self._failing}
@@ -157,7 +158,7 @@ class TagSearch:
     def _list_id_candidates(self, key_sets: Sequence[KeySet]) -> Iterator[list[str]]:
         """Yield the rules that tag an ID of `key_sets`."""
         for rules in candidates.tag_shared_id(key_sets, self._find_pattern):
-            yield list(candidates.end_tags_at_separator(rules, self._keys))
+            yield list(candidates.end_tags_at_separator(rules, self._matches_a_key))
             yield rules
 
     def _tag_ids(self) -> list[str]:
@@ -180,7 +181,7 @@ def _compile_check(*rules: str) -> Callable[[KeySet], bool]:
     """Return a function that says whether some keys have the same hash tag after `rules` have renamed them."""
     apply = TagRules(rules).apply
     find_tag = cache(lambda key: hash_tag(apply(key)[1]))
-    return cache(lambda keys: len(set(map(find_tag, keys))) == 1)
+    return lambda keys: len(set(map(find_tag, keys))) == 1
 
 
 def _decode_pattern(pattern: bytes) -> str:

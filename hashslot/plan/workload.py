@@ -148,7 +148,7 @@ class WorkloadTotals:
     def _check(self, operation: LoggedOperation, keys: list[bytes], source: str) -> None:
         """Add the problems of `operation`, which uses `keys`, to the groups."""
         is_working = len(keys) > 1 or (bool(operation.watched) and set(operation.watched) != set(keys))
-        is_unix = operation.name == "multi" and operation.request.client.startswith(b"unix:")
+        is_unix = operation.name == "multi" and operation.request.client[:5] == b"unix:"
         if is_unix:
             self.coverage.unix_transactions += 1
         elif operation.name in SCRIPT_COMMANDS:
