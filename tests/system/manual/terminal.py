@@ -34,7 +34,7 @@ UNTIL_CTRL_C = {
     r"hashslot up(?!.* --(detach|help))": re.escape(READY),
     r"(hashslot node|redis-server|valkey-server)(?!.* --(daemonize|help))": r"Ready to accept connections",
     r"hashslot lab .*--json": r'^[\d{"]',
-    r"hashslot lab .*--watch": r"Shard|primary",
+    r"hashslot lab .*--terminal": r"Shard|primary",
     r"hashslot lab": r"http://",
     r"hashslot cluster rebalance .*--watch": r"\S",
 }
