@@ -156,7 +156,7 @@ def zipf_file(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
         "monitor": ["OK", *(f'{1e9 + at:.6f} [0 10.0.0.1:{at}] "GET" "{key}"' for at, key in enumerate(ZIPF_KEYS))],
         "counts": [f"{key},{count}" for key, count in Counter(ZIPF_KEYS).items()],
     }
-    (tmp_path / "requests").write_text("\n".join(lines[request.param]))
+    (tmp_path / "requests").write_text("\n".join(lines[request.param]) + "\n")
     return tmp_path / "requests"
 
 
