@@ -61,6 +61,14 @@ def _is_from_other_shard(replica: Member, primary: Member) -> bool:
     return replica.shard_id != primary.shard_id
 
 
+def has_left_shard(core: ClusterCore, shard: str | None) -> bool:
+    """Return whether this node must refuse a replica that expects it in `shard`, which is None if the replica does not say.
+
+    That replica has missed this node's move. It would take the new shard's data for its own, and could be elected with it.
+    """
+    return shard is not None and shard != core.myself.shard_id
+
+
 def _follow_new_primary(core: ClusterCore, sender: Member) -> None:
     """If `sender` is this replica's primary and has become a replica itself, replicate the primary of `sender` instead.
 

@@ -14,7 +14,7 @@ from itertools import product
 from random import Random
 from typing import TYPE_CHECKING
 
-from hashslot.cluster import events
+from hashslot.cluster import events, roles
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.failover.failover_state import ChallengeStage, RecoveryStage, ReplicationLinkState
 from hashslot.cluster.machine import ClusterMachine
@@ -270,7 +270,7 @@ class SimNode:
         if not self.world.network.can_connect(self.name, primary.name):
             return False
         primary_writes = primary.writes
-        if restarts.refuses_replicas(primary.cluster) and not self.is_connected_to(primary):
+        if self.is_refused_by(primary):
             return False
         if primary_writes[: len(self.writes)] == self.writes:
             if not self.connect_to_primary(primary, is_full=False):
@@ -291,6 +291,12 @@ class SimNode:
         self.current_full_sync = (None, 0)
         self.writes = list(primary_writes)
         return True
+
+    def is_refused_by(self, primary: SimNode) -> bool:
+        """Return whether `primary` refuses to let this replica sync."""
+        expected = None if self.behaves_like_redis else self.cluster.shard_primary(self.cluster.myself).shard_id
+        may_lack_data = restarts.refuses_replicas(primary.cluster) and not self.is_connected_to(primary)
+        return may_lack_data or roles.has_left_shard(primary.cluster, expected)
 
     def is_connected_to(self, primary: SimNode) -> bool:
         """Return whether this replica has a connection, in synchronous mode, to `primary` in its current role."""

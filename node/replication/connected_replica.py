@@ -40,6 +40,8 @@ class ReplicaCapabilities(Struct):
     """
     rdb_only: bool = False
     without_keys: bool = False
+    shard_id: str | None = None
+    """The shard that the replica expects this node in."""
 
     @property
     def rdb_version(self) -> int:

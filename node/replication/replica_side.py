@@ -176,7 +176,7 @@ class ReplicaSide:
         """Return what this node announces in the handshake, including the position that PSYNC asks for."""
         config = self._core.config
         replication, cluster = self._replication, self._core.cluster
-        primary = cluster.myself.primary if cluster is not None and config.cluster_dynamic_addresses else None
+        primary = cluster.myself.primary if cluster is not None else None
         return HandshakeInfo(
             port=config.replica_announce_port or (config.tls_replication and config.tls_port) or config.port,
             ip=config.replica_announce_ip,
@@ -187,7 +187,8 @@ class ReplicaSide:
             offset=replication.offset + 1 if self._has_history else -1,
             failover=replication.failover.in_progress,
             relaxed=config.rdb_version_check == "relaxed",
-            primary_id="" if primary is None else primary.id,
+            primary_id=primary.id if primary is not None and config.cluster_dynamic_addresses else "",
+            shard_id=None if primary is None else primary.shard_id,
         )
 
     def on_data(self, data: bytes) -> bool:

@@ -18,7 +18,7 @@ from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import BulkKeyLoader, RdbReader
 from hashslot.node.persistence.records import RdbRecord
 from hashslot.node.protocol import resp
-from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY, SHARD_CAPABILITY_PREFIX
 
 _LINE_MAX = 64 * 1024
 _MARK_SIZE = 40
@@ -56,6 +56,8 @@ class HandshakeInfo(Struct, frozen=True):
     """Accept a payload with an RDB version newer than the known ones (`rdb-version-check`)."""
     primary_id: str = ""
     """If set, PSYNC is sent only to the cluster node with this ID. Another shard's primary may have taken its address."""
+    shard_id: str | None = None
+    """The shard that the primary is expected in. A hashslot node refuses PSYNC if it has left that shard."""
 
 
 class SendToPrimary(Struct, frozen=True):
@@ -239,7 +241,9 @@ class SyncSession:
         requests.append([b"REPLCONF", b"listening-port", b"%d" % info.port])
         if info.ip:
             requests.append([b"REPLCONF", b"ip-address", info.ip.encode()])
-        capabilities = (b"eof", b"psync2", b"setslot", HASHSLOT_CAPABILITY, CHUNKS_CAPABILITY)
+        capabilities = [b"eof", b"psync2", b"setslot", HASHSLOT_CAPABILITY, CHUNKS_CAPABILITY]
+        if info.shard_id:
+            capabilities.append(SHARD_CAPABILITY_PREFIX + info.shard_id.encode())
         requests.append([b"REPLCONF", *(arg for capability in capabilities for arg in (b"capa", capability))])
         requests.append([b"REPLCONF", b"version", info.version.encode()])
         self._awaited_replies += ["REPLCONF"] * (len(requests) - len(self._awaited_replies))

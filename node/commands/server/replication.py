@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from hashslot.cluster import roles
 from hashslot.cluster.failover import restarts
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.commands.arguments import parse_integer, parse_integer_timeout_ms
@@ -11,7 +12,7 @@ from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication import failover
-from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY, SHARD_CAPABILITY_PREFIX
 from hashslot.node.replication.connected_replica import ReplicaPhase, supports_replicated_setslot
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
@@ -146,6 +147,9 @@ def _check_sync_allowed(ctx: Context) -> None:
     """Reject a SYNC or PSYNC with NOMASTERLINK if this node is failing over, or its data may be incomplete or stale."""
     if ctx.node.cluster is not None and restarts.refuses_replicas(ctx.node.cluster):
         raise CommandError("NOMASTERLINK Can't SYNC while this node may lack acknowledged writes")
+    expected_shard = ctx.node.replication.primary_side.get_capabilities(ctx.client).shard_id
+    if ctx.node.cluster is not None and roles.has_left_shard(ctx.node.cluster, expected_shard):
+        raise CommandError("NOMASTERLINK Can't SYNC because this node has moved to another shard")
     if ctx.node.replication.failover.state != failover.NONE and not ctx.client.is_replica:
         raise CommandError("NOMASTERLINK Can't SYNC while failing over")
     replica_side = ctx.node.replication.replica_side
@@ -207,6 +211,8 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
         announced.rdb_channel = announced.rdb_channel or value.lower() == b"rdb-channel-repl"
         announced.is_hashslot = announced.is_hashslot or value.lower() == HASHSLOT_CAPABILITY
         announced.value_chunks = announced.value_chunks or value.lower() == CHUNKS_CAPABILITY
+        if value.startswith(SHARD_CAPABILITY_PREFIX):
+            announced.shard_id = value.removeprefix(SHARD_CAPABILITY_PREFIX).decode("latin-1")
     elif option == b"version":
         announced.version = value.decode("utf-8", "replace")
         announced.setslot = announced.setslot or supports_replicated_setslot(announced.version)

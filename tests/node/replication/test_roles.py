@@ -9,6 +9,8 @@ import pytest
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
 from hashslot.node.replication import full_sync
+from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession
+from tests.support.harness import Harness
 from tests.support.simulated.world import World, follow, pair
 
 
@@ -386,3 +388,11 @@ def test_only_a_silent_link_is_replaced_and_no_full_sync_follows() -> None:
     assert not replica_side.is_connected
     world.settle()
     assert replica_side.is_connected and (stats.sync_full, stats.sync_partial_ok) == (1, 1)
+
+
+def test_psync_is_refused_if_the_replica_expects_another_shard() -> None:
+    (setup,) = SyncSession(HandshakeInfo(port=7001, shard_id="a" * 40)).feed(b"+PONG\r\n")
+    assert b"\r\nshard:" + b"a" * 40 in setup.data
+    primary = Harness(clustered=True)
+    primary.run("REPLCONF", "capa", "shard:" + "a" * 40)
+    assert "moved to another shard" in primary.error("PSYNC", "?", -1)

@@ -13,7 +13,6 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from hashslot.cluster import events
-from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.saved_state import SavedState
@@ -230,7 +229,7 @@ class FaultRunNode(ServingNode):
             return False
         own_count, theirs = len(self.writes), primary.writes
         if theirs[:own_count] == self.writes:
-            if restarts.refuses_replicas(primary.cluster) and not self.is_connected_to(primary):
+            if self.is_refused_by(primary):
                 return False
             if not self.connect_to_primary(primary, is_full=False):
                 return False

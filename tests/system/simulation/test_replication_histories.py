@@ -9,6 +9,7 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster.failover.failover_state import DataOrigin
+from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
 
@@ -115,3 +116,19 @@ def test_unreplicated_writes_of_a_former_primary_do_not_count_in_elections() -> 
     successor.kill()
     world.run_until(lambda: any(node.cluster.myself.is_primary for node in (former, other)), 4 * T)
     assert other.cluster.myself.is_primary and other.writes == [1, 2]
+
+
+def test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard() -> None:
+    """After a partition, its replication link can recover sooner than the cluster bus."""
+    world, named = start_two_shards(3)
+    former, late, successor = named["A"], named["a"], named["b"]
+    successor.apply_effects(successor.cluster.operations.replicate(former.id, True, world.now_ms))
+    world.run(1000)
+    world.network.tcp = True
+    world.network.extra_delay_ms.update({(node.name, late.name): 60_000 for node in named.values()})
+    successor.apply_effects(successor.cluster.operations.failover(FailoverMode.TAKEOVER, world.now_ms))
+    world.run_until(lambda: former.cluster.myself.is_replica, T)
+    former.apply_effects(former.cluster.operations.replicate(named["C"].id, True, world.now_ms))
+    world.run(1000)
+    assert len(former.writes) == MANY and late.following[0] == former.id
+    assert late.writes == list(range(10))
