@@ -49,7 +49,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, now_m
             previous_claim = 0 if sender.verified_header is None else int.from_bytes(sender.verified_header.slots, "little")
             if core.slotmap.recent_imports and sender is core.myself.primary:
                 # Our primary has given these imported slots away again.
-                core.slotmap.forget_imports(previous_claim & ~claimed)
+                core.slotmap.forget_imports(previous_claim & ~claimed & ~_slots_returned_since_ping(core, sender))
             current = _postpone_stale_claim(core, sender, claimed, now_ms)
             apply_claim(core, sender, header.config_epoch, current, current & ~previous_claim)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
@@ -243,6 +243,12 @@ def _postpone_stale_claim(core: ClusterCore, claimant: Member, claimed: int, now
         slotmap.postponed_claimants.add(claimant.id)
         verification.request_verification(core.gossip, claimant, now_ms)
     return claimed & ~doubtful
+
+
+def _slots_returned_since_ping(core: ClusterCore, primary: Member) -> int:
+    """Return a bitmask of the slots that this replica's shard gave away, and may have regained after `primary`'s ping."""
+    newer = (recent.bits for recent in core.slotmap.recent_imports.values() if primary.acked_ping_ms <= recent.imported_ms)
+    return reduce(or_, newer, 0) & reduce(or_, core.slotmap.recent_exports.values(), 0)
 
 
 def _record_release(core: ClusterCore, source: Member, header: BusHeader) -> None:

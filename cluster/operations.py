@@ -386,6 +386,11 @@ class ClusterOperations:
             core.gossip.push_state(old_owner, now_ms)  # It must see the release, to tell the new claim from a stale one.
         if member is core.shard_primary(myself) and source is not None:
             core.slotmap.record_import(1 << slot, source, now_ms)
+        elif member is myself.primary:
+            # A stale ping of the primary may have hidden from this replica that the slot was away.
+            for target, exported in core.slotmap.recent_exports.items():
+                if exported >> slot & 1:
+                    core.slotmap.record_import(1 << slot, target, now_ms)
         elif old_owner is core.shard_primary(myself) is not member:
             core.slotmap.record_export(1 << slot, member.id)
         core.assign_slots(1 << slot, member)

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.cluster import claims, operations
+from hashslot.cluster import claims, operations, roles
 from hashslot.cluster.failover import elections, lease, restarts, voting, write_confirmation
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
@@ -86,6 +86,7 @@ DISABLED = {
         returning(write_confirmation, "is_needed", False)
     ],
     # Restarts
+    "test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard": [returning(roles, "has_left_shard", False)],
     "test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart": [returning(elections, "find_data_obstacle", None)],
     "test_shard_waits_for_its_owner_instead_of_electing_a_node_with_an_outdated_file": [
         without(elections, "find_data_obstacle", "core.history.origin is DataOrigin.FILE", "False")
@@ -124,6 +125,9 @@ DISABLED = {
     ],
     "test_target_keeps_slots_that_move_at_random_within_milliseconds": [
         without(claims, "_postpone_stale_claim", "claimed & ~doubtful", "claimed")
+    ],
+    "test_promoted_replica_keeps_a_slot_that_left_its_shard_and_returned_within_milliseconds": [
+        returning(claims, "_slots_returned_since_ping", 0)
     ],
     # Synchronous replication
     "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import reduce
 from operator import or_
 from random import Random
 
 import pytest
 
-from hashslot.cluster.events import SlotsLost
+from hashslot.cluster.events import ClusterError, SlotsLost
+from hashslot.cluster.operations import SetSlotRequest, SlotAction
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.gossip.ids import Address
 from hashslot.gossip.members import PRIMARY, Member
@@ -18,6 +20,7 @@ from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
 from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating, set_slot_node, set_slot_stable
+from tests.system.simulation.shards import replicas_of
 
 
 def meet_and_wait(world: CheckedWorld, nodes: list[SimNode]) -> None:
@@ -425,3 +428,34 @@ def test_ping_in_flight_from_the_source_does_not_take_back_a_slot_that_is_migrat
     second.apply_effects(set_slot_migrating(second.cluster.operations, 7, third.id, world.now_ms))
     world.run(5000)
     assert not second.lost_slots and {owner_names(world, node, 7) for node in nodes} == {second.name}
+
+
+@pytest.mark.parametrize("seed", [0, 1, 2, 9, 39, 194])
+def test_promoted_replica_keeps_a_slot_that_left_its_shard_and_returned_within_milliseconds(seed: int) -> None:
+    world, random = CheckedWorld(seed, checks_owners=False), Random(seed)
+    nodes = world.start_planned_cluster(6, 1)
+    world.run(3000)
+    primaries, owners = nodes[:3], dict.fromkeys(range(4), nodes[0])
+
+    def set_slot(primary: SimNode, request: SetSlotRequest) -> None:
+        for replica in replicas_of(nodes, primary):
+            with suppress(ClusterError):
+                replica.apply_effects(replica.cluster.operations.set_slot(request, False, world.now_ms, from_primary=True))
+        primary.apply_effects(primary.cluster.operations.set_slot(request, False, world.now_ms))
+
+    for _ in range(40):
+        slot, target = random.randrange(4), random.choice(primaries)
+        source, owners[slot] = owners[slot], target
+        if source is not target:
+            set_slot(target, SetSlotRequest(slot, SlotAction.IMPORTING, source.id))
+            set_slot(source, SetSlotRequest(slot, SlotAction.MIGRATING, target.id))
+            world.run(0)
+            for node in dict.fromkeys([target, source, *primaries]):
+                set_slot(node, SetSlotRequest(slot, SlotAction.NODE, target.id))
+                world.run(world.random.randrange(3))
+    (successor,) = replicas_of(nodes, target)
+    target.kill()
+    world.run(10_000)
+    for slot, owner in owners.items():
+        expected = successor if owner is target else owner
+        assert {owner_names(world, node, slot) for node in world.list_running_nodes()} == {expected.name}
