@@ -101,9 +101,7 @@ def assert_refused(*options: str, nodes: int = 6, port: int = 0) -> str:
 @pytest.mark.parametrize("offset", [2, 10_003], ids=["client port", "bus port"])
 def test_port_in_use_is_rejected(offset: int) -> None:
     first = find_free_port_range(6)
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", first + offset))
-        taken.listen()
+    with socket.create_server(("127.0.0.1", first + offset)):
         output = assert_refused(port=first)
         assert f"127.0.0.1:{first + offset}" in output and "--port" in output
 

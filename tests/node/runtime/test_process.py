@@ -225,9 +225,7 @@ def test_port_in_use_stops_startup(kind: str, tmp_path: Path) -> None:
 
 def test_bus_port_in_use_stops_startup(kind: str, tmp_path: Path) -> None:
     port = free_port()
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", port + 10000))
-        taken.listen()
+    with socket.create_server(("127.0.0.1", port + 10000)):
         options = ["--port", str(port), "--bind", "127.0.0.1", "--cluster-enabled", "yes"]
         with ServerRun(kind, tmp_path, *options) as run:
             assert run.wait_for_exit() == 1
