@@ -204,7 +204,7 @@ def up(ctx: click.Context, /, options: tuple[str, ...], detach: bool, as_json: b
         _fail("up", "--detach cannot be combined with --with-parent. Stop the cluster with `hashslot down`.")
     else:
         arguments = [argument for name, value in given.items() for argument in _format_flag(flags[name], value)]
-        _run_detached([*arguments, *options], as_json, is_always_new=given["port"] == 0 and not given["directory"])
+        _run_detached(arguments, options, as_json, is_always_new=given["port"] == 0 and not given["directory"])
 
 
 def _fail(command: str, problem: str) -> NoReturn:
@@ -292,8 +292,8 @@ def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
     return control.address
 
 
-def _run_detached(arguments: list[str], as_json: bool, is_always_new: bool) -> None:
-    """Start `hashslot up` with `arguments` in the background, and print its output once the cluster is ready.
+def _run_detached(flags: list[str], options: tuple[str, ...], as_json: bool, is_always_new: bool) -> None:
+    """Start `hashslot up` with `flags` and node `options` in the background, and print its output once it is ready.
 
     Unless `is_always_new`, a background cluster that has the same arguments is reported instead.
     """
@@ -302,10 +302,11 @@ def _run_detached(arguments: list[str], as_json: bool, is_always_new: bool) -> N
     from hashslot.local.detached import find_detached, start_detached
     from hashslot.local.run_directory import LocalServerError
 
+    arguments = [*flags, *options]
     try:
         running = {} if is_always_new else find_detached()
         if description := next((running[cluster] for cluster in running if cluster.has_arguments(arguments)), None):
-            _report_already_running(description, as_json)
+            _report_already_running(description, options, as_json)
         else:
             cluster = start_detached(arguments)
             description = cluster.read_description()
@@ -320,12 +321,12 @@ def _run_detached(arguments: list[str], as_json: bool, is_always_new: bool) -> N
         click.echo(f"Stop it with `hashslot down --port {description['port']}`.")
 
 
-def _report_already_running(description: dict[str, Any], as_json: bool) -> None:
-    """Print that the cluster with `description` runs already. Exit with status 2 if it is degraded or down."""
-    from hashslot.local.running import check_health, find_running
+def _report_already_running(description: dict[str, Any], options: tuple[str, ...], as_json: bool) -> None:
+    """Print that the cluster with `description` and `options` runs already. Exit with status 2 if it is degraded or down."""
+    from hashslot.local.running import check_health, find_running, read_login
 
     for server in find_running(description["host"], description["port"]):
-        health, reason = check_health(server)
+        health, reason = check_health(server, read_login(server, options))
         opening = f"Your {server.kind} {server.url} is already running"
         if health in ("degraded", "down"):
             _fail(

@@ -50,7 +50,7 @@ def _parse_url(text: str) -> ServerAddress:
         raise ValueError(malformed) from None
     if url.scheme not in ("redis", "rediss"):
         raise ValueError(f"{url.scheme}:// is not supported, only redis:// and rediss://")
-    if "@" in text and "@" not in url.netloc:  # The login would be taken for the host and port.
+    if text.count("@") > url.netloc.count("@"):  # A part of the login would be taken for the host and port.
         raise ValueError(malformed)
     user, password = unquote(url.username or ""), unquote(url.password or "")
     return ServerAddress(url.hostname or _DEFAULT_HOST, port, user, password, url.scheme == "rediss")

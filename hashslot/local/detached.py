@@ -22,12 +22,13 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import sha256
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from hashslot.local.run_directory import LocalServerError, open_run_directory
+from hashslot.local.run_directory import LocalServerError, is_locked, open_run_directory
 from hashslot.local.supervisor import STOP_TIMEOUT_S
-from hashslot.node.base.files import LockHeldError, acquire_lock
+from hashslot.node.base.files import acquire_lock
 from hashslot.node.base.subprocesses import build_hashslot_command
 
 _POLL_INTERVAL_S = 0.01
@@ -51,13 +52,7 @@ class DetachedCluster:
 
     def is_running(self) -> bool:
         """Return whether the launcher or any node is alive."""
-        try:
-            acquire_lock(self._directory / "lock").close()
-        except LockHeldError:
-            return True
-        except FileNotFoundError:
-            pass
-        return False
+        return is_locked(self._directory / "lock")
 
     def has_arguments(self, arguments: Sequence[str]) -> bool:
         """Return whether the cluster was started with `arguments`."""
@@ -128,7 +123,8 @@ def find_detached() -> dict[DetachedCluster, dict[str, Any]]:
     found = {}
     for cluster in map(DetachedCluster, sorted(open_run_directory().iterdir())):
         description = cluster.read_description()
-        if not description:  # It is starting, or is another kind of entry.
+        # It may be starting, or be the user's own directory: a --dir has a cluster.json too.
+        if not description or not cluster.log_path.exists() or "pid" not in description:
             continue
         if cluster.is_running():
             found[cluster] = description
@@ -138,6 +134,14 @@ def find_detached() -> dict[DetachedCluster, dict[str, Any]]:
 
 
 def _digest_arguments(arguments: Sequence[str]) -> bytes:
-    """Return a digest of `arguments`, which may have a password. A path counts as the file that it names."""
+    """Return a digest of `arguments`, which may have a password, and of the files that they include.
+
+    A path counts as the file that it names.
+    """
     resolved = [os.path.realpath(argument) if os.path.exists(argument) else argument for argument in arguments]
-    return sha256(json.dumps(resolved).encode()).digest()
+    digest = sha256(json.dumps(resolved).encode())
+    for flag, value in pairwise(resolved):
+        if flag.lower() == "--include" and os.path.isfile(value):
+            with suppress(OSError):
+                digest.update(Path(value).read_bytes())
+    return digest.digest()

@@ -35,6 +35,7 @@ from hashslot.local.cluster_dir import ClusterManifest, StoredMember
 from hashslot.local.health import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local.messages import LaunchOptions
 from hashslot.local.node_options import (
+    choose_admin_login,
     choose_replication_login,
     format_arguments,
     list_option_names,
@@ -653,10 +654,7 @@ class Launcher(NodeSupervisor):
     @property
     def _credentials(self) -> tuple[str, str]:
         """The user and password for probing and administering nodes. "" means the default user, or no password."""
-        settings = self.settings
-        if self.secret:
-            return CONTROL_USER, self.secret
-        return (settings.masteruser, settings.masterauth) if settings.masteruser else ("", settings.requirepass)
+        return (CONTROL_USER, self.secret) if self.secret else choose_admin_login(self.settings)
 
     def _run_admin_command(self, *args: str) -> None:
         """Run `hashslot cluster` with `args`, showing its output.

@@ -74,6 +74,11 @@ def needs_launcher_login(config: Config) -> bool:
     return config.enable_rehearse_command or may_restrict_default_user(config) or bool(config.renamed_commands)
 
 
+def choose_admin_login(config: Config) -> tuple[str, str]:
+    """Return the user and password for querying nodes with `config`. "" means the default user, or no password."""
+    return (config.masteruser, config.masterauth) if config.masteruser else ("", config.requirepass)
+
+
 def choose_replication_login(config: Config, arguments: Sequence[str], secret: str) -> dict[str, str]:
     """Return the settings with which the nodes log in to each other, unless the user has chosen them.
 

@@ -84,19 +84,26 @@ def read_records() -> list[dict[str, Any]]:
     Raises: LocalServerError if there is no usable run directory.
     """
     paths = [path for path in open_run_directory().iterdir() if path.suffix == _SUFFIX]
-    import fcntl  # Every system with a run directory has it.
-
     records = []
     for path in paths:
-        with suppress(OSError, ValueError), open(path, "rb") as file:
-            try:
-                fcntl.flock(
-                    file, fcntl.LOCK_SH | fcntl.LOCK_NB
-                )  # Shared, so that another reader is not taken for its owner.
+        with suppress(OSError, ValueError):
+            if is_locked(path):
+                records.append(json.loads(path.read_bytes()))
+            else:
                 path.unlink()
-            except BlockingIOError:
-                records.append(json.load(file))
     return records
+
+
+def is_locked(path: Path) -> bool:
+    """Return whether a process holds the file at `path` with `acquire_lock`."""
+    import fcntl  # Every system with a run directory has it.
+
+    with suppress(FileNotFoundError), open(path, "rb") as file:
+        try:  # The lock is shared, so that another caller is not taken for the file's owner.
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+    return False
 
 
 def format_url(host: str, port: int, uses_tls: bool) -> str:

@@ -9,10 +9,11 @@ from pathlib import Path
 
 from msgspec import Struct, convert
 
-from hashslot.client.options import TlsOptions
+from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.local.children import LOG_FILE, SECRET_FILE
 from hashslot.local.detached import find_detached
 from hashslot.local.health import StatusFields, summarize_health
+from hashslot.local.node_options import choose_admin_login, share_includes
 from hashslot.local.probe import StatusProbe
 from hashslot.local.run_directory import LocalServerError, read_records
 from hashslot.node.access.launcher_login import CONTROL_USER
@@ -91,6 +92,22 @@ def explain_conflict(host: str | None = None, port: int | None = None, directory
                 f"See `hashslot status`, stop it with {server.explain_stop()}, or choose another {option}."
             )
     return ""
+
+
+def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
+    """Return the arguments of AUTH for `server`, which `hashslot up` has started with the node `options`."""
+    # Imported late, because they load a whole node.
+    from hashslot.local.cluster_dir import CorruptManifestError, read_manifest
+    from hashslot.node.runtime.process import read_config
+    from hashslot.node.settings.config_file import ConfigFileError
+
+    try:
+        stored = read_manifest(Path(server.directory))
+        mode = ["--cluster-enabled", "yes"] if server.kind == "cluster" else []
+        config = read_config([*mode, *share_includes(stored.options if stored else options)])
+    except (OSError, CorruptManifestError, ConfigFileError):
+        return ()
+    return ConnectOptions(*choose_admin_login(config)).credentials
 
 
 def check_health(server: RunningServer, login: Sequence[str] = ()) -> tuple[str, str]:

@@ -1,5 +1,6 @@
 """`hashslot status`, `logs` and `down`, a second `up`, and the spellings and hints that the commands share."""
 
+import fcntl
 import json
 import os
 import signal
@@ -9,6 +10,7 @@ import redis
 from click.testing import CliRunner
 
 from hashslot.cli.main import main
+from hashslot.local.cluster_dir import ClusterManifest, read_manifest, write_manifest
 from hashslot.node.base.hidden_passwords import mask_passwords
 from tests.support.processes.forked import fork
 from tests.support.processes.polling import until
@@ -56,10 +58,40 @@ def test_detached_cluster_is_listed_recognized_and_reached_by_its_url(tmp_path, 
 
     os.kill(replica["pid"], signal.SIGKILL)
     until(lambda: "killed by SIGKILL" in run("logs"), "the exit is logged")
+    assert "but is degraded" in run(*command, status=2)
     next(run_directory.glob("*.running")).unlink()  # Earlier versions wrote no record.
     assert f"no answer from 127.0.0.1:{replica['port']}" in run("status", url, status=1)
     assert "No such cluster" in run("down", f"127.0.0.2:{up['port']}")
     assert "Stopped" in run("down", up["url"]) and list_running() == []
+
+
+@pytest.mark.real
+@pytest.mark.filterwarnings("ignore:subprocess .* is still running")
+def test_second_up_fails_if_an_included_file_has_changed(tmp_path):
+    (config := tmp_path / "redis.conf").write_text("requirepass one\n")
+    command = ["up", "--detach", "--standalone", "--port", free_port(), "--include", config]
+    run(*command)
+    assert "with these options" in run(*command)
+    config.write_text("requirepass two\n")
+    assert "hashslot down" in run(*command, status=2)
+
+
+def test_data_directory_inside_the_run_directory_is_not_removed_as_stale(run_directory):
+    assert list_running() == []
+    (data := run_directory / "data").mkdir()
+    write_manifest(data, ClusterManifest(1, 0, 7000, "127.0.0.1"))
+    (data / "up.log").touch()
+    assert list_running() == [] and read_manifest(data)
+
+
+def test_ended_cluster_is_removed_although_another_command_is_testing_its_lock(run_directory):
+    assert list_running() == []
+    (ended := run_directory / "ended").mkdir()
+    (ended / "cluster.json").write_text('{"pid": null}')
+    (ended / "up.log").touch()
+    with open(ended / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_SH)
+        assert list_running() == [] and not ended.exists()
 
 
 @pytest.mark.real
@@ -101,6 +133,7 @@ def test_foreground_server_is_listed_until_it_is_killed_and_down_spares_it(comma
         ("node --setting=maxmemory", "has no value"),
         ("verify --timeout inf", "too long"),
         ("lab --replay /dev/null --maxmemory 1mb", "--setting is ignored"),
+        ("status redis://:p@ss/word@127.0.0.1:1", "percent-encoded"),
         ("logs", "hashslot status"),
     ],
 )
