@@ -149,7 +149,7 @@ def _check_sync_allowed(ctx: Context) -> None:
         raise CommandError("NOMASTERLINK Can't SYNC while this node may lack acknowledged writes")
     expected_shard = ctx.node.replication.primary_side.get_capabilities(ctx.client).shard_id
     if ctx.node.cluster is not None and roles.has_left_shard(ctx.node.cluster, expected_shard):
-        raise CommandError("NOMASTERLINK Can't SYNC because this node has moved to another shard")
+        raise CommandError("NOMASTERLINK Can't SYNC because this node is not in the replica's shard")
     if ctx.node.replication.failover.state != failover.NONE and not ctx.client.is_replica:
         raise CommandError("NOMASTERLINK Can't SYNC while failing over")
     replica_side = ctx.node.replication.replica_side

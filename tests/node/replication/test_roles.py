@@ -395,4 +395,4 @@ def test_psync_is_refused_if_the_replica_expects_another_shard() -> None:
     assert b"\r\nshard:" + b"a" * 40 in setup.data
     primary = Harness(clustered=True)
     primary.run("REPLCONF", "capa", "shard:" + "a" * 40)
-    assert "moved to another shard" in primary.error("PSYNC", "?", -1)
+    assert "not in the replica's shard" in primary.error("PSYNC", "?", -1)
