@@ -50,14 +50,17 @@ def run(
     from hashslot.plan.hidden_keys import hide_key_names
     from hashslot.plan.sources import WorkloadSource
 
-    report = analyze_sources(
-        [
-            WorkloadSource(name, connect_options=connect_options, monitor_s=monitor_s, on_progress=on_progress)
-            for name in sources
-        ],
-        [shards] if isinstance(shards, int) else list(shards),
-        [tags] if isinstance(tags, str) else list(tags),
-    )
+    try:
+        report = analyze_sources(
+            [
+                WorkloadSource(name, connect_options=connect_options, monitor_s=monitor_s, on_progress=on_progress)
+                for name in sources
+            ],
+            [shards] if isinstance(shards, int) else list(shards),
+            [tags] if isinstance(tags, str) else list(tags),
+        )
+    except PlanError as error:
+        raise (error.without_excerpt() if hide_keys else error) from None
     if hide_keys:
         hide_key_names(report)
     return report

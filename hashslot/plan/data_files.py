@@ -42,7 +42,7 @@ def parse_rdb(blocks: Iterator[bytes]) -> Generator[StoredKey | FunctionRecord, 
                     written_ms = int(record.value) * 1000
         reader.close()
     except RdbError as error:
-        raise PlanError(f"its RDB data is corrupt: {error}") from None
+        raise PlanError("its RDB data is corrupt", str(error)) from None
     return reader.leftover
 
 
@@ -77,7 +77,7 @@ def parse_aof(blocks: Iterable[bytes], notes: list[str]) -> Iterator[LoggedReque
                     number += 1
                     yield LoggedRequest(number, time_s, database, _AOF_CLIENT, args)
     except (ProtocolError, ValueError) as error:
-        raise PlanError(f"it is corrupt after command {number:,}: {error}. See `hashslot aof check`.") from None
+        raise PlanError(f"it is corrupt after command {number:,}", str(error), "See `hashslot aof check`.") from None
     if parser.buffered_bytes:
         notes.append(f"it ends in the middle of command {number + 1:,}, which was left out")
 

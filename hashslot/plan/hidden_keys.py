@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
+from hashslot.plan.records import EMPTY_KEY
 from hashslot.plan.report import PlanReport
 
 _SEGMENT = re.compile(r"(?!^\+\{)[^:*{}]+")
@@ -20,8 +21,8 @@ def hide_key_names(report: PlanReport) -> None:
     placeholders: dict[str, str] = {}
 
     def hide(name: str) -> str:
-        """Return `name` with placeholders, except for the prefix that is proposed for any workload."""
-        if name == PREFIX_ALL_KEYS:
+        """Return `name` with placeholders, except for the empty key and the prefix that is proposed for any workload."""
+        if name in (PREFIX_ALL_KEYS, EMPTY_KEY):
             return name
         if name.startswith(_PROPOSED_PREFIX):
             return _PROPOSED_PREFIX + replace_segments(name.removeprefix(_PROPOSED_PREFIX))

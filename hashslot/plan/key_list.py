@@ -41,10 +41,10 @@ _LineParser = Callable[[bytes], Sequence[KeyCount | StoredKey]]
 class AmbiguousKeysError(PlanError):
     """Each line may be one key, but there is a `doubt`, which names a line."""
 
-    def __init__(self, doubt: str, remedy: str = "") -> None:
+    def __init__(self, doubt: str, remedy: str = "", excerpt: str = "") -> None:
         """Create the error. `remedy` says what to do if the lines are not keys."""
-        super().__init__("\n".join(filter(None, [doubt, remedy, _USE_HEADER])))
-        self.doubt = doubt
+        super().__init__(doubt, excerpt, f"{remedy}\n{_USE_HEADER}".lstrip())
+        self.doubt = str(self).partition("\n")[0]
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +70,10 @@ def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     lines = [line for line in sample if line.strip()]
     if form := _detect_header(lines):
         return form
+    if header := next(filter(_is_table_header, lines[1:]), None):
+        raise AmbiguousKeysError(
+            f"line {sample.index(header) + 1} looks like a table's header", "Remove the lines above it."
+        )
     first = f"line {sample.index(lines[0]) + 1}"
     text = b"".join(lines)
     if len(text) > 64 and len(text.translate(None, _CONTROL_BYTES)) < 0.95 * len(text):
@@ -85,7 +89,7 @@ def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     if _holds_for_most(lines, _QUOTED.fullmatch):
         return KeyListForm("key list", _parse_quoted)
     if _holds_for_most(lines, lambda line: len(line.split()) > 3):
-        raise AmbiguousKeysError(f"{first} is neither a line of MONITOR nor a typical key: {format_key(lines[0], 40)}")
+        raise AmbiguousKeysError(f"{first} is neither a line of MONITOR nor a typical key", excerpt=format_key(lines[0], 40))
     if _holds_for_most(lines, _COUNT_FIRST.fullmatch):
         return KeyListForm("key list with counts", _parse_count_first)
     if _holds_for_most(lines, re.compile(rb"\t|^\d+[,;]|[,;]\d+[,;]").search):
@@ -107,7 +111,7 @@ def parse_key_list(lines: Iterable[bytes], form: KeyListForm) -> Iterator[KeyCou
         try:
             records = form.parse(line) if line.strip() else ()
         except (ValueError, csv.Error) as error:
-            raise PlanError(f"line {number:,} does not fit a {form.description}: {format_key(line)}\n{error}") from None
+            raise PlanError(f"line {number:,} does not fit a {form.description}", format_key(line), str(error)) from None
         if records:
             amount = records[0].requests if isinstance(records[0], KeyCount) else records[0].memory
             if not (amount == total > 1 and records[0].key.lower().rstrip(b":") in _TOTAL_LABELS):
@@ -127,10 +131,21 @@ def _holds_for_most(lines: Sequence[bytes], test: Callable[[bytes], object]) -> 
     return 2 * sum(bool(test(line)) for line in lines) > len(lines)
 
 
+def _is_table_header(line: bytes) -> bool:
+    """Return whether `line` names a column of keys, and one of counts or sizes."""
+    headers = (set(_split_header(line, delimiter)) for delimiter in "\t,;")
+    return any(names.intersection(_KEY_COLUMNS) and names.intersection(_COUNT_COLUMNS + _SIZE_COLUMNS) for names in headers)
+
+
+def _split_header(line: bytes, delimiter: str) -> list[str]:
+    """Return the names of the columns in `line`, in lower case and with spaces for underscores."""
+    return [name.strip(' "').lower().replace("_", " ") for name in line.decode("latin-1").split(delimiter)]
+
+
 def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
     """Return the form that the first of `lines` declares, or None if it is no header with a column of keys."""
     for delimiter in _DELIMITERS:
-        names = [name.strip(' "').lower().replace("_", " ") for name in lines[0].decode("latin-1").split(delimiter)]
+        names = _split_header(lines[0], delimiter)
         key, count, size, database = (
             next((index for index, name in enumerate(names) if name in known), None)
             for known in (_KEY_COLUMNS, _COUNT_COLUMNS, _SIZE_COLUMNS, _DATABASE_COLUMNS)
@@ -141,7 +156,7 @@ def _detect_header(lines: Sequence[bytes]) -> KeyListForm | None:
             is_quoted = _holds_for_most(lines, _QUOTED.fullmatch)
             return KeyListForm("key list", _parse_quoted if is_quoted else _parse_bare, lines[0])
         if count is None and size is None:
-            raise PlanError(f"its header, {format_key(lines[0])}, names no column `count` or `size`. Rename the column.")
+            raise PlanError("its header names no column `count` or `size`", format_key(lines[0]), "Rename the column.")
         description = "key list with " + ("sizes" if count is None else "counts")
         return KeyListForm(description, _Columns(delimiter, len(names), key, count, size, database).parse, lines[0])
     return None
@@ -156,8 +171,10 @@ def _detect_counts(lines: Sequence[bytes], delimiter: str, first: str) -> KeyLis
     if lines[0].decode("latin-1").rpartition(delimiter)[2].strip(' "').lower() in _COUNT_COLUMNS:
         return KeyListForm("key list with counts", columns.parse, lines[0])
     if not columns.can_parse(lines[0]) and not _holds_for_most(lines, columns.can_parse):
-        doubt = f"{first} does not fit a key list with counts, but ends in a number: {format_key(lines[0])}"
-        raise AmbiguousKeysError(doubt, "For counts, write two columns and whole numbers without separators.")
+        doubt = f"{first} does not fit a key list with counts, but ends in a number"
+        raise AmbiguousKeysError(
+            doubt, "For counts, write two columns and whole numbers without separators.", format_key(lines[0])
+        )
     keys = {line.rpartition(delimiter.encode())[0] for line in lines}
     if delimiter == "|" or len(keys) < len(lines):
         remedy = f"For counts, add a first line that says: key{delimiter}count"

@@ -64,7 +64,7 @@ def parse_monitor_log(lines: Iterator[bytes], notes: list[str]) -> Iterator[Logg
             if previous and _LINE_START.match(line) and all(_CLIENT_LINE.fullmatch(rest.strip()) for rest in lines):
                 notes.append(_INCOMPLETE.format(number))
                 break
-            raise PlanError(_explain_line(number, line)) from None
+            raise _explain_line(number, line) from None
         if previous is not None:
             yield previous
         previous = request
@@ -112,12 +112,12 @@ def split_quoted(text: bytes) -> tuple[bytes, list[bytes]]:
     return parts[0], [escape_decode(arg)[0] if 92 in arg else arg for arg in parts[1::2]]
 
 
-def _explain_line(number: int, line: bytes) -> str:
-    """Return the error message for `line`, which is not a request."""
+def _explain_line(number: int, line: bytes) -> PlanError:
+    """Return the error for `line`, which is not a request."""
     if _REFUSAL.match(line):
-        return f"line {number:,} shows that MONITOR did not run: {format_key(line)}"
-    return (
-        f"line {number:,} is not a line of MONITOR{explain_invisible_character(line[:200])}: "
-        f"{format_key(line, _MAX_SHOWN_BYTES)}\n"
-        'Expected TIME [DATABASE CLIENT] "COMMAND" "ARGUMENT"..., as `redis-cli monitor > FILE` writes it.'
+        return PlanError(f"line {number:,} shows that MONITOR did not run", format_key(line))
+    return PlanError(
+        f"line {number:,} is not a line of MONITOR{explain_invisible_character(line[:200])}",
+        format_key(line, _MAX_SHOWN_BYTES),
+        'Expected TIME [DATABASE CLIENT] "COMMAND" "ARGUMENT"..., as `redis-cli monitor > FILE` writes it.',
     )

@@ -1,5 +1,7 @@
 """The defaults, limits, error and warning of `hashslot plan`. Imports nothing, so that `hashslot --help` stays fast."""
 
+from __future__ import annotations
+
 DEFAULT_SHARDS = (3, 5, 8)
 MAX_SHARDS = 1000
 """The largest cluster that Redis's specification recommends."""
@@ -8,6 +10,19 @@ DEFAULT_MONITOR_S = 10.0
 
 class PlanError(Exception):
     """A source cannot be read, or an option is invalid. The message names the source and line, and says what to do."""
+
+    def __init__(self, message: str, excerpt: str = "", remedy: str = "") -> None:
+        """Create the error. Any text of the source belongs in `excerpt`, which `--hide-keys` leaves out."""
+        super().__init__(message + (excerpt and f": {excerpt}") + (remedy and f"\n{remedy}"))
+        self._message, self._excerpt, self._remedy = message, excerpt, remedy
+
+    def with_source(self, name: str) -> PlanError:
+        """Return this error with the `name` of its source before the message."""
+        return PlanError(f"{name}: {self._message}", self._excerpt, self._remedy)
+
+    def without_excerpt(self) -> PlanError:
+        """Return this error without the text that may name a key."""
+        return PlanError(self._message, self._excerpt and "(hidden by --hide-keys)", self._remedy)
 
 
 def format_monitor_warning(monitor_s: float) -> str:

@@ -35,6 +35,17 @@ _OUTPUTS = (
     (r'^"test","rps"|^ *====== .+ ======|: [\d.]+ requests per second', "redis-benchmark", _RECORD),
     (r"^\d+:[MSCX] \d\d \w{3} \d{4} [\d:.]+ [-.*#] ", "a server's own log, which has no requests", _RECORD),
     (r'\A1\) "\d+"\n2\) +1\) "', "one SCAN call, which has only some keys", _LIST),
+    (
+        r"\A\d+(?:\n(?!\d+$).+){2,}\Z",
+        "one SCAN call, if its first line is a cursor",
+        f"{_LIST} If that line is a key, add a first line that says: key",
+    ),
+    (
+        r'\A(?:\["|(?!"key")"[^"\n]*","(?!\d+"))[^\n]*"\]?\Z',
+        "`redis-cli --csv` or `--json`, which has all keys on one line",
+        _LIST,
+    ),
+    (r'^(?: *\d+[)#] ")?histogram_usec\b', "LATENCY HISTOGRAM", _RECORD),
     (r"\A\(empty (?:array|list or set)\)$", "a command that found nothing", _LIST),
 )
 """A regular expression for each output, its name, and how to get a usable file."""

@@ -9,6 +9,8 @@ from hashslot.plan.options import PlanError as PlanError
 
 SCRIPT_CLIENT = b"lua"
 """What MONITOR shows in place of the client's address if a script runs the command."""
+EMPTY_KEY = '""'
+"""How a report shows the key of length 0."""
 MAX_REPORTED_BYTES = 256
 """The length at which the fields of a report cut a key off."""
 _MAX_SHOWN_BYTES = 80
@@ -69,4 +71,4 @@ def format_key(key: bytes, max_bytes: int = _MAX_SHOWN_BYTES) -> str:
     """Return the first `max_bytes` of `key` as printable text, in which other bytes and characters are escaped."""
     text = key[:max_bytes].decode("utf-8", "backslashreplace")
     shown = "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
-    return f"{shown}..." if len(key) > max_bytes else shown or '""'
+    return f"{shown}..." if len(key) > max_bytes else shown or EMPTY_KEY

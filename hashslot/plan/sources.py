@@ -112,7 +112,7 @@ class WorkloadSource:
 
     def locate_error(self, error: PlanError) -> PlanError:
         """Return `error` with the name of this source before its message, unless it is there already."""
-        return error if str(error).startswith(self.name + ": ") else PlanError(f"{self.name}: {error}")
+        return error if str(error).startswith(self.name + ": ") else error.with_source(self.name)
 
     def _report_progress(self, fraction: float | None) -> None:
         """Pass `fraction` to the progress callback, if there is one."""
@@ -136,7 +136,7 @@ class WorkloadSource:
                     requests = parse_aof(chain([first], blocks), self.notes)
                     yield from convert_to_stored_keys(requests) if ".base." in path.name else requests
             except PlanError as error:
-                raise PlanError(f"{path.name}: {error}") from None
+                raise error.with_source(path.name) from None
 
     def _read_file(self, name: str) -> Iterator[SourceRecord]:
         """Detect the format of the file `name`, and return an iterator over its records."""

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
 from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS
+from hashslot.plan.records import EMPTY_KEY
 from hashslot.plan.report import ClusterProblem, PlanReport, ShardLimit, ShardLoad, TagMatches, TagProposal
 from hashslot.plan.sources import AOF
 
@@ -139,6 +140,10 @@ def list_remedies(report: PlanReport) -> list[str]:
     """Return what to do about the problems that the proposals do not cover, and what can replace their tags."""
     split = [each for each in report.problems if each.kind == CROSS_SLOT and each.command in SPLIT_BY_CLIENTS]
     remedies = []
+    if any(EMPTY_KEY in each.patterns for each in report.problems if each.kind in SLOT_KINDS):
+        remedies.append(
+            f"The empty key {EMPTY_KEY} needs the tag too. If it is a placeholder, a prefix setting may miss it."
+        )
     if split and not any(group.command in SPLIT_BY_CLIENTS for each in report.proposals for group in each.remaining):
         remedies.append(
             f"Sending {_join_commands(split)} once per slot needs no tag. Many cluster clients can do that for you."

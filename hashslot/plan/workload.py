@@ -133,6 +133,8 @@ class WorkloadTotals:
                 size += len(b"EXEC")
                 for part in operation.parts or ():
                     size += len(b"".join(part.request.args))
+                    if part.parts is not None:
+                        self.coverage.has_scripts = True
             keys = operation.list_used_keys()
             self._check(operation, keys, source)
             for key in keys[1:]:

@@ -77,6 +77,38 @@ def test_hidden_keys_are_in_no_report(tmp_path: Path) -> None:
         )
 
 
+@pytest.mark.parametrize(
+    "source",
+    [
+        b'1.0 [0 127.0.0.1:5] "GET" "a"\n"GET" "zz"\n',
+        b"key,count\na,1\nzz,x\n",
+        b"key,zz\n",
+        b"zz is no key\n",
+        b"zz,1.234\n",
+    ],
+)
+def test_hidden_keys_are_in_no_error(source: bytes) -> None:
+    shown, hidden = run_plan("-", stdin=source), run_plan("-", "--hide-keys", stdin=source)
+    assert shown.exit_code == hidden.exit_code == 2 and "zz" in shown.stderr and "zz" not in hidden.stderr
+    assert shown.stderr.splitlines()[1:] == hidden.stderr.splitlines()[1:] != []
+
+
+def test_table_below_a_title_is_not_read_as_keys() -> None:
+    result = run_plan("-", stdin=b"Memory\nMonday\n\ndatabase,key,size_in_bytes\n3,cart:1,100\n")
+    assert result.exit_code == 2 and "line 4 looks like a table's header" in result.stderr
+
+
+def test_verdict_mentions_scripts_that_ran_in_a_transaction() -> None:
+    assert "Scripts were checked" in run_plan("-", "--shards", "1", stdin=format_log("MULTI", "EVAL s 1 a", "EXEC")).stdout
+
+
+@pytest.mark.parametrize("flags", [[], ["--hide-keys"]])
+@pytest.mark.parametrize("key", ["''", "b"])
+def test_empty_key_gets_its_own_remedy(key: str, flags: list[str]) -> None:
+    result = run_plan("-", "--shards", "1", *flags, stdin=format_log(f"EVAL s 2 a {key}"))
+    assert ("The empty key" in result.stdout) == (key == "''")
+
+
 def test_json_is_all_that_standard_output_has(tmp_path: Path) -> None:
     log = format_log("MULTI", "GET a", "GET b", "EXEC", "GET a")
     result = run_plan("-", "--json", "--shards", "2, 7", "-o", tmp_path / "report.html", stdin=log)

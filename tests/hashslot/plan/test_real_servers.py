@@ -74,6 +74,7 @@ def test_other_output_of_the_command_line_client_is_refused_by_name(kind: str, t
     names |= {flag: flag for flag in ("--bigkeys", "--memkeys", "--hotkeys")}
     names |= {command: command for command in ("INFO", "CLIENT LIST", "MEMORY STATS")}
     names |= {"info commandstats": "INFO", "config get *": "CONFIG GET", "--no-raw scan 0": "SCAN"}
+    names |= {"scan 0": "SCAN", "--csv keys *": "--csv", "--json keys *": "--json", "latency histogram": "LATENCY"}
     with start(kind, tmp_path, "--slowlog-log-slower-than", "0", "--maxmemory-policy", "allkeys-lfu") as server:
         server.client.mset({"a": 1, "b": 2})
         client = [program(kind)[0].replace("-server", "-cli"), "-p", str(server.port)]
