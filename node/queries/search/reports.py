@@ -10,7 +10,8 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import OrderedSet, Reply
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
-from hashslot.node.queries.search.selection import PreparedQuery, Selection, gather_from_index, merge_rows
+from hashslot.node.queries.search.rows import merge_rows
+from hashslot.node.queries.search.selection import PreparedQuery, Selection, gather_from_index
 from hashslot.node.queries.tasks import KeyScope
 from hashslot.node.search.index import IndexingFailures, SearchIndex
 from hashslot.node.search.options import QueryOptions

@@ -17,17 +17,8 @@ from hashslot.node.protocol.resp import EncodedReply, FlatMap, Reply, encode2, e
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.search import late_loading
-from hashslot.node.queries.search.selection import (
-    BATCH_SIZE,
-    BestRows,
-    MatchBatch,
-    PreparedQuery,
-    Row,
-    Selection,
-    gather_from_index,
-    merge_rows,
-    prepare_query,
-)
+from hashslot.node.queries.search.rows import BATCH_SIZE, BestRows, Row, merge_rows
+from hashslot.node.queries.search.selection import MatchBatch, PreparedQuery, Selection, gather_from_index, prepare_query
 from hashslot.node.queries.tasks import KeyScope
 from hashslot.node.search import syntax
 from hashslot.node.search.index import SearchIndex

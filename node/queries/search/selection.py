@@ -7,18 +7,17 @@ suspended are evaluated again if the index has changed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from heapq import merge
-from itertools import islice
+from collections.abc import Callable, Iterator
 from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from hashslot.node.keyspace.reachable import RowHolder
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.search.nearest import NearestSearch
+from hashslot.node.queries.search.rows import BATCH_SIZE
 from hashslot.node.queries.tasks import KeyScope, ShardTask, T
 from hashslot.node.search import plan, scoring, syntax
 from hashslot.node.search.documents import Document, load_all_fields, open_document
@@ -30,15 +29,8 @@ from hashslot.node.search.schema import FieldKind, SchemaField
 from hashslot.node.search.scoring import TermStatistics
 from hashslot.node.search.tables import Domain
 
-BATCH_SIZE = 256
 _WINDOW_COST = 100_000
-_GRAPH_COST_MAX = 400_000
-_COMPARISONS_PER_EFFORT = 25
-"""About how many vectors a search of the graph compares for each one that it returns."""
-_MERGED_PER_STEP = 512
 REDEFINED = "TRYAGAIN The index was rebuilt while the query was running"
-
-Row = tuple[Any, ...]
 
 
 class PreparedQuery(Struct, dict=True):
@@ -132,42 +124,6 @@ def select_documents(
     return (yield from selection.visit_batches(consume, size))
 
 
-def merge_rows(runs: list[list[Row]], count: int, is_descending: bool = False) -> Steps[list[Row]]:
-    """Return the first `count` rows of `runs`, each of which is sorted."""
-    if len(runs) == 1 or sum(map(len, runs)) <= _MERGED_PER_STEP:
-        return (runs[0] if len(runs) == 1 else sorted([row for run in runs for row in run], reverse=is_descending))[:count]
-    merged, rows = islice(merge(*runs, reverse=is_descending), count), []
-    while step := list(islice(merged, _MERGED_PER_STEP)):
-        rows += step
-        yield None
-    return rows
-
-
-class BestRows(RowHolder):
-    """Collects rows, and keeps the first `count` in their order."""
-
-    def __init__(self, count: int, is_descending: bool = False) -> None:
-        """Start without rows."""
-        self._count, self._is_descending, self._size = count, is_descending, 0
-        self._runs: list[list[Row]] = []
-
-    def add(self, rows: Iterable[Row]) -> None:
-        """Add a batch of `rows`, in any order."""
-        self._runs.append(sorted(rows, reverse=self._is_descending)[: self._count])
-        self._size += len(self._runs[-1])
-
-    @property
-    def is_crowded(self) -> bool:
-        """Whether enough surplus rows have accumulated to call `reduce`."""
-        return self._size > 3 * self._count + _MERGED_PER_STEP
-
-    def reduce(self) -> Steps[list[Row]]:
-        """Drop all but the first rows, and return those in order."""
-        rows = yield from merge_rows(self._runs, self._count, self._is_descending)
-        self._runs, self._size = [rows], len(rows)
-        return rows
-
-
 class Selection:
     """One query on the keys of one shard. `planner` knows its terms."""
 
@@ -258,7 +214,7 @@ class Selection:
         if self._is_behind():
             yield from self._catch_up()
 
-    def _split_windows(self, total_cost: int, cost: int) -> Iterator[range]:
+    def split_windows(self, total_cost: int, cost: int) -> Iterator[range]:
         """Yield the windows for work that takes `total_cost` in all, and at most `cost` for each document."""
         end = self.index.documents.end
         width = end
@@ -274,7 +230,7 @@ class Selection:
             matches = self.index.documents.keep_slots(matches, self._scope.slots)
         return matches if self._excluded is None else matches.subtract(self._excluded.match(matches))
 
-    def _evaluate(self, within: Domain) -> Matches:
+    def evaluate(self, within: Domain) -> Matches:
         """Return the documents `within` a domain that match, apart from a KNN clause, with their final scores."""
         matches, scorer = self._keep_scope(self._root.match(within)), self.prepared.options.scorer
         if self._is_scored and scorer in scoring.DIVISORS and (scorer != "BM25STD" or self.index.has_document_scores):
@@ -286,7 +242,7 @@ class Selection:
     def match_at_once(self) -> Matches | None:
         """Return all matches if one window is enough for them, and otherwise None. KNN is not applied."""
         root = self._root
-        return self._evaluate(range(self.index.documents.end)) if root.total_cost + root.count <= _WINDOW_COST else None
+        return self.evaluate(range(self.index.documents.end)) if root.total_cost + root.count <= _WINDOW_COST else None
 
     def visit(self, consume: Callable[[Matches], Steps[None] | None], size: int, extra_cost: int = 0) -> Steps[int]:
         """Pass all matches to `consume`, at most `size` at a time, and return their number. KNN is not applied.
@@ -294,15 +250,15 @@ class Selection:
         `consume` costs `extra_cost` for each. It may return steps, which are run before the next call.
         """
         root, index, total, is_first = self._root, self.index, 0, True
-        for window in self._split_windows(root.total_cost + root.count * extra_cost, root.cost + extra_cost):
+        for window in self.split_windows(root.total_cost + root.count * extra_cost, root.cost + extra_cost):
             if not is_first:
                 yield from self.pause()
-            matches, version, is_first = self._evaluate(window), index.version, False
+            matches, version, is_first = self.evaluate(window), index.version, False
             for start in range(0, len(matches), size):
                 if start:
                     yield from self.pause()
                 part = matches if len(matches) <= size else matches.slice(start, start + size)
-                if part := part if version == index.version else self._evaluate(part):
+                if part := part if version == index.version else self.evaluate(part):
                     total += len(part)
                     if (steps := consume(part)) is not None:
                         yield from steps
@@ -314,7 +270,7 @@ class Selection:
         for start in range(0, len(keys), size):
             if start or self._is_behind():
                 yield from self.pause()
-            if matches := self._evaluate(plan.find_documents(self.index.documents, keys[start : start + size])):
+            if matches := self.evaluate(plan.find_documents(self.index.documents, keys[start : start + size])):
                 total += len(matches)
                 consume(MatchBatch(self, matches))
         return total
@@ -323,62 +279,10 @@ class Selection:
         """Pass all matches to `consume`, or the nearest if there is a KNN clause, and return their number."""
         if self._nearest is None:
             return (yield from self.visit(lambda matches: consume(MatchBatch(self, matches)), size))
-        return (yield from self.visit_keys((yield from self._find_nearest(self._nearest)), consume, min(size, BATCH_SIZE)))
-
-    # Nearest neighbours -------------------------------------------------------------------------------------------------
-
-    def _find_nearest(self, clause: syntax.VectorClause) -> Steps[list[bytes]]:
-        """Return the keys of the matches that are nearest to the vector of the KNN `clause`."""
-        documents, table, count = self.index.documents, self.index.vectors[clause.field], clause.count
-        best, cost, by_key = BestRows(count), plan.estimate_distance_cost(clause.vector), self.prepared.ties_by_key
-
-        seen: set[bytes] = set()
-
-        def consume(matches: Matches) -> Steps[None]:
-            """Keep the nearest of `matches`."""
-            nearest = documents.select_best(table.measure(clause.vector, matches), count, 0, by_key)
-            keys = documents.list_keys(nearest)
-            rows = zip(nearest.list_scores(), keys if by_key else documents.list_sequences(nearest), keys, strict=True)
-            best.add([row for row in rows if row[2] not in seen])  # A vector may be linked, and so found again, meanwhile.
-            seen.update(keys)
-            if best.is_crowded:
-                yield from best.reduce()
-
         was_scored, self._is_scored = self._is_scored, False
-        if count and not (yield from self._search_graph(clause, consume)):
-            best, seen = BestRows(count), set()
-            yield from self.visit(consume, 1 << 30 if count <= BATCH_SIZE else 4 * BATCH_SIZE, cost)
+        keys = yield from NearestSearch(self, self._nearest, self._root.count, self.prepared.ties_by_key).find_keys()
         self._is_scored = was_scored
-        return [row[2] for row in (yield from best.reduce())]
-
-    def _search_graph(self, clause: syntax.VectorClause, consume: Callable[[Matches], Steps[None]]) -> Steps[bool]:
-        """Pass matches from the HNSW graph, and those that are not linked yet, to `consume`. Return False if comparing
-        the vectors of all matches is cheaper, or the graph has not yielded enough.
-        """
-        table, layout = self.index.vectors[clause.field], self.index.schema.fields[clause.field].vector
-        attributes, cost = clause.attributes or {}, plan.estimate_distance_cost(clause.vector)
-        assert layout is not None
-        if (
-            not table.linked_count
-            or table.linkable_count > table.linked_count
-            or attributes.get(b"hybrid_policy", b"").upper() == b"ADHOC_BF"
-        ):
-            return False
-        matching = max(1, min(self._root.count, len(table)))
-        effort = max(int(attributes.get(b"ef_runtime", layout.search_effort)), clause.count * len(table) // matching)
-        affordable = min(matching, _GRAPH_COST_MAX // cost) // _COMPARISONS_PER_EFFORT
-        if effort > affordable:
-            return False
-        for window in self._split_windows(table.linkable_count * cost, cost) if table.linkable_count else ():
-            yield from consume(self._evaluate(table.match_unlinked(window)))
-            yield from self.pause()
-        while len(matches := self._evaluate(table.search_graph(clause.vector, effort))) < clause.count:
-            effort *= 3
-            if effort > affordable:
-                return False
-            yield from self.pause()
-        yield from consume(matches)
-        return True
+        return (yield from self.visit_keys(keys, consume, min(size, BATCH_SIZE)))
 
     # Statistics -------------------------------------------------------------------------------------------------------
 
@@ -391,7 +295,7 @@ class Selection:
             )
         total = TermStatistics(0, 0, dict.fromkeys(terms, 0))
         everything = plan.UnionOperator([plan.AllOperator(documents, 1.0), *terms.values()])
-        for window in self._split_windows(everything.total_cost, everything.cost):
+        for window in self.split_windows(everything.total_cost, everything.cost):
             own = self._keep_scope(documents.match_all(window, None))
             total.document_count += len(own)
             total.total_length += documents.sum_lengths(own)
@@ -404,7 +308,7 @@ class Selection:
         """Return whether a document for which this shard answers has `term`."""
         if self._scope.slots is None and self._excluded is None:
             return table.count(term) > 0
-        for window in self._split_windows(table.count(term) * KERNEL_COST, KERNEL_COST):
+        for window in self.split_windows(table.count(term) * KERNEL_COST, KERNEL_COST):
             if self._keep_scope(table.match(term, b"", window, None, self.index.documents)):
                 return True
             yield from self.pause()
