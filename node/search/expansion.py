@@ -9,23 +9,27 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.search.kernels import TermTable
 from hashslot.node.search.options import show
-from hashslot.node.search.text import STEM, SYNONYM
-from hashslot.node.text.glob import compile_glob
+from hashslot.node.search.syntax import Pattern
+from hashslot.node.search.text import STEM, SYNONYM, fold_case
 
 PATTERN_BYTES_MAX = 1024
 _TERMS_PER_STEP = {"PREFIX": 1024, "SUFFIX": 1024, "INFIX": 1024, "WILDCARD": 256, "FUZZY": 128}
 _LITERAL_START = re.compile(rb"[^*?\\]*")
-_BRACKET = re.compile(rb"\\.|\[", re.DOTALL)
+_WILDCARD_TOKEN = re.compile(r"\*+|\\?.", re.DOTALL)
+_SIGMA, _FINAL_SIGMA = "\N{GREEK SMALL LETTER SIGMA}".encode(), "\N{GREEK SMALL LETTER FINAL SIGMA}".encode()
 
 
-def expand(table: TermTable, kind: str, text: bytes, distance: int, *, limit: int, is_text: bool) -> Steps[list[bytes]]:
-    """Return the terms of `table` that match a `syntax.Pattern`, sorted. If it `is_text`, only words count.
+def expand(table: TermTable, pattern: Pattern, *, limit: int, is_text: bool, ignores_case: bool) -> Steps[list[bytes]]:
+    """Return the terms of `table` that match `pattern`, sorted. If it `is_text`, only words count.
 
     Raises: CommandError if there are more than `limit`.
     """
+    kind, text = pattern.kind, pattern.text
     if len(text) > PATTERN_BYTES_MAX:
         raise CommandError(f"ERR A prefix or pattern in the query is longer than {PATTERN_BYTES_MAX} bytes")
-    prefix, accepts = _compile_pattern(kind, text, distance)
+    prefix, accepts = (_compile_caseless if ignores_case else _compile_pattern)(kind, text, pattern.distance)
+    if kind == "WILDCARD":
+        yield None
     cursor, found = None, []
     while True:
         cursor, terms = table.scan_terms(prefix, cursor, _TERMS_PER_STEP[kind])
@@ -40,6 +44,21 @@ def expand(table: TermTable, kind: str, text: bytes, distance: int, *, limit: in
         yield None
 
 
+def _compile_caseless(kind: str, text: bytes, distance: int) -> tuple[bytes, Callable[[bytes], object]]:
+    """Return what `_compile_pattern` does, for terms in lower case.
+
+    A sigma has another lower case at the end of a word, and a pattern does not show where that is. So it matches both.
+    """
+    text = fold_case(text).replace(_FINAL_SIGMA, _SIGMA)
+    prefix, accepts = _compile_pattern(kind, text, distance)
+    if _SIGMA not in text:
+        return prefix, accepts
+    return (
+        prefix.partition(_SIGMA)[0],
+        lambda term: (folded := term.replace(_FINAL_SIGMA, _SIGMA)).startswith(prefix) and accepts(folded),
+    )
+
+
 def _compile_pattern(kind: str, text: bytes, distance: int) -> tuple[bytes, Callable[[bytes], object]]:
     """Return what all terms that match a pattern start with, and the test for them."""
     if kind == "PREFIX":
@@ -52,7 +71,24 @@ def _compile_pattern(kind: str, text: bytes, distance: int) -> tuple[bytes, Call
         return b"", _compile_fuzzy(text.decode("utf-8", "surrogateescape"), distance)
     start = _LITERAL_START.match(text)
     assert start is not None
-    return start[0], compile_glob(_BRACKET.sub(lambda match: b"\\[" if match[0] == b"[" else match[0], text))
+    return start[0], _compile_wildcard(text.decode("utf-8", "surrogateescape"))
+
+
+def _compile_wildcard(pattern: str) -> Callable[[bytes], object]:
+    """Return the test for terms that match `pattern`, in which `?` is one character and `*` any number of them.
+
+    What stands between two stars is matched at its first occurrence and never retried, which avoids exponential time.
+    """
+    segments = [""]
+    for token in _WILDCARD_TOKEN.findall(pattern):
+        if token.startswith("*"):
+            segments.append("")
+        else:
+            segments[-1] += "." if token == "?" else re.escape(token[-1])
+    first, *others = segments
+    parts = [first, *[f"(?>.*?{each})" for each in others[:-1]], *[f".*{each}" for each in others[-1:]]]
+    matches = re.compile("".join(parts), re.DOTALL).fullmatch
+    return lambda term: term and matches(term.decode("utf-8", "surrogateescape"))
 
 
 def _compile_fuzzy(word: str, distance: int) -> Callable[[bytes], bool]:

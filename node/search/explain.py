@@ -5,7 +5,7 @@ from __future__ import annotations
 from hashslot.node.search import syntax
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.options import QueryOptions
-from hashslot.node.search.planner import expand_word
+from hashslot.node.search.planner import expand_word, get_stop_words, parse_for_index
 from hashslot.node.search.schema import FieldKind
 from hashslot.node.search.text import STEM, SYNONYM, fold_case
 
@@ -21,9 +21,7 @@ _MARKS = bytes.maketrans(STEM + SYNONYM, b"+~")
 
 def explain_query(index: SearchIndex, options: QueryOptions) -> list[bytes]:
     """Return the lines that describe a query. Raises: CommandError if it is malformed."""
-    return _describe(index, options, syntax.parse_query(options.query, options.dialect, options.params or {})) or [
-        b"<empty>"
-    ]
+    return _describe(index, options, parse_for_index(index, options)) or [b"<empty>"]
 
 
 def _nest(head: bytes, lines: list[bytes]) -> list[bytes]:
@@ -33,7 +31,7 @@ def _nest(head: bytes, lines: list[bytes]) -> list[bytes]:
 
 def _describe(index: SearchIndex, options: QueryOptions, clause: syntax.Clause) -> list[bytes]:
     """Return the lines for `clause`, or none if it has only stop words."""
-    known, stop_words = index.schema.fields, () if options.keeps_stop_words else index.schema.stop_words
+    known, stop_words = index.schema.fields, get_stop_words(index, options)
     names = [name for name in clause.fields or () if name in known and known[name].kind is FieldKind.TEXT]
     scope = b"" if clause.fields is None else b"@%b:" % (b"|".join(names) or b"NULL")
     if isinstance(clause, syntax.Combination):

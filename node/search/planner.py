@@ -18,6 +18,18 @@ from hashslot.node.text.numbers import parse_double
 from hashslot.node.types.geohash import Circle, GeoPoint
 
 _PREFIX_LENGTH_MIN = 2
+_RADIUS_MAX = 1e9
+"""A finite radius that covers the Earth in every unit."""
+
+
+def get_stop_words(index: SearchIndex, options: QueryOptions) -> frozenset[bytes]:
+    """Return the words that a query ignores."""
+    return frozenset() if options.keeps_stop_words else index.schema.stop_words
+
+
+def parse_for_index(index: SearchIndex, options: QueryOptions) -> syntax.Clause:
+    """Return the tree of a query on `index`. Raises: CommandError if it is malformed, or exceeds a limit."""
+    return syntax.parse_query(options.query, options.dialect, options.params or {}, get_stop_words(index, options))
 
 
 def expand_word(index: SearchIndex, options: QueryOptions, word: bytes, fields: tuple[bytes, ...] | None) -> list[bytes]:
@@ -58,7 +70,7 @@ class QueryPlanner:
     def __init__(self, index: SearchIndex, options: QueryOptions, expansions_max: int) -> None:
         """Prepare to plan a query on `index`. Its prefixes and patterns may stand for `expansions_max` terms together."""
         self._index, self._options, self._expansions_left = index, options, expansions_max
-        self._stop_words = frozenset() if options.keeps_stop_words else index.schema.stop_words
+        self._stop_words = get_stop_words(index, options)
         self._allowed_fields = None if options.in_fields is None else frozenset(options.in_fields)
         self._field_numbers: dict[tuple[bytes, ...] | None, bytes | None] = {}
         self.terms: list[plan.TermOperator] = []
@@ -113,7 +125,7 @@ class QueryPlanner:
             return self._unite(operands)
         attributes, options = clause.attributes or {}, self._options
         slop = int(attributes.get(b"slop", options.slop))
-        is_in_order = attributes[b"inorder"].lower() == b"true" if b"inorder" in attributes else options.is_in_order
+        is_in_order = attributes[b"inorder"] == b"true" if b"inorder" in attributes else options.is_in_order
         intersection = plan.IntersectOperator(operands)
         if slop < 0 and not is_in_order:
             return intersection
@@ -165,13 +177,14 @@ class QueryPlanner:
         return [*operators]
 
     def _expand(
-        self, table: TermTable, field: bytes | None, pattern: syntax.Pattern, text: bytes, fields: bytes, weight: float
+        self, table: TermTable, field: bytes | None, pattern: syntax.Pattern, fields: bytes, weight: float
     ) -> Steps[list[Operator]]:
-        """Return an operator for each term of `table` that matches `pattern`, whose normalized text is `text`."""
-        if pattern.kind in ("PREFIX", "SUFFIX", "INFIX") and len(text) < _PREFIX_LENGTH_MIN:
+        """Return an operator for each term of `table` that matches `pattern`."""
+        if pattern.kind in ("PREFIX", "SUFFIX", "INFIX") and len(pattern.text) < _PREFIX_LENGTH_MIN:
             return []
+        ignores_case = field is None or b"CASESENSITIVE" not in self._index.schema.fields[field].flags
         terms = yield from expand(
-            table, pattern.kind, text, pattern.distance, limit=self._expansions_left, is_text=field is None
+            table, pattern, limit=self._expansions_left, is_text=field is None, ignores_case=ignores_case
         )
         self._expansions_left -= len(terms)
         operators = []
@@ -184,11 +197,7 @@ class QueryPlanner:
         """Return the operator for a word, a pattern or a phrase in TEXT fields."""
         table, fields = self._index.text, self._number_fields(clause.fields)
         if isinstance(clause, syntax.Pattern):
-            return self._unite(
-                []
-                if fields is None
-                else (yield from self._expand(table, None, clause, fold_case(clause.text), fields, weight))
-            )
+            return self._unite([] if fields is None else (yield from self._expand(table, None, clause, fields, weight)))
         written = [fold_case(clause.text)] if isinstance(clause, syntax.Word) else clause.words or [b""]
         if not (words := [word for word in written if word not in self._stop_words]):
             return None
@@ -226,10 +235,10 @@ class QueryPlanner:
             return plan.UnionOperator([])
         table, operands = self._index.tags[field.name], []
         for position, tag in enumerate(clause.tags, 1):
-            text = tag.text if b"CASESENSITIVE" in field.flags else fold_case(tag.text)
             if isinstance(tag, syntax.Pattern):
-                operands += yield from self._expand(table, field.name, tag, text, b"", weight)
+                operands += yield from self._expand(table, field.name, tag, b"", weight)
             else:
+                text = tag.text if b"CASESENSITIVE" in field.flags else fold_case(tag.text)
                 if not text:
                     self._check_indexes_empty([field])
                 operands += self._match_terms(table, field.name, [text], b"", weight)
@@ -248,7 +257,9 @@ class QueryPlanner:
                 return plan.UnionOperator([])
             return plan.RangeOperator(index.numbers[clause.field], low, high, score)
         if isinstance(clause, syntax.GeoClause) and self._find_field(clause.field, FieldKind.GEO):
-            circle = Circle(GeoPoint(clause.longitude, clause.latitude), clause.radius, syntax.UNITS_M[clause.unit])
+            circle = Circle(
+                GeoPoint(clause.longitude, clause.latitude), min(clause.radius, _RADIUS_MAX), syntax.UNITS_M[clause.unit]
+            )
             return plan.match_circle(index.numbers[clause.field], circle, score)
         if isinstance(clause, syntax.VectorClause) and find_vector_field(index, clause):
             self.yielded += [clause] * (clause.distance_name is not None)

@@ -1,12 +1,12 @@
 """Parse the query language, in dialects 1 to 4. No I/O.
 
-An intersection binds more tightly than a union. In dialect 1, `-`, `~` and `@field:` apply to all that follows in their
-group, and from dialect 2 on only to the next operand.
+From dialect 2 on, `-`, `~` and `@field:` apply to the next operand, and an intersection binds more tightly than a union.
+Dialect 1 binds in this order: a run of plain words, a union, `@field:`, an intersection. Its `-` applies up to the next
+`-`, `~` or phrase of its group, and its `~` up to the next `~`.
 """
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Mapping
 from string import punctuation
@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.options import refuse_feature, show
-from hashslot.node.search.text import fold_case, split_words, unescape
+from hashslot.node.search.text import DEFAULT_STOP_WORDS, fold_case, split_words
 from hashslot.node.text.numbers import parse_double, parse_int
 
 QUERY_BYTES_MAX, NESTING_MAX, OPERANDS_MAX, FUZZY_DISTANCE_MAX = 1 << 17, 64, 2048, 3
@@ -111,31 +111,58 @@ class VectorClause(Clause):
         return (self.attributes or {}).get(b"yield_distance_as", default)
 
 
-_TERM = rb"(?:[^\x00-\x20\x7f%b]++|\\.)++" % re.escape(punctuation.replace("_", "").encode())
-_NUMBER = rb"-?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?(?![\w\\\x80-\xff*])"
+_ESCAPABLE = rb"[\s%b]" % re.escape(punctuation.encode())
+_ESCAPE = re.compile(rb"\\(%b)" % _ESCAPABLE)
+_TERM = rb"(?:[^\x00-\x20\x7f%b]++|\\%b)++" % (re.escape(punctuation.replace("_", "").encode()), _ESCAPABLE)
+_WORD_END = rb"(?![\w\\\x80-\xff])"
+_NUMBER = rb"(?:[-+]?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?|[-+](?i:inf)(?!\*))" + _WORD_END
+_DIALECT_1_NUMBER = re.compile(rb"(?:-?\d++(?:\.\d++)?(?:[eE]-?\d++)?|[-+]?inf(?!\*))" + _WORD_END)
+# An opening quote or bracket without its partner is a token that no rule accepts, so the text is searched only once.
+_SHARED_TOKENS = (
+    rb'(?P<field>@%b)|(?P<phrase>\*?"(?:[^"\\]++|\\.)*+"\*?)|(?P<list>\[[^\]]*+\])|(?P<attributes>=>\s*+\{[^}]*+\})'
+    rb'|(?P<symbol>=>|[-(){}\[\]|~%%*:;"])' % _TERM
+)
+_DIALECT_1_TOKEN = re.compile(
+    rb"(?P<word>\*?(?:%b|\$?%b)\*?)|%b" % (_DIALECT_1_NUMBER.pattern, _TERM, _SHARED_TOKENS), re.DOTALL
+)
 _TOKEN = re.compile(
-    rb"(?P<wildcard>w'(?:[^'\\]++|\\.)*+')|(?P<missing>(?i:ismissing)\(\s*+@%b\s*+\))|(?P<word>%b|\*?\$?%b\*?)"
-    rb'|(?P<field>@%b)|(?P<phrase>"(?:[^"\\]++|\\.)*+"|\'\')|(?P<list>\[[^\]]*+\])|(?P<attributes>=>\s*+\{[^}]*+\})'
-    rb'|(?P<symbol>=>|[<>=!]=|[-<>(){}\[\]|~%%*:;"@])' % (_TERM, _NUMBER, _TERM, _TERM),
+    rb"(?P<wildcard>w'(?:[^'\\]++|\\.)++')|(?P<missing>(?i:ismissing)\s*+\(\s*+@%b\s*+\))|(?P<word>\*?(?:%b|\$?%b)\*?)"
+    rb"|(?P<comparison>@%b\s*+(?:[<>=!]=|[<>]))|(?P<empty>'')|%b" % (_TERM, _NUMBER, _TERM, _TERM, _SHARED_TOKENS),
     re.DOTALL,
 )
-_COMPARISONS = (b"<", b"<=", b">", b">=", b"==", b"!=")
+_FIELD_NAME = re.compile(rb"@(%b)\s*+" % _TERM)
+_LIST_ITEM = re.compile(rb"((?:[-+(]\s*+)++[^\s,(]*+|[^\s,(]++)")
+_BOUND_PREFIXES = b"(-+ \t\n"
 _OPERAND_ENDS = (b")", b"|", b"", b"=>")
+_DIALECT_1_SCOPE_ENDS = {b"-": (b"-", b"~", b'"'), b"~": (b"~",)}
+_TRUTH_VALUES = {b"true": b"true", b"1": b"true", b"false": b"false", b"0": b"false"}
 _ATTRIBUTES = frozenset(b"weight slop inorder phonetic".split())
-_VECTOR_ATTRIBUTES = frozenset(
-    b"weight yield_distance_as ef_runtime epsilon hybrid_policy batch_size shard_k_ratio search_window_size "
+_VECTOR_ATTRIBUTES = _ATTRIBUTES.union(
+    b"yield_distance_as ef_runtime epsilon hybrid_policy batch_size shard_k_ratio search_window_size "
     b"use_search_history search_buffer_capacity".split()
 )
 
 
-def parse_query(text: bytes, dialect: int, params: Mapping[bytes, bytes]) -> Clause:
-    """Return the tree of the query `text`, with the values of `params` in place.
+def parse_query(
+    text: bytes, dialect: int, params: Mapping[bytes, bytes], stop_words: frozenset[bytes] = DEFAULT_STOP_WORDS
+) -> Clause:
+    """Return the tree of the query `text`, with the values of `params` in place. `stop_words` end runs in dialect 1.
 
     Raises: CommandError if it is malformed, or exceeds a limit.
     """
     if len(text) > QUERY_BYTES_MAX:
         raise CommandError(f"ERR The query is longer than {QUERY_BYTES_MAX} bytes. Pass long values with PARAMS")
-    return _QueryParser(text, dialect, params).parse()
+    return _QueryParser(text, dialect, params, stop_words).parse()
+
+
+def unescape(text: bytes) -> bytes:
+    """Return a part of a query without the backslashes before punctuation and spaces. Other backslashes are kept."""
+    return b"".join(_ESCAPE.split(text)) if b"\\" in text else text
+
+
+def _combine(operator: str, operands: list[Clause], fields: tuple[bytes, ...] | None) -> Clause:
+    """Return the INTERSECT or UNION of `operands`, or the operand itself if there is only one."""
+    return operands[0] if len(operands) == 1 else Combination(operator, operands, fields=fields)
 
 
 def parse_range(field: bytes, low: bytes, high: bytes) -> RangeClause:
@@ -156,7 +183,7 @@ def parse_circle(field: bytes, items: list[bytes]) -> GeoClause:
         raise CommandError("Invalid GeoFilter unit")
     if longitude is None or latitude is None or not (abs(longitude) <= 180 and abs(latitude) <= 90):
         raise CommandError("Invalid GeoFilter lat/lon")
-    if radius is None or not 0 < radius < math.inf:
+    if radius is None or not radius > 0:
         raise CommandError("Invalid GeoFilter radius")
     return GeoClause(field, longitude, latitude, radius, items[3].lower())
 
@@ -164,9 +191,10 @@ def parse_circle(field: bytes, items: list[bytes]) -> GeoClause:
 class _QueryParser:
     """A recursive-descent parser for one query. `_kind` and `_token` describe the next token, and are empty at the end."""
 
-    def __init__(self, text: bytes, dialect: int, params: Mapping[bytes, bytes]) -> None:
+    def __init__(self, text: bytes, dialect: int, params: Mapping[bytes, bytes], stop_words: frozenset[bytes]) -> None:
         """Prepare to parse `text`."""
-        self._tokens, self._dialect, self._params = _TOKEN.finditer(text), dialect, params
+        self._tokens = (_DIALECT_1_TOKEN if dialect == 1 else _TOKEN).finditer(text)
+        self._dialect, self._params, self._stop_words = dialect, params, stop_words
         self._kind, self._token, self._offset, self._near = "", b"", 0, b""
         self._depth = self._operand_count = self._resolved_bytes = 0
         self._advance()
@@ -198,10 +226,12 @@ class _QueryParser:
         if not self._accept(symbol):
             raise self._fail()
 
-    def _resolve(self, token: bytes, is_vector: bool = False) -> bytes:
-        """Return the value of `token`: a parameter's if it starts with `$`, and otherwise its own text."""
-        if not token.startswith(b"$"):
-            return unescape(token)
+    def _resolve(self, token: bytes) -> bytes:
+        """Return the value of `token` without escapes: a parameter's if it starts with `$`, and otherwise its own text."""
+        return unescape(self._get_parameter(token) if token.startswith(b"$") else token)
+
+    def _get_parameter(self, token: bytes, is_vector: bool = False) -> bytes:
+        """Return the value of `$name`. Raises: CommandError if there is none, or the query uses too many bytes of them."""
         if self._dialect == 1:
             raise self._fail()
         if token[1:] not in self._params:
@@ -222,7 +252,7 @@ class _QueryParser:
 
     def parse(self) -> Clause:
         """Parse the whole query."""
-        clause = self._parse_union(None) if self._token else Combination("UNION", [])
+        clause = self._parse_group(None) if self._token else Combination("UNION", [])
         if self._token == b"=>" and self._dialect > 1:
             self._advance()
             clause = self._read_attributes(self._parse_nearest(clause))
@@ -230,18 +260,28 @@ class _QueryParser:
             raise self._fail()
         return clause
 
-    def _parse_union(self, fields: tuple[bytes, ...] | None, is_text_only: bool = False) -> Clause:
-        """Parse `a b | c d`. If it `is_text_only`, it ends before the next `@field`."""
-        alternatives = []
-        while True:
-            operands = [self._parse_operand(fields)]
-            while self._token not in _OPERAND_ENDS and not (is_text_only and self._kind == "field"):
-                if type(operands[-1]) is Everything:
-                    raise self._fail()
-                operands.append(self._parse_operand(fields))
-            alternatives.append(operands[0] if len(operands) == 1 else Combination("INTERSECT", operands, fields=fields))
-            if not self._accept(b"|"):
-                return alternatives[0] if len(alternatives) == 1 else Combination("UNION", alternatives, fields=fields)
+    def _parse_group(self, fields: tuple[bytes, ...] | None) -> Clause:
+        """Parse a query, or what is between parentheses."""
+        return self._parse_intersection(fields) if self._dialect == 1 else self._parse_union(fields)
+
+    def _parse_union(self, fields: tuple[bytes, ...] | None) -> Clause:
+        """Parse `a | b`."""
+        parse = self._parse_operand if self._dialect == 1 else self._parse_intersection
+        operands = [parse(fields)]
+        while self._token == b"|":
+            self._advance()
+            operands.append(parse(fields))
+        return _combine("UNION", operands, fields)
+
+    def _parse_intersection(self, fields: tuple[bytes, ...] | None, ends: tuple[bytes, ...] = ()) -> Clause:
+        """Parse `a b`, up to the end of the group, or a symbol or phrase that starts with one of `ends`."""
+        parse = self._parse_union if self._dialect == 1 else self._parse_operand
+        operands = [parse(fields)]
+        while self._token not in _OPERAND_ENDS and not (ends and self._kind != "word" and self._token.startswith(ends)):
+            if type(operands[-1]) is Everything:
+                raise self._fail()
+            operands.append(parse(fields))
+        return _combine("INTERSECT", operands, fields)
 
     def _parse_operand(self, fields: tuple[bytes, ...] | None) -> Clause:
         """Parse one operand of an intersection, with its attributes."""
@@ -253,23 +293,30 @@ class _QueryParser:
         clause: Clause
         if kind == "field":
             clause = self._parse_field_clause(fields)
-        elif kind in ("word", "wildcard"):
+        elif kind == "word" and self._dialect == 1 and self._is_plain_word_next():
+            clause = self._parse_run(fields)
+        elif kind == "empty" or (kind == "phrase" and token.strip(b"*") == token):
+            clause = self._parse_phrase(fields)
+        elif kind in ("word", "wildcard", "phrase"):
             clause = self._parse_word()
             clause.fields = fields
-        elif kind == "phrase":
-            clause = self._parse_phrase(fields)
-        elif kind == "missing" and self._dialect > 1:
-            clause = MissingClause(unescape(self._advance().partition(b"@")[2][:-1].rstrip()))
+        elif kind == "comparison" and fields is None:
+            clause = self._parse_comparison()
+        elif kind == "missing":
+            clause = MissingClause(self._take_field_name()[0])
         elif token == b"%":
             clause = self._parse_fuzzy(fields)
         elif self._accept(b"("):
-            clause = self._parse_union(fields)
+            clause = self._parse_group(fields)
             self._expect(b")")
             if type(clause) is Everything and self._token not in _OPERAND_ENDS:
                 clause = Combination("INTERSECT", [clause])
         elif token in (b"-", b"~"):
             self._advance()
-            operand = self._parse_union(fields) if self._dialect == 1 else self._parse_operand(fields)
+            if self._dialect == 1:
+                operand = self._parse_intersection(fields, _DIALECT_1_SCOPE_ENDS[token])
+            else:
+                operand = self._parse_operand(fields)
             clause = Combination("NOT" if token == b"-" else "OPTIONAL", [operand], fields=fields)
         elif fields is None and (self._dialect > 1 or self._depth == 1) and self._accept(b"*"):
             clause = Everything()
@@ -278,22 +325,40 @@ class _QueryParser:
         self._depth -= 1
         return self._read_attributes(clause) if self._kind == "attributes" else clause
 
+    def _is_plain_word_next(self) -> bool:
+        """Return whether the next token is a word, but neither a pattern nor a stop word."""
+        token = self._token
+        return (
+            self._kind == "word"
+            and (b"*" not in token or b"*" not in _ESCAPE.sub(b"", token))
+            and fold_case(token) not in self._stop_words
+        )
+
+    def _parse_run(self, fields: tuple[bytes, ...] | None) -> Clause:
+        """Parse the plain words that are one operand in dialect 1. Only the first two can be numbers."""
+        words: list[Clause] = [Word(self._resolve(self._advance()), fields=fields)]
+        while self._is_plain_word_next() and (len(words) == 1 or not _DIALECT_1_NUMBER.fullmatch(self._token)):
+            self._count_operands()
+            words.append(Word(self._resolve(self._advance()), fields=fields))
+        return _combine("INTERSECT", words, fields)
+
     def _parse_word(self) -> Word | Pattern:
-        """Parse a word, which may have a `*` at either end, or a wildcard pattern."""
-        if self._kind == "wildcard":
-            text = self._advance()[2:-1]
-            return Pattern("WILDCARD", self._resolve(text) if text.startswith(b"$") else text)
+        """Parse a wildcard pattern, or a word or quoted text, which may have a `*` at either end."""
+        kind = self._kind
+        if kind == "word" and b"*" not in self._token:
+            return Word(self._resolve(self._advance()))
+        if kind != "word" and (self._dialect == 1 or kind not in ("wildcard", "phrase", "empty")):
+            raise self._fail()
         token = self._advance()
-        if b"*" not in token:
-            return Word(self._resolve(token))
+        if kind == "wildcard":
+            return Pattern("WILDCARD", self._get_parameter(token[2:-1]) if token.startswith(b"w'$") else token[2:-1])
         is_suffix, stem = token.startswith(b"*"), token.removeprefix(b"*")
         is_prefix = stem.endswith(b"*") and (len(stem) - len(stem[:-1].rstrip(b"\\"))) % 2 == 1
-        text = self._resolve(stem[:-1] if is_prefix else stem)
-        return (
-            Pattern(("PREFIX", "SUFFIX", "INFIX")[is_suffix * (1 + is_prefix)], text)
-            if is_prefix or is_suffix
-            else Word(text)
-        )
+        stem = stem[:-1] if is_prefix else stem
+        text = self._resolve(stem) if kind == "word" else unescape(stem[1:-1])
+        if is_suffix:
+            return Pattern("INFIX" if is_prefix else "SUFFIX", text)
+        return Pattern("PREFIX", text) if is_prefix else Word(text)
 
     def _parse_phrase(self, fields: tuple[bytes, ...] | None) -> Phrase:
         """Parse words in quotes."""
@@ -306,20 +371,17 @@ class _QueryParser:
         distance = 0
         while distance < FUZZY_DISTANCE_MAX and self._accept(b"%"):
             distance += 1
-        if self._kind != "word":
+        if type(word := self._parse_word()) is not Word:
             raise self._fail()
-        text = fold_case(self._resolve(self._advance()))
         for _ in range(distance):
             self._expect(b"%")
-        return Pattern("FUZZY", text, distance, fields=fields)
+        return Pattern("FUZZY", word.text, distance, fields=fields)
 
     def _parse_field_clause(self, outer: tuple[bytes, ...] | None) -> Clause:
         """Parse what starts with `@field`. Text must also be in the `outer` fields."""
         if outer is not None and self._dialect > 1:
             raise self._fail()
         names = [unescape(self._advance()[1:])]
-        if self._token in _COMPARISONS and self._dialect > 1:
-            return self._parse_comparison(names[0])
         while self._accept(b"|"):
             if self._kind not in ("word", "field") or len(names) == FIELD_LIST_MAX:
                 raise self._fail()
@@ -330,11 +392,16 @@ class _QueryParser:
         if len(names) == 1 and self._kind == "list":
             return self._parse_brackets(names[0])
         fields = tuple(name for name in names if outer is None or name in outer)
-        return self._parse_union(fields, is_text_only=True) if self._dialect == 1 else self._parse_operand(fields)
+        return self._parse_union(fields) if self._dialect == 1 else self._parse_operand(fields)
 
-    def _parse_comparison(self, field: bytes) -> Clause:
-        """Parse `>= 1` and its like, after a field."""
-        operator = self._advance()
+    def _take_field_name(self) -> tuple[bytes, bytes]:
+        """Consume a token that contains `@field`, and return the name and the rest of the token."""
+        _, name, rest = _FIELD_NAME.split(self._advance(), 1)
+        return unescape(name), rest
+
+    def _parse_comparison(self) -> Clause:
+        """Parse `@field >= 1` and its like."""
+        field, operator = self._take_field_name()
         sign = b"-" if self._accept(b"-") else b""
         if self._kind != "word":
             raise self._fail()
@@ -348,13 +415,8 @@ class _QueryParser:
         tags: list[Word | Pattern] = []
         while not tags or self._accept(b"|"):
             self._count_operands()
-            if self._kind == "phrase" and self._dialect > 1:
-                tags.append(Word(unescape(self._advance()[1:-1])))
-                continue
-            if self._kind not in ("word", "wildcard"):
-                raise self._fail()
             words = [self._parse_word()]
-            while self._kind == "word" and type(words[-1]) is Word:
+            while self._kind in ("word", "phrase") and type(words[-1]) is Word:
                 self._count_operands()
                 words.append(self._parse_word())
             words[-1].text = b" ".join([word.text for word in words])
@@ -364,17 +426,16 @@ class _QueryParser:
 
     def _resolve_bound(self, item: bytes) -> bytes:
         """Return a number, or the bound of a range, with the value of its parameter in place."""
-        head, dollar, name = item.partition(b"$")
-        if not dollar:
-            return item
-        value = self._resolve(b"$" + name)
-        if head.endswith(b"-"):
-            return head[:-1] + (value[1:] if value.startswith(b"-") else b"-" + value.removeprefix(b"+"))
-        return head.removesuffix(b"+") + value
+        digits = item.lstrip(_BOUND_PREFIXES)
+        if digits.startswith(b"$"):
+            item = item[: -len(digits)] + self._get_parameter(digits)
+            digits = item.lstrip(_BOUND_PREFIXES)
+        head = item.removesuffix(digits)
+        return b"(" * (b"(" in head) + b"-" * (head.count(b"-") % 2) + digits if head else item
 
     def _parse_brackets(self, field: bytes) -> Clause:
         """Parse a numeric range, a circle or a vector range."""
-        items = self._token[1:-1].replace(b",", b" ").replace(b"( ", b"(").split(None, 5)
+        items = _LIST_ITEM.split(self._token[1:-1], 5)[1::2]
         keyword = items[0].upper() if items else b""
         if keyword in (b"WITHIN", b"CONTAINS", b"INTERSECTS", b"DISJOINT"):
             raise refuse_feature("GEOSHAPE")
@@ -385,13 +446,15 @@ class _QueryParser:
                 raise CommandError(
                     f"Error parsing vector similarity query: invalid radius ({show(items[1])}) in a range query"
                 )
-            clause = VectorClause(field, items[2][1:], self._resolve(items[2], True), radius=radius)
+            clause = VectorClause(field, items[2][1:], self._get_parameter(items[2], True), radius=radius)
         elif len(items) == 4:
             clause = parse_circle(field, list(map(self._resolve_bound, items)))
         elif len(items) == 2 or (len(items) == 1 and self._dialect > 1 and not keyword.startswith(b"(")):
-            if any(b"$" not in item and parse_double(item.removeprefix(b"(")) is None for item in items):
-                raise self._fail()
-            clause = parse_range(field, self._resolve_bound(items[0]), self._resolve_bound(items[-1]))
+            bounds = [self._resolve_bound(item) for item in items]
+            for item, bound in zip(items, bounds, strict=True):
+                if b"$" not in item and parse_double(bound.removeprefix(b"(")) is None:
+                    raise self._fail()
+            clause = parse_range(field, bounds[0], bounds[-1])
         else:
             raise self._fail()
         self._advance()
@@ -405,7 +468,9 @@ class _QueryParser:
         count = parse_int(self._resolve(items[1]))
         if count is None or count < 0:
             raise CommandError(f"Invalid numeric value ({show(self._resolve(items[1]))}) for the number of KNN results")
-        clause = VectorClause(unescape(items[2][1:]), items[3][1:], self._resolve(items[3], True), filter_clause, count)
+        clause = VectorClause(
+            unescape(items[2][1:]), items[3][1:], self._get_parameter(items[3], True), filter_clause, count
+        )
         for name, value in zip(items[4::2], items[5::2], strict=True):
             self._set_attribute(clause, b"yield_distance_as" if name.upper() == b"AS" else name.lower(), value)
         self._advance()
@@ -425,10 +490,12 @@ class _QueryParser:
     def _set_attribute(self, clause: Clause, name: bytes, token: bytes) -> None:
         """Give `clause` an attribute. Raises: CommandError if it has no such attribute, or the value is invalid."""
         self._count_operands()
-        value = self._resolve(token)
+        value = token[1:-1] if self._dialect > 1 and token[:1] == token[-1:] == b'"' else self._resolve(token)
+        if name in (b"inorder", b"phonetic"):
+            value = _TRUTH_VALUES.get(value.lower(), value)
         if name not in (_VECTOR_ATTRIBUTES if type(clause) is VectorClause else _ATTRIBUTES):
             raise CommandError(f"Invalid attribute {show(name)}")
-        if name == b"phonetic" and value.lower() != b"false":
+        if name == b"phonetic" and value != b"false":
             raise refuse_feature("PHONETIC")
         if name in (b"weight", b"epsilon"):
             is_valid = (number := parse_double(value)) is not None and 0 <= number < 1e100
@@ -437,7 +504,7 @@ class _QueryParser:
         elif name == b"hybrid_policy":
             is_valid = value.upper() in (b"BATCHES", b"ADHOC_BF")
         else:
-            is_valid = name != b"inorder" or value.lower() in (b"true", b"false")
+            is_valid = name != b"inorder" or value in _TRUTH_VALUES
         if not is_valid:
             raise CommandError(f"Invalid value ({show(value)}) for `{show(name)}`")
         if clause.attributes is None:

@@ -45,11 +45,6 @@ def fold_case(text: bytes) -> bytes:
     )
 
 
-def unescape(text: bytes) -> bytes:
-    """Return `text` without the backslashes that escape its characters."""
-    return _ESCAPE.sub(rb"\1", text) if b"\\" in text else text
-
-
 def split_words(text: bytes) -> list[bytes]:
     """Return the words of `text`, in lower case."""
     if b"\\" not in text:
@@ -60,7 +55,7 @@ def split_words(text: bytes) -> list[bytes]:
 def find_words(text: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Yield where each word of `text` starts and ends, and the word as `split_words` returns it."""
     for match in _WORD.finditer(text):
-        if word := fold_case(unescape(match[0])).translate(None, _CONTROLS):
+        if word := fold_case(b"".join(_ESCAPE.split(match[0]))).translate(None, _CONTROLS):
             yield match.start(), match.end(), word
 
 
