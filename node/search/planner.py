@@ -77,10 +77,15 @@ class QueryPlanner:
         self.wildcards: list[plan.AllOperator] = []
         self.yielded: list[syntax.VectorClause] = []
 
-    def plan_query(self, clause: syntax.Clause) -> Steps[Operator]:
-        """Return the operator for `clause`, restricted by the options FILTER, GEOFILTER and INKEYS."""
+    def plan_query(self, clause: syntax.Clause, is_knn_filter: bool = False) -> Steps[Operator]:
+        """Return the operator for `clause`, restricted by the options FILTER, GEOFILTER and INKEYS.
+
+        A clause of only stop words matches nothing, or everything if it `is_knn_filter`.
+        """
         index, options = self._index, self._options
-        root = (yield from self._plan(clause, 1.0)) or plan.UnionOperator([])
+        root = yield from self._plan(clause, 1.0)
+        if root is None:
+            root = plan.AllOperator(index.documents, 0.0) if is_knn_filter else plan.UnionOperator([])
         if not options.filters and options.in_keys is None:
             return root
         operands = [root]
@@ -208,7 +213,7 @@ class QueryPlanner:
                 [
                     field
                     for field in self._index.schema.fields.values()
-                    if field.kind is FieldKind.TEXT and (not fields or field.number in fields)
+                    if field.kind is FieldKind.TEXT and (clause.fields is None or field.name in clause.fields)
                 ]
             )
         elif isinstance(clause, syntax.Word):

@@ -13,6 +13,8 @@ ROWS_MAX = 1_000_000
 """The most rows or groups that a step may hold."""
 ALL_FIELDS = b""
 """The name of the column of `LOAD *`. Each of its values is a flat list of field names and values."""
+ARRAY_OF = b"\0array of "
+"""With the name of a property, the name of a later column that replaces its values in the reply."""
 
 
 class Origin(Enum):

@@ -2,15 +2,32 @@
 
 All properties of a match are read at once, wherever LOAD stands. A field of the schema needs no LOAD. It then comes from
 the index if it is NUMERIC or SORTABLE, which is much faster, and is in lower case unless it is UNF.
+
+From dialect 3 on, steps read the first value that a JSON path matches, but the reply has the array of all. Such an array
+passes through the steps as a second property.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
-from hashslot.node.queries.aggregation.plan import ALL_FIELDS, Apply, Arrange, Filter, Group, Origin, Plan, SortKey, Source
+from hashslot.node.queries.aggregation.plan import (
+    ALL_FIELDS,
+    ARRAY_OF,
+    Apply,
+    Arrange,
+    Filter,
+    Group,
+    Origin,
+    Plan,
+    Reduction,
+    SortKey,
+    Source,
+)
 from hashslot.node.queries.aggregation.request import AggregateRequest, Load
 from hashslot.node.queries.search.selection import PreparedQuery
 from hashslot.node.search.expressions import compile_expression
@@ -39,6 +56,7 @@ class _Planner:
     def __init__(self, request: AggregateRequest, schema: Schema, query: PreparedQuery) -> None:
         """Start with the properties that the query itself yields."""
         self._fields = schema.fields
+        self._returns_arrays = schema.on_json and query.options.dialect >= 3
         self._paths = {name: path for step in request.steps if isinstance(step, Load) for name, path in step.paths.items()}
         self._yielded = dict.fromkeys(query.distance_names, Origin.DISTANCE)
         if request.adds_scores:
@@ -67,6 +85,7 @@ class _Planner:
             inputs += [each.order.name for each in step.reductions if each.order is not None]
             step.loaded = self._require(step.names, "No such property `{}`")
             step.loaded |= self._require(inputs, "Property `{}` not present in document or pipeline")
+            self._keep_arrays(step)
             self._is_loaded = dict.fromkeys([*step.names, *(each.name for each in step.reductions)], False)
             self._is_grouped = True
         else:
@@ -74,6 +93,22 @@ class _Planner:
             step.loaded = self._require(names, "Property `{}` not loaded nor in pipeline")
             if isinstance(step, Apply):
                 self._is_loaded[step.name] = False
+                self._is_loaded.pop(ARRAY_OF + step.name, None)
+
+    def _require_array(self, name: bytes) -> bool:
+        """Return whether the reply has an array in place of the property `name`, and add its source if necessary."""
+        if not self._returns_arrays:
+            return False
+        source = self._sources[name] if self._is_loaded[name] else None
+        if source and source.is_input and source.origin in (Origin.INDEX, Origin.FIELD, Origin.NUMERIC_FIELD):
+            self._sources[ARRAY_OF + name], self._is_loaded[ARRAY_OF + name] = Source(Origin.FIELD, source.path), True
+        return ARRAY_OF + name in self._is_loaded
+
+    def _keep_arrays(self, step: Group) -> None:
+        """Make `step` pass on the arrays for its FIRST_VALUE reducers, and for its keys those of each group's first row."""
+        for each in [Reduction("FIRST_VALUE", name, name) for name in step.names] + step.reductions:
+            if each.function == "FIRST_VALUE" and each.source is not None and self._require_array(each.source):
+                step.reductions.append(replace(each, name=ARRAY_OF + each.name, source=ARRAY_OF + each.source))
 
     def _require(self, names: Iterable[bytes], error: str) -> frozenset[bytes]:
         """Add a source for each of `names` that the rows lack, and return those of them that have their source's values.
@@ -109,6 +144,8 @@ class _Planner:
 
     def finish(self, seed: int) -> Plan:
         """Return the plan of the steps added so far."""
+        for name in list(self._is_loaded):
+            self._require_array(name)
         if not any(isinstance(step, Arrange | Group) for step in self._steps):
             self.add_step(Arrange())
         for step in self._steps:

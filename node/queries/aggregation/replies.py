@@ -13,7 +13,7 @@ from hashslot.node.protocol.resp import EncodedReply, Reply, encode2, encode3
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.aggregation.ordering import drain
 from hashslot.node.queries.aggregation.pipeline import Batch
-from hashslot.node.queries.aggregation.plan import ALL_FIELDS, Plan
+from hashslot.node.queries.aggregation.plan import ALL_FIELDS, ARRAY_OF, Plan
 from hashslot.node.search.values import format_number
 
 REPLY_BYTES_MAX = 512 << 20
@@ -26,7 +26,9 @@ class ResultRows(RowHolder):
 
     def __init__(self, plan: Plan, total: int, batches: list[Batch]) -> None:
         """Hold the `batches` that `plan` has produced. Every reply reports `total`."""
-        self._names, self._loaded, self._total = plan.names, plan.loaded, total
+        self._names = {column: column.removeprefix(ARRAY_OF) or column for column in plan.names}
+        """The name in the reply of each column."""
+        self._loaded, self._total = plan.loaded, total
         self._batches, self._count = deque(batches), sum([len(batch.ranks) for batch in batches])
         self.account: MemoryAccount | None = None
         """The account that holds the rows, unless it is that of the running query."""
@@ -86,13 +88,13 @@ class ResultRows(RowHolder):
     def _format_row(self, columns: dict[bytes, list[Any]], position: int) -> dict[bytes, Reply]:
         """Return the properties of one row by name. A computed property replaces a field that `LOAD *` has read."""
         fields: dict[bytes, Reply] = {}
-        for name in self._names:
-            value = columns[name][position]
+        for column, name in self._names.items():
+            value = columns[column][position]
             if name == ALL_FIELDS:
                 fields = {**fields, **dict(zip(value[::2], value[1::2], strict=True)), **fields}
             elif type(value) is bytes:
                 fields[name] = value
-            elif value is not None or name not in self._loaded:
+            elif value is not None or column not in self._loaded:
                 fields[name] = _format_value(value)
         return fields
 

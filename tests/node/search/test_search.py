@@ -74,6 +74,23 @@ def test_dialect_1_applies_a_negation_and_a_field_to_the_rest_of_the_group(shop)
 
 
 @pytest.mark.parametrize(
+    ("query", "dialect", "keys"),
+    [
+        ("@a:red -@b:shoe", 1, ""), ("@a:red (@b:shoe)", 1, "k"), ("@a:(red) (@b:shoe | @b:hat)", 1, "k"),
+        ("w'caf?'", 2, "k"), (r'@g:{"C:\temp"}', 2, "k"), ("@b:($v)", 2, "k"), ('@g:{"abc:"*}', 2, "k"),
+        ('@g:{*":99-##"}', 2, "k"), ("@a:(red<café)", 2, "k"), ("@l:[0 0 +inf km]", 2, "k"),
+        # Redis Stack 7.4 answers these differently.
+        ("ΟΔΟΣ*", 2, "k"), ("*ΓΟΣ", 2, "k"), ("@g:{w'th?'}", 2, "k"), (r"w're\*'", 2, ""), ('"red red"', 2, ""),
+        (r'"shoe John\ Doe"', 2, "k"), ("-shoes", 2, ""), ("the|the|red", 2, "k"), (r"@g:{C\:\\*}", 2, "k"),
+    ],
+)  # fmt: skip
+def test_scopes_escapes_and_patterns(query, dialect, keys):
+    fields = {"a": "red café ΟΔΟΣΤΡΩΜΑ λογος", "b": r"shoe John\ Doe", "g": r"C:\temp,abc:99-##,thé", "l": "179,-80"}
+    redis = create("SCHEMA a TEXT b TEXT g TAG l GEO", k=fields)
+    assert find(redis, query, "PARAMS", 2, "v", r"John\ Doe", dialect=dialect) == keys
+
+
+@pytest.mark.parametrize(
     ("options", "keys"),
     [
         ("SORTBY price", "cabd"), ("SORTBY price DESC", "bacd"), ("SORTBY title", "bacd"), ("SORTBY price LIMIT 1 2", "ab"),
@@ -171,6 +188,8 @@ def test_explain_shows_the_tree(shop):
         ("FT.SEARCH i * SORTBY x", "Property `x` not loaded nor in schema"),
         ("FT.SEARCH i $x DIALECT 2", "No such parameter `x`"),
         ("FT.SEARCH i " + "(" * 100, "nested more than 64 levels"),
+        ("FT.SEARCH i " + "-" * 100, "nested more than 64 levels"),
+        ("FT.SEARCH i " + "x," * 3000, "more than 2048 operands"),
         ("FT.SEARCH i " + "a|" * 3000, "more than 2048 operands"),
     ],
     ids=lambda value: value[:30],

@@ -96,7 +96,25 @@ def test_scores_are_those_of_ft_search(redis):
 
 
 def test_json_value_is_a_number_for_the_steps_in_dialect_3(redis):
-    assert aggregate(redis, "j * LOAD 1 n APPLY @n+1 AS z DIALECT 3") == [1, ["n", "1.5", "z", "2.5"]]
+    assert aggregate(redis, "j * LOAD 1 n APPLY @n+1 AS z DIALECT 3") == [1, ["n", "[1.5]", "z", "2.5"]]
+
+
+@pytest.mark.parametrize(
+    ("steps", "rows"),
+    [
+        ("GROUPBY 1 @s REDUCE SUM 1 @n AS sum", [["s", '["FL","AL"]', "sum", "7"]]),
+        ("GROUPBY 2 @s @n GROUPBY 1 @s APPLY lower(@s) AS t", [["s", '["FL","AL"]', "t", "fl"]]),
+        ("GROUPBY 1 @s APPLY lower(@s) AS s", [["s", "fl"]]),
+        ("GROUPBY 0 REDUCE FIRST_VALUE 4 @s BY @n DESC AS first", [["first", '["FL","GA"]']]),
+        ("SORTBY 2 @n DESC", [["n", "[4,0]"], ["n", "[3,9]"]]),
+    ],
+)
+def test_steps_read_the_first_json_value_and_reply_with_all_in_dialect_3(steps, rows):
+    redis = Harness()
+    redis.run(*["FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$.s[*]", "AS", "s", "TAG", "$.n[*]", "AS", "n", "NUMERIC"])
+    redis.run("JSON.SET", "a", "$", '{"s":["FL","AL"],"n":[3,9]}')
+    redis.run("JSON.SET", "b", "$", '{"s":["FL","GA"],"n":[4,0]}')
+    assert aggregate(redis, f"j * {steps} DIALECT 3")[1:] == rows
 
 
 def test_resp3_reply_is_a_map(redis):
