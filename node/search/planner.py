@@ -65,6 +65,7 @@ class QueryPlanner:
         terms: The operators whose scores depend on a term's statistics.
         wildcards: The operators for `*`.
         yielded: The vector clauses that yield their distance.
+        found_ranges: Operators to use for vector ranges instead of comparing all vectors, by the `id` of the clause.
     """
 
     def __init__(self, index: SearchIndex, options: QueryOptions, expansions_max: int) -> None:
@@ -76,6 +77,7 @@ class QueryPlanner:
         self.terms: list[plan.TermOperator] = []
         self.wildcards: list[plan.AllOperator] = []
         self.yielded: list[syntax.VectorClause] = []
+        self.found_ranges: dict[int, Operator] = {}
 
     def plan_query(self, clause: syntax.Clause, is_knn_filter: bool = False) -> Steps[Operator]:
         """Return the operator for `clause`, restricted by the options FILTER, GEOFILTER and INKEYS.
@@ -268,6 +270,8 @@ class QueryPlanner:
             return plan.match_circle(index.numbers[clause.field], circle, score)
         if isinstance(clause, syntax.VectorClause) and find_vector_field(index, clause):
             self.yielded += [clause] * (clause.distance_name is not None)
+            if id(clause) in self.found_ranges:
+                return self.found_ranges[id(clause)]
             return plan.RadiusOperator(index.vectors[clause.field], clause.vector, clause.radius)
         if isinstance(clause, syntax.MissingClause):
             field = index.schema.fields.get(clause.field)
