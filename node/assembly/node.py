@@ -56,6 +56,7 @@ from hashslot.node.protocol.output_labels import Reveals
 from hashslot.node.protocol.registry import Args, CommandTable
 from hashslot.node.queries.aggregation.cursors import CursorTable
 from hashslot.node.queries.catalog_keeper import CatalogKeeper
+from hashslot.node.queries.lanes import PeerLanes
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.rehearse.baseline import Baselines
 from hashslot.node.rehearse.fault_injection import FaultInjector
@@ -266,7 +267,7 @@ class Node:
         self.cursors = CursorTable(self.io, self.memory.working)
         self.shard = LocalShard(
             core, self.search, self.catalog_keeper, self.memory.working, propagator, replication, saver, self.key_transit,
-            self.migrations.paused_slots, self.executor.admission.check_writable,
+            self.migrations.paused_slots, self.executor.admission.check_writable, PeerLanes(self.io, self.memory.working),
         )  # fmt: skip
 
     def _create_scripting(self) -> None:

@@ -190,6 +190,8 @@ class Admission:
             slow_path_flags &= ~_OUT_OF_MEMORY
         if client.resp != 2:
             slow_path_flags &= ~_SUBSCRIBED
+        if command.is_forwarded and self._node.clustered and not slow_path_flags & _QUEUEING:
+            slow_path_flags &= ~_REPLICA
         states = self._find_forbidding_states(command, flags, slow_path_flags)
         if not states:
             return ""

@@ -1,7 +1,7 @@
 """Pooled connections to the client ports of other nodes, for queries and control requests. Performs I/O.
 
 They are authenticated and encrypted like the links of slot migrations. A connection carries one request at a time, so a long
-query delays no other, and closing the connection cancels the request.
+query delays no other, and closing the connection cancels the request. `queries/lanes.py` limits the concurrent requests.
 """
 
 from __future__ import annotations

@@ -178,6 +178,7 @@ class Command:
         redis_since: The first Redis version that has the command, or `NOT_IN_REDIS`, if `since` is another server's.
         changes: What an emulated Redis version may lack, oldest first (`changes.py`).
         is_always_accepted: It also works under an emulated version that does not list it, as when nodes send it.
+        is_forwarded: In a cluster, its handler has primaries make the write, so a replica accepts it too.
         as_of: The emulated version, if this is only the command's description in that version.
     """
 
@@ -201,6 +202,7 @@ class Command:
     redis_since: str = ""
     changes: tuple[Change, ...] = ()
     is_always_accepted: bool = False
+    is_forwarded: bool = False
     as_of: Version | None = None
 
     min_args: int = 0
@@ -336,6 +338,7 @@ class CommandGroup:
         redis_since: str = "",
         changes: tuple[Change, ...] = (),
         is_always_accepted: bool = False,
+        is_forwarded: bool = False,
         of: str = "",
     ) -> Callable[[Handler], Handler]:
         """Return a decorator that registers a handler as a command of this group.
@@ -376,6 +379,7 @@ class CommandGroup:
                 redis_since=redis_since,
                 changes=changes,
                 is_always_accepted=is_always_accepted,
+                is_forwarded=is_forwarded,
             )
             if of:
                 parent = next(item for item in self.commands if item.name == of.lower())

@@ -20,7 +20,7 @@ from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.catalog_exchange import fetch_newest_catalog
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import decode_request
-from hashslot.node.queries.tasks import ALL_KEYS, KeyScope, ShardTask, T
+from hashslot.node.queries.tasks import KeyScope, ShardTask, T, TaskPostponed, run_task
 
 
 class GatherRequest(Struct, frozen=True, omit_defaults=True):
@@ -35,12 +35,14 @@ class GatherRequest(Struct, frozen=True, omit_defaults=True):
     task: Raw
     stamp: Stamp
     catalog: Catalog | None = None
+    may_postpone: bool = False
 
 
 class GatherReply(Struct, Generic[T], frozen=True, omit_defaults=True):
     """The reply to FT._GATHER: a `ShardAnswer`, or the task's `error`.
 
     `catalog` is the shard's, if that is newer. A shard of an older version answers `needs_catalog` if it is older.
+    `is_postponed` asks for the same request again later, and is set only if the request has `may_postpone`.
     """
 
     served: bytes = b""
@@ -52,6 +54,7 @@ class GatherReply(Struct, Generic[T], frozen=True, omit_defaults=True):
     error: bytes = b""
     catalog: Catalog | None = None
     needs_catalog: bool = False
+    is_postponed: bool = False
 
 
 def pack_slots(bits: int) -> bytes:
@@ -77,7 +80,9 @@ def serve_request(shard: LocalShard, message: GatherRequest, task_modules: Mappi
     request = ShardRequest(message.node, unpack_slots(message.slots), message.role, message.peer, message.keys)
     error, answer = b"", ShardAnswer[Any]()
     try:
-        answer = yield from answer_request(shard, request, task)
+        answer = yield from answer_request(shard, request, task, message.may_postpone)
+    except TaskPostponed:
+        return msgpack.encode(GatherReply(is_postponed=True))
     except CommandError as failure:
         error = failure.text.encode("utf-8", "surrogateescape")
     catalog = shard.search.catalog
@@ -94,10 +99,12 @@ def serve_request(shard: LocalShard, message: GatherRequest, task_modules: Mappi
     return msgpack.encode(reply)
 
 
-def answer_request(shard: LocalShard, request: ShardRequest, task: ShardTask[T]) -> Steps[ShardAnswer[T]]:
+def answer_request(
+    shard: LocalShard, request: ShardRequest, task: ShardTask[T], may_postpone: bool = False
+) -> Steps[ShardAnswer[T]]:
     """Run `task` on the slots of `request` that this node serves, and name the nodes to ask for the others.
 
-    Raises: CommandError from the task.
+    Raises: CommandError from the task, and TaskPostponed if it `may_postpone`.
     """
     assert shard.core.cluster is not None
     answer: ShardAnswer[T] = ShardAnswer()
@@ -105,7 +112,7 @@ def answer_request(shard: LocalShard, request: ShardRequest, task: ShardTask[T])
         return answer
     if slots := _select_served_slots(shard, request):
         if request.role is not Role.CONFIRM:
-            answer = yield from _run_task(shard, request, slots, task)
+            answer = yield from _run_task(shard, request, slots, task, may_postpone)
         elif request.keys.issuperset(_iterate_live_keys(shard, slots)):
             answer = ShardAnswer(slots)
     return add_redirects(shard.core.cluster.slotmap, request, answer)
@@ -126,16 +133,20 @@ def _select_served_slots(shard: LocalShard, request: ShardRequest) -> int:
     return 0 if unavailable and request.role is Role.TARGET else slots ^ unavailable
 
 
-def _run_task(shard: LocalShard, request: ShardRequest, slots: int, task: ShardTask[T]) -> Steps[ShardAnswer[T]]:
+def _run_task(
+    shard: LocalShard, request: ShardRequest, slots: int, task: ShardTask[T], may_postpone: bool
+) -> Steps[ShardAnswer[T]]:
     """Run `task` on `slots`. Give up if one of them stops being served, or keys leave one that is migrating."""
     assert shard.core.cluster is not None
     slotmap, database = shard.core.cluster.slotmap, shard.core.databases[0]
     is_open = request.role is not Role.OWNER
     keys = frozenset(_iterate_live_keys(shard, slots)) if is_open else frozenset()
     is_whole = not is_open and shard.holds_only(slots)
-    scope = ALL_KEYS if is_whole else KeyScope(_build_slot_table(slots), request.keys)
+    scope = (
+        KeyScope(may_postpone=may_postpone) if is_whole else KeyScope(_build_slot_table(slots), request.keys, may_postpone)
+    )
     version, data, has_paused = slotmap.version, database.data, False
-    with closing(task.run(shard, scope)) as steps:
+    with closing(run_task(shard, task, scope)) as steps:
         while True:
             try:
                 awaited = next(steps)

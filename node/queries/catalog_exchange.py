@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from msgspec import Struct, msgpack
 
@@ -13,6 +14,7 @@ from hashslot.gossip.ids import NodeId
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.catalog_keeper import CatalogRequest
+from hashslot.node.queries.lanes import Lane
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, pause, wait_until_revealable
 from hashslot.node.state.node_io import PeerFailure
@@ -96,6 +98,23 @@ def fetch_newest_catalog(shard: LocalShard, *, skips_foreign: bool = False) -> S
         keeper.on_compared()
 
 
+def fetch_in_background(shard: LocalShard) -> None:
+    """Start `fetch_newest_catalog` for a request that cannot wait, unless an earlier one has. A failure is ignored."""
+    keeper, scheduler, steps = shard.catalog_keeper, shard.core.io.scheduler, fetch_newest_catalog(shard)
+
+    def advance() -> None:
+        """Run the steps until they wait or end. A `Job`."""
+        keeper.set_fetching(False)
+        with suppress(CommandError):
+            if (awaited := next(filter(None, steps), None)) is not None:
+                keeper.set_fetching(True)
+                awaited.when_ready(lambda: scheduler.start(advance))
+
+    if not keeper.is_fetching:
+        keeper.set_fetching(True)
+        scheduler.start(advance)
+
+
 def submit_change(shard: LocalShard, args: list[bytes], edit: Editor) -> Steps[None]:
     """Have the owner of slot 0 apply the command `args` to the catalog of the whole cluster.
 
@@ -119,7 +138,7 @@ def _forward_change(shard: LocalShard, owner: NodeId, args: list[bytes]) -> Step
     assert shard.core.cluster is not None
     yield from pause(shard.core.io, 0)  # In a transaction, this fails before anything is sent.
     request = CatalogRequest(shard.search.catalog.stamp, change=args)
-    with PeerCalls[None](shard.core.io, shard.core.cluster) as calls:
+    with PeerCalls[None](shard, Lane.CHANGE) as calls:
         reply = yield from calls.call(None, owner, [b"FT._CATALOG", msgpack.encode(request)])
     if reply is PeerFailure.NO_REPLY or (isinstance(reply, CommandError) and reply.code in ("UNCOMMITTED", "UNBLOCKED")):
         raise CommandError(UNKNOWN_OUTCOME)
@@ -201,7 +220,7 @@ def _ask_voters(shard: LocalShard, request: CatalogRequest, *, skips_foreign: bo
         """Return whether the round needs the answer of `voter`."""
         return voter != cluster.myself.id and not (skips_foreign and is_foreign(cluster.members[voter]))
 
-    with PeerCalls[NodeId](shard.core.io, cluster) as calls:
+    with PeerCalls[NodeId](shard, Lane.CATALOG) as calls:
         while current_round.list_missing(voters := list(filter(is_asked, cluster.slotmap.owners()))):
             check_patience(cluster, read_clock_ms() - began_ms, writes=request.is_offer)
             for node_id in current_round.choose_receivers(voters, read_clock_ms()):

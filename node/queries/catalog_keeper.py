@@ -55,6 +55,7 @@ class CatalogKeeper:
     Attributes:
         is_current: Every successful change has reached this node: it has compared catalogs since it became a voter.
         is_changing: This node is making a change, so the next one must wait.
+        is_fetching: This node is comparing catalogs in the background.
         generation: Rises when the catalog is reset, which makes the answers to earlier requests obsolete.
         loaded: The catalog with which the node has started.
     """
@@ -65,7 +66,7 @@ class CatalogKeeper:
         """Start with a catalog that may be outdated."""
         self._core, self._search, self._propagator, self._replication = core, search, propagator, replication
         self._rdb_saver = rdb_saver
-        self.is_current = self.is_changing = False
+        self.is_current = self.is_changing = self.is_fetching = False
         self.generation = 0
         self.loaded = Catalog()
         self._is_changed_locally = False
@@ -83,6 +84,10 @@ class CatalogKeeper:
     def set_changing(self, is_changing: bool) -> None:
         """Record that a change begins or has ended."""
         self.is_changing = is_changing
+
+    def set_fetching(self, is_fetching: bool) -> None:
+        """Record that a comparison in the background begins or has ended."""
+        self.is_fetching = is_fetching
 
     def on_data_loaded(self) -> None:
         """Keep the version of the loaded catalog only if this cluster has committed it, and record all later ones."""

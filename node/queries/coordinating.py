@@ -14,10 +14,13 @@ from hashslot.gossip.ids import NodeId
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.answering import GatherReply, GatherRequest, answer_request, pack_slots, unpack_slots
+from hashslot.node.queries.lanes import Lane
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, is_reachable, pause, wait_until_revealable
 from hashslot.node.queries.tasks import ShardTask, T
 from hashslot.node.state.node_io import PeerReply
+
+_POSTPONEMENT_MS = 100
 
 
 def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:
@@ -28,11 +31,14 @@ def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | N
     gathering: Gathering[T] = Gathering(slots, read_clock_ms())
     requests: list[ShardRequest] = []
     outdated: set[NodeId] = set()
-    with PeerCalls[ShardRequest](shard.core.io, cluster) as calls:
+    postponed: list[tuple[int, ShardRequest]] = []
+    with PeerCalls[ShardRequest](shard, Lane.QUERY) as calls:
         while gathering.missing:
             check_patience(cluster, read_clock_ms() - gathering.progress_ms if gathering.is_retrying else 0)
             if gathering.is_retrying:
                 requests += gathering.assign_slots(_find_owners(cluster, gathering.missing), read_clock_ms())
+            while postponed and postponed[0][0] <= read_clock_ms():
+                requests.append(postponed.pop(0)[1])
             own = [request for request in requests if request.node == cluster.myself.id]
             for request in requests:
                 if request not in own:
@@ -49,8 +55,10 @@ def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | N
             if gathering.missing and not requests:
                 yield from calls.wait()
             for request, _, reply in calls.take_replies():
-                answer = _read_reply(shard, request, task, reply, outdated)
-                requests += gathering.on_answer(request, answer, read_clock_ms())
+                if (received := _read_reply(shard, request, task, reply, outdated)) is None:
+                    postponed.append((read_clock_ms() + _POSTPONEMENT_MS, request))
+                else:
+                    requests += gathering.on_answer(request, received, read_clock_ms())
     return gathering.results
 
 
@@ -78,20 +86,25 @@ def _encode_request(shard: LocalShard, request: ShardRequest, task: ShardTask[An
         Raw(msgpack.encode(task)),
         catalog.stamp,
         catalog if includes_catalog else None,
+        may_postpone=True,
     )
     return [b"FT._GATHER", msgpack.encode(message)]
 
 
 def _read_reply(
     shard: LocalShard, request: ShardRequest, task: ShardTask[T], reply: PeerReply, outdated: set[NodeId]
-) -> ShardAnswer[T]:
-    """Return the answer in another node's `reply`. Add that node to `outdated` if it needs this node's catalog.
+) -> ShardAnswer[T] | None:
+    """Return the answer in another node's `reply`, or None if it is postponed.
+
+    Add that node to `outdated` if it needs this node's catalog.
 
     Raises: CommandError if the task has failed there, or the node refuses the request for good.
     """
     message: GatherReply[T] | None = decode_reply(request.node, reply, GatherReply[task.result_type])  # type: ignore[name-defined]
     if message is None:
         return ShardAnswer()
+    if message.is_postponed:
+        return None
     if message.needs_catalog:
         outdated.add(request.node)
     if message.catalog is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import EncodedReply, Reply
 from hashslot.node.protocol.steps import Steps
+from hashslot.node.queries.lanes import Lane
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, decode_reply, is_reachable
 
@@ -35,7 +36,7 @@ def forward_to_tagged_node(shard: LocalShard, tag: int, args: list[bytes], resp:
     for node_id in [each for each in cluster.members if each != cluster.myself.id and _compute_tag(each) == tag]:
         if not is_reachable(cluster, node_id):
             continue
-        with PeerCalls[None](shard.core.io, cluster) as calls:
+        with PeerCalls[None](shard, Lane.QUERY) as calls:
             reply = yield from calls.call(None, node_id, [b"FT._FORWARD", b"%d" % resp, *args])
         encoded: bytes | None = decode_reply(node_id, reply, bytes)
         if encoded is not None and not encoded.startswith(b"-"):

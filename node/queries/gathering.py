@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
-from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, T
+from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, T, run_task
 
 
 def gather(shard: LocalShard, task: ShardTask[T], only_slot: int | None = None) -> Steps[list[T]]:
@@ -15,7 +15,7 @@ def gather(shard: LocalShard, task: ShardTask[T], only_slot: int | None = None) 
     Raises: CommandError if the task fails, or some keys cannot be reached.
     """
     if shard.core.cluster is None:
-        return [(yield from task.run(shard, ALL_KEYS))]
+        return [(yield from run_task(shard, task, ALL_KEYS))]
     from hashslot.node.queries.coordinating import gather_from_shards
 
     return (yield from gather_from_shards(shard, task, only_slot))

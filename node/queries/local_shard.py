@@ -11,6 +11,7 @@ from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.memory.working import WorkingMemory
 from hashslot.node.migration.key_migration import KeyMigrator
 from hashslot.node.queries.catalog_keeper import CatalogKeeper
+from hashslot.node.queries.lanes import PeerLanes
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.search.state import SearchState
@@ -35,6 +36,7 @@ class LocalShard(Struct, eq=False):
     key_transit: KeyMigrator
     paused_slots: Collection[int]
     check_writable: Callable[[], None]
+    lanes: PeerLanes
     _checked_version: int = -1
     _has_stray_keys: bool = False
 

@@ -15,6 +15,7 @@ from hashslot.gossip.ids import NodeId
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
+from hashslot.node.queries.lanes import Lane
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.state.node_io import NodeIO, PeerFailure, PeerReply
 
@@ -32,9 +33,10 @@ _LOGIN_REMEDY = ". Set masteruser and masterauth to a user with access to all ke
 class PeerCalls(Generic[Tag]):
     """The requests that one query has sent to other nodes, each with a tag. Leaving its `with` block cancels them."""
 
-    def __init__(self, io: NodeIO, cluster: ClusterMachine) -> None:
+    def __init__(self, shard: LocalShard, lane: Lane) -> None:
         """Start without any request."""
-        self._io, self._cluster = io, cluster
+        assert shard.core.cluster is not None
+        self._io, self._cluster, self._lanes, self._lane = shard.core.io, shard.core.cluster, shard.lanes, lane
         self._pending: dict[Tag, tuple[NodeId, Callable[[], None]]] = {}
         self._replies: list[tuple[Tag, NodeId, PeerReply]] = []
         self._wakeup = Deferred()
@@ -59,7 +61,7 @@ class PeerCalls(Generic[Tag]):
         member = self._cluster.members.get(node_id)
         if member is not None and is_foreign(member):
             raise CommandError(f"ERR This command needs all shards to run hashslot, but node {node_id} runs another server")
-        self._pending[tag] = node_id, self._io.send_to_peer(node_id, args, partial(self._on_reply, tag))
+        self._pending[tag] = node_id, self._lanes.send(node_id, self._lane, args, partial(self._on_reply, tag))
 
     def call(self, tag: Tag, node_id: NodeId, args: list[bytes]) -> Steps[PeerReply]:
         """Send the only request, like `send`, and return its reply."""

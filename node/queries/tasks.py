@@ -19,13 +19,23 @@ class KeyScope(Struct, frozen=True):
     Attributes:
         slots: One byte per slot, which is 1 if the slot's keys are included. None includes every key of the database.
         excluded: Keys of those slots that another shard has answered for.
+        may_postpone: The task may raise `TaskPostponed`.
     """
 
     slots: bytes | None = None
     excluded: frozenset[bytes] = frozenset()
+    may_postpone: bool = False
 
 
 ALL_KEYS = KeyScope()
+
+
+class TaskPostponed(Exception):
+    """A task would wait for a long time. Its coordinator sends it again, so that it holds no connection meanwhile."""
+
+
+class TaskRestarted(Exception):
+    """A task must begin again, because another index has taken the place of the one that it was reading."""
 
 
 class ShardTask(Protocol[Result_co]):
@@ -43,3 +53,12 @@ class ShardTask(Protocol[Result_co]):
 
         Raises: CommandError, which becomes the reply to the query.
         """
+
+
+def run_task(shard: LocalShard, task: ShardTask[T], scope: KeyScope) -> Steps[T]:
+    """Return the result of `task`, from the first run that is not restarted."""
+    while True:
+        try:
+            return (yield from task.run(shard, scope))
+        except TaskRestarted:
+            continue

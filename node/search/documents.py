@@ -23,6 +23,7 @@ MISSING: list[Any] = []
 """The values of a field that a document lacks. It is never modified."""
 
 _NUMERIC, _GEO, _TAG = FieldKind.NUMERIC, FieldKind.GEO, FieldKind.TAG
+_PARSING_FACTOR, _OPEN_ACCESS_BYTES = 4, 16 << 10
 _BOOLEANS = {True: b"true", False: b"false"}
 
 
@@ -37,6 +38,8 @@ class HashDocument:
     """The fields of a hash that have not expired."""
 
     __slots__ = ("_expired", "_hash")
+
+    access_bytes = 0
 
     def __init__(self, value: Hash, cutoff_ms: int) -> None:
         """Read `value`, without the fields that expire by `cutoff_ms`."""
@@ -111,6 +114,11 @@ class JsonDocument:
         """Read `value`, which stays closed if it is."""
         self._json = value
         self._roots: list[Any] = []
+
+    @property
+    def access_bytes(self) -> int:
+        """The cost of evaluating a first path, as the bytes that could be loaded instead. An open document's is a guess."""
+        return _OPEN_ACCESS_BYTES if self._json.text is None else _PARSING_FACTOR * len(self._json.text)
 
     def find_next_expiry_ms(self) -> int | None:
         """Return None, because the parts of a JSON document do not expire."""

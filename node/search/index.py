@@ -5,6 +5,7 @@ A document is removed at once, without a tombstone, so statistics are exact and 
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
@@ -23,6 +24,7 @@ from hashslot.node.text.numbers import parse_double
 
 _PAGE_SIZE = 1 << VALUE_PAGE_BITS
 _SHARED_VALUES_MAX, _SHARED_VALUE_BYTES_MAX = 256, 64
+_FINGERPRINTS_MAX = 256
 
 Store = Callable[[int, list[Any]], object]
 """Replaces the values that a document, given by its number, has in one field."""
@@ -82,6 +84,7 @@ class SearchIndex:
         tags, numbers, vectors, columns: The tables of the other fields, by name. `numbers` also has the GEO fields.
         failures: By field name, and under None for all fields.
         fingerprint: Identifies the definition, on every node.
+        fingerprints: That, and those of the latest definitions that it extends. Queries planned for them can run here.
         version: Changes with every change of the tables.
     """
 
@@ -94,13 +97,19 @@ class SearchIndex:
         self.numbers: dict[bytes, NumberTable] = {}
         self.vectors: dict[bytes, VectorTable] = {}
         self.columns: dict[bytes, SortColumn] = {}
+        self.fingerprints: deque[bytes] = deque(maxlen=_FINGERPRINTS_MAX)
         self.redefine(definition)
+
+    def inherit_fingerprints(self, previous: SearchIndex) -> None:
+        """Accept the queries that were planned for `previous`, whose definition this index extends."""
+        self.fingerprints = deque((*previous.fingerprints, self.fingerprint), _FINGERPRINTS_MAX)
 
     def redefine(self, definition: IndexDefinition) -> None:
         """Adopt a `definition` that has the same fields as before, and perhaps more. The documents stay as they are."""
         self.definition, self.schema = definition, parse_schema(definition.arguments)
         encoded = msgpack.encode(definition)
         self.fingerprint = b"%x-%x" % (len(encoded), crc32(encoded))
+        self.fingerprints.append(self.fingerprint)
         self.only_slot = self.schema.only_slot
         self.has_document_scores = self.schema.score != 1 or b"SCORE_FIELD" in self.schema.special_fields
         self._fields = list(self.schema.fields.values())

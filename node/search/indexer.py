@@ -2,7 +2,10 @@
 
 A write only adds its key to `changed_keys`, so it stays on the fast path, and repeated writes cost one indexing. Those keys
 are indexed before a query, on a timer, and by the writer itself once `BACKLOG_MAX` are waiting, so that writes cannot
-outrun the index. Existing keys are scanned in slices, and a query waits for the scan.
+outrun the index. Existing keys are scanned in slices, and a query on a new index waits for the scan.
+
+FT.ALTER and FT.SYNUPDATE build a second index. The previous one follows all writes and serves queries until that is
+complete. Queries still wait for a brief scan, so that a small index shows its new definition at once.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import math
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from enum import Enum, auto
 
 from hashslot.node.base.logs import log
 from hashslot.node.keyspace.database import Database
@@ -28,15 +32,37 @@ BACKLOG_MAX = shared_constant("INDEXING_BACKLOG_MAX", 32)
 _DELAY_MS = 20
 _KEYS_PER_STEP, _BATCH_NS, _DUE_WINDOW = 64, 300_000, 4096
 _FREED_AT_ONCE_BYTES = 1 << 18
+_BRIEF_SCAN_DOCUMENTS, _BRIEF_SCAN_NS = 5000, 2_000_000_000
+_READERS_LEAVE_MS = 200
+"""By then, suspended queries have usually let go of a replaced index. The last to hold it would free it in one step."""
+
+
+class Accepts(Enum):
+    """The least that a query can run on, instead of waiting for a long scan."""
+
+    LATEST = auto()
+    """Only the complete index of the latest definition."""
+    PREVIOUS = auto()
+    """Also the complete index of an earlier definition."""
+    INCOMPLETE = auto()
+    """Also a new index that lacks some keys."""
 
 
 class _Scan:
-    """The progress of a new index through the existing keys. `cursor` is None once `keys` are the last."""
+    """The progress of a new index through the existing keys.
+
+    Attributes:
+        cursor: None once `keys` are the last.
+        previous: The complete index that the new one will replace, if any.
+        visited: How many keys of the database the cursor has passed.
+    """
 
     def __init__(self) -> None:
         """Start at the first key."""
         self.cursor: int | None = 0
         self.keys: deque[bytes] = deque()
+        self.previous: SearchIndex | None = None
+        self.visited = self.spent_ns = 0
 
 
 class Indexer:
@@ -60,6 +86,7 @@ class Indexer:
         self.is_scheduled = False
         self._scans: dict[SearchIndex, _Scan] = {}
         """Those of the indexes that have yet to see all keys."""
+        self._replaced: list[SearchIndex] = []
         self._lapsed_keys: set[bytes] = set()
         """The keys that were left out as expired, and that the database still has. They return if the clock goes back."""
         self._latest_lapse_ms = -1
@@ -90,6 +117,8 @@ class Indexer:
                 self.indexes[name] = old.pop(name)
             else:
                 self._create(name, definition, scans=not skips_scan)
+                if index is not None and name in self.indexes:
+                    self._hand_over(old.pop(name), self.indexes[name])
         self._discard(old.values())
         self.prefixes = tuple({prefix: None for index in self.indexes.values() for prefix in index.schema.prefixes})
 
@@ -104,11 +133,40 @@ class Indexer:
             self._scans[index] = _Scan()
             self.schedule()
 
+    def _hand_over(self, old: SearchIndex, new: SearchIndex) -> None:
+        """Keep `old` until `new` is complete. If `old` is incomplete too, keep the index that it was to replace."""
+        new.inherit_fingerprints(old)
+        scan = self._scans.pop(old, None)
+        self._scans[new].previous = old if scan is None else scan.previous
+        if scan is not None:
+            self._discard([old])
+
+    def list_maintained(self) -> list[SearchIndex]:
+        """Return all indexes that follow the keys, including the previous ones of those that are being built."""
+        return [*self.indexes.values(), *[scan.previous for scan in self._scans.values() if scan.previous is not None]]
+
+    def release_previous(self) -> bool:
+        """Free a previous index, so that queries wait for its successor. Return False if there is none."""
+        for scan in self._scans.values():
+            if scan.previous is not None:
+                self._discard([scan.previous])
+                scan.previous = None
+                return True
+        if not self._replaced:
+            return False
+        self._free_replaced()
+        return True
+
+    def _free_replaced(self) -> None:
+        """Free the previous indexes whose successors are complete."""
+        self._discard(self._replaced)
+        self._replaced.clear()
+
     def _discard(self, indexes: Iterable[SearchIndex]) -> None:
         """Free `indexes` incrementally."""
         dropped = list(indexes)
-        for index in dropped:
-            self._scans.pop(index, None)
+        scans = [self._scans.pop(index) for index in dropped if index in self._scans]
+        dropped += [scan.previous for scan in scans if scan.previous is not None]
         if large := [vars(index) for index in dropped if index.count_bytes() > _FREED_AT_ONCE_BYTES]:
             self._io.free_later([list(tables.values()) for tables in large])
 
@@ -164,9 +222,13 @@ class Indexer:
             self.rebuild()
 
     def relieve_backlog(self) -> None:
-        """If too many keys are waiting, index as many as a client can have changed with one batch of requests."""
-        if len(self.changed_keys) >= BACKLOG_MAX:
-            self.index_changed(4 * BACKLOG_MAX)
+        """If too many keys are waiting, index the surplus of one batch of requests, and more for up to a step's time."""
+        if (surplus := len(self.changed_keys) - BACKLOG_MAX + 1) > 0:
+            until_ns = self._io.ticks_ns() + STEP_NS
+            self.index_changed(min(surplus, 4 * BACKLOG_MAX))
+            for count in (1, 2, 4, 8, 16):
+                if self._io.ticks_ns() < until_ns:
+                    self.index_changed(count)
 
     def index_some(self) -> bool:
         """Index changed keys for a fraction of a millisecond. Return False if there were none."""
@@ -188,7 +250,8 @@ class Indexer:
 
     def index_changed(self, count: int) -> None:
         """Index up to `count` of the changed keys. A key stays among them if there is no memory for it."""
-        changed, indexes, cutoff_ms = self.changed_keys, self.indexes.values(), self._context.expired_until_ms
+        changed, cutoff_ms = self.changed_keys, self._context.expired_until_ms
+        indexes = self.list_maintained() if self._scans else self.indexes.values()
         if len(changed) <= count:
             keys = list(changed)
             changed.clear()
@@ -228,38 +291,82 @@ class Indexer:
     def _scan_step(self, index: SearchIndex) -> None:
         """Add the next few keys of the database to `index`."""
         scan, database, cutoff_ms = self._scans[index], self.database, self._context.expired_until_ms
+        began_ns = self._io.ticks_ns()
         if not scan.keys and scan.cursor is not None:
             only_slot = index.only_slot if database.clustered else None
             cursor, keys = database.data.scan(scan.cursor, _KEYS_PER_STEP, only_slot, ())
             scan.cursor, scan.keys = cursor or None, deque(key for key in keys if key.startswith(index.schema.prefixes))
+            scan.visited += len(keys)
         for _ in self._count_step() if scan.keys else ():
             if scan.keys[0] not in self.changed_keys and index.documents.find(scan.keys[0]) < 0:
                 self._index_key(scan.keys[0], (index,), cutoff_ms)
             scan.keys.popleft()
             if not scan.keys:
                 break
+        scan.spent_ns += self._io.ticks_ns() - began_ns
         if scan.cursor is None and not scan.keys:
             del self._scans[index]
+            if scan.previous is not None:
+                self._replaced.append(scan.previous)
+                self._io.call_later(_READERS_LEAVE_MS, self._free_replaced)
 
-    def is_current(self, index: SearchIndex) -> bool:
-        """Return whether `index` agrees with the keys as they are now."""
-        if self.changed_keys or index in self._scans:
+    # Queries ----------------------------------------------------------------------------------------------------------
+
+    def measure_progress(self, index: SearchIndex) -> float:
+        """Return about what fraction of the keys `index` has scanned. It is 1 only if the index is complete."""
+        scan = self._scans.get(index)
+        return 1.0 if scan is None else min(0.99, max(0, scan.visited - len(scan.keys)) / (self._count_keys(index) or 1))
+
+    def _count_keys(self, index: SearchIndex) -> int:
+        """Return how many keys a scan for `index` visits."""
+        database = self.database
+        return len(database.slots[index.only_slot] if database.clustered and index.only_slot is not None else database.data)
+
+    def has_long_scan(self, index: SearchIndex) -> bool:
+        """Return whether `index` is being built, and is too large to be worth waiting for."""
+        if (scan := self._scans.get(index)) is None:
+            return False
+        size = self._count_keys(index) if scan.previous is None else len(scan.previous.documents)
+        return size > _BRIEF_SCAN_DOCUMENTS or scan.spent_ns > _BRIEF_SCAN_NS
+
+    def get_previous(self, index: SearchIndex) -> SearchIndex | None:
+        """Return the index that `index` will replace, or None."""
+        return None if (scan := self._scans.get(index)) is None else scan.previous
+
+    def choose_served(self, latest: SearchIndex, accepts: Accepts) -> SearchIndex | None:
+        """Return the index on which a query for `latest` runs, or None if it must wait for the scan."""
+        if latest not in self._scans:
+            return latest
+        if accepts is Accepts.LATEST or not self.has_long_scan(latest):
+            return None
+        return self.get_previous(latest) or (latest if accepts is Accepts.INCOMPLETE else None)
+
+    def find_current(self, name: bytes, accepts: Accepts) -> SearchIndex | None:
+        """Return what `catch_up` does if that takes no work, and otherwise None."""
+        index = self.find(name)
+        if self._scans and index is not None:
+            index = self.choose_served(index, accepts)
+        return index if index is not None and self._is_current(index) else None
+
+    def _is_current(self, index: SearchIndex) -> bool:
+        """Return whether the documents of `index` agree with their keys as they are now."""
+        if self.changed_keys:
             return False
         if not len(index.expiries) and self._latest_lapse_ms < 0:
             return True
         cutoff_ms = self._context.expired_until_ms
         return not index.expiries.estimate(-math.inf, cutoff_ms) and cutoff_ms >= self._latest_lapse_ms
 
-    def catch_up(self, name: bytes) -> Steps[SearchIndex | None]:
-        """Return the index with the name or alias `name` once it is current, or None if there is none."""
+    def catch_up(self, name: bytes, accepts: Accepts = Accepts.LATEST) -> Steps[SearchIndex | None]:
+        """Return the index that serves the name or alias `name` once it is current, or None if there is none."""
         due_from = 0
-        while (index := self.find(name)) is not None and not self.is_current(index):
+        while (current := self.find_current(name, accepts)) is None and (latest := self.find(name)) is not None:
             cutoff_ms = self._context.expired_until_ms
             if cutoff_ms < self._latest_lapse_ms:  # The clock has gone back.
                 self.changed_keys.update(dict.fromkeys(self._lapsed_keys))
                 self._latest_lapse_ms = -1
-            elif index in self._scans:
-                self._scan_step(index)
+            elif (index := self.choose_served(latest, accepts)) is None:
+                self._scan_step(latest)
             elif self.changed_keys:
                 self.index_some()
             else:
@@ -268,9 +375,9 @@ class Indexer:
                 due: Matches = index.expiries.match(-math.inf, cutoff_ms, window)
                 self.changed_keys.update(dict.fromkeys(index.documents.list_keys(due)))
                 due_from = window.stop if window.stop < index.documents.end else 0
-            if not self.is_current(index):
+            if self.find_current(name, accepts) is None:
                 yield None
-        return index
+        return current
 
     def list_keys_now(self, name: bytes) -> list[bytes]:
         """Bring the index with the name or alias `name` up to date without pausing, and return its keys."""

@@ -81,9 +81,9 @@ class SearchState:
                 self.indexer.on_key_changed(self._database, "del", key)
 
     def release_memory(self) -> bool:
-        """Index some changed keys, which frees the memory of deleted documents. Return False if none was waiting."""
-        return self.indexer is not None and self.indexer.index_some()
+        """Free some deleted documents, or an index that is being replaced. Return False if there is neither."""
+        return self.indexer is not None and (self.indexer.index_some() or self.indexer.release_previous())
 
     def count_bytes(self) -> int:
         """Return about how much memory the indexes take."""
-        return 0 if self.indexer is None else sum([index.count_bytes() for index in self.indexer.indexes.values()])
+        return 0 if self.indexer is None else sum([index.count_bytes() for index in self.indexer.list_maintained()])

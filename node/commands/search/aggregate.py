@@ -61,6 +61,7 @@ def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: 
     check_index_access(node, client, index)
     query = yield from prepare_query(node.shard, index, request.options, request.adds_scores)
     plan = yield from build_plan(request, index.schema, query, node.random.randrange(_SERIAL_LIMIT))
+    query.read_fields = [source.path for source in plan.sources.values()]
     rows = ResultRows(plan, *(yield from run_plan(node.shard, index, query, plan)))
     if request.cursor_count is None or len(rows) <= request.cursor_count:
         reply = yield from rows.take_reply(ROWS_MAX, protocol, encodes)

@@ -32,15 +32,32 @@ def refresh_catalog(node: Node, *, asks_all: bool = False) -> Steps[None]:
 
     Raises: CommandError if a shard is unavailable.
     """
-    if node.cluster is not None and (asks_all or not (node.catalog_keeper.is_current and node.cluster.myself.is_voter)):
+    if node.cluster is not None and (asks_all or _may_lack_changes(node)):
         from hashslot.node.queries.catalog_exchange import fetch_newest_catalog
 
         yield from fetch_newest_catalog(node.shard)
 
 
+def _may_lack_changes(node: Node) -> bool:
+    """Return whether the cluster may have acknowledged a change that has not reached this node."""
+    return node.cluster is not None and not (node.catalog_keeper.is_current and node.cluster.myself.is_voter)
+
+
 def find_index(node: Node, name: bytes, error: str) -> Steps[SearchIndex]:
-    """Return the index with the name or alias `name`. Raises: CommandError with `error` if no shard knows it."""
-    yield from refresh_catalog(node, asks_all=_get_index(node, name) is None)
+    """Return the index with the name or alias `name`. This must be the first step of its request.
+
+    A transaction or script cannot ask other shards, so for an index within one slot it relies on this node's definition.
+
+    Raises: CommandError with `error` if no shard knows the index.
+    """
+    index = _get_index(node, name)
+    if _may_lack_changes(node) and not node.core.context.may_block:
+        from hashslot.node.queries.catalog_exchange import fetch_in_background
+
+        fetch_in_background(node.shard)
+        if index is not None and index.only_slot is not None:
+            return index
+    yield from refresh_catalog(node, asks_all=index is None)
     if (index := _get_index(node, name)) is None:
         raise CommandError(error)
     return index
@@ -104,14 +121,14 @@ def _change_locally(node: Node, args: Args) -> None:
 def _start_change(ctx: Context, args: Args) -> Reply:
     """Start `_change_in_steps`, and return its reply or a `Deferred` for it.
 
-    If a failover demotes this node meanwhile, success means that its shard's new primary has the change too. The reply then
+    If this node is or becomes a replica, success means that its shard's primary has the change too. The reply then
     waits for no commit here, which in a synchronous shard would replace it with UNCOMMITTED.
     """
     node, client = ctx.node, ctx.client
     reply: Reply = None
 
     def change() -> Steps[Reply]:
-        """Make the change, and relabel its deferred reply if this node has become a replica."""
+        """Make the change, and relabel its deferred reply if this node is a replica."""
         result = yield from _change_in_steps(node, client, args)
         if isinstance(reply, Deferred) and node.cluster is not None and node.cluster.myself.is_replica:
             reply.reveals = Reveals.NOTHING

@@ -49,6 +49,7 @@ for _syntax, _arity, _summary in _CATALOG_COMMANDS:
         flags=Flag.WRITE if _frees else Flag.WRITE | Flag.DENYOOM,
         acl=(*_ACL, "dangerous") if "DROP" in _syntax else _ACL,
         since="2.0.0",
+        is_forwarded=True,
         summary=_summary,
         complexity="O(N) for N keys, in the background.",
     )(change_catalog)

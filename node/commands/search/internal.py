@@ -9,6 +9,7 @@ from msgspec import msgpack
 
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.access.selectors import READ, WRITE
+from hashslot.node.base.version import MODULES_SINCE
 from hashslot.node.commands.cluster.commands import require_cluster
 from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.search.aggregate import prepare_cursor_request
@@ -60,6 +61,7 @@ def _check_catalog(catalog: Catalog | None) -> None:
     arity=2,
     flags=_FLAGS | Flag.NO_MULTI,
     since="0.2.0",
+    redis_since=MODULES_SINCE,
     is_always_accepted=True,
     summary="Internal: runs a shard's part of a query over the whole cluster.",
     complexity="Depends on the query.",
@@ -80,6 +82,7 @@ def gather(ctx: Context, args: Args) -> Reply:
     arity=2,
     flags=_FLAGS | Flag.NO_MULTI | Flag.MAY_REPLICATE,
     since="0.2.0",
+    redis_since=MODULES_SINCE,
     is_always_accepted=True,
     summary="Internal: compares or changes the definitions of the search indexes.",
     complexity="O(N) for N indexes.",
@@ -106,6 +109,7 @@ def catalog(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=_FLAGS | Flag.WRITE,
     since="0.2.0",
+    redis_since=MODULES_SINCE,
     is_always_accepted=True,
     summary="Internal: replaces the definitions of all search indexes on a replica, or when the AOF is loaded.",
     complexity="O(N) for N indexes.",
@@ -127,6 +131,7 @@ def setcatalog(ctx: Context, args: Args) -> Reply:
     arity=-3,
     flags=_FLAGS | Flag.NO_MULTI,
     since="0.2.0",
+    redis_since=MODULES_SINCE,
     is_always_accepted=True,
     summary="Internal: runs FT.CURSOR for a client of another node.",
     complexity="O(N) for N rows.",

@@ -14,6 +14,7 @@ from hashslot.node.queries.search.rows import merge_rows
 from hashslot.node.queries.search.selection import PreparedQuery, Selection, gather_from_index
 from hashslot.node.queries.tasks import KeyScope
 from hashslot.node.search.index import IndexingFailures, SearchIndex
+from hashslot.node.search.indexer import Accepts
 from hashslot.node.search.options import QueryOptions
 from hashslot.node.search.schema import FieldKind, Schema, SchemaField
 from hashslot.node.search.text import DEFAULT_STOP_WORDS
@@ -37,12 +38,18 @@ Failure = tuple[bytes | None, int, bytes, bytes]
 """A field name (None for all fields), the number of failures, and the last reason and key."""
 
 
-def _select_everything(shard: LocalShard, name: bytes, fingerprint: bytes, scope: KeyScope) -> Steps[Selection]:
-    """Return the selection of all documents of the index `name` that are in `scope`."""
+def _select_everything(
+    shard: LocalShard, name: bytes, fingerprint: bytes, scope: KeyScope, *fields: bytes, accepts: Accepts | None = None
+) -> Steps[Selection]:
+    """Return the selection of all documents of the index `name` that are in `scope`, to read `fields`."""
     prepared = PreparedQuery(
-        QueryOptions(name, b"*", 2, 0, "DOCSCORE"), needs_scores=False, ties_by_key=False, fingerprint=fingerprint
+        QueryOptions(name, b"*", 2, 0, "DOCSCORE"),
+        needs_scores=False,
+        ties_by_key=False,
+        fingerprint=fingerprint,
+        read_fields=[*fields],
     )
-    return Selection.start(shard, prepared, scope, is_scored=False)
+    return Selection.start(shard, prepared, scope, is_scored=False, accepts=accepts)
 
 
 class IndexUsage(Struct):
@@ -52,19 +59,22 @@ class IndexUsage(Struct):
     documents: int
     sizes: dict[str, int]
     failures: list[Failure]
+    progress: float = 1.0
 
 
 class UsageTask(Struct):
-    """Measures an index on a shard."""
+    """Measures an index on a shard. It `waits` for the scan if the coordinator's release reports no progress."""
 
     result_type: ClassVar[Any] = IndexUsage
 
     index: bytes
     fingerprint: bytes = b""
+    waits: bool = True
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[IndexUsage]:
-        """Return the size of the index, once it has all keys."""
-        selection = yield from _select_everything(shard, self.index, self.fingerprint, scope)
+        """Return the size of the index that serves queries, and the progress of the latest."""
+        accepts = Accepts.LATEST if self.waits else Accepts.INCOMPLETE
+        selection = yield from _select_everything(shard, self.index, self.fingerprint, scope, accepts=accepts)
         count, index = (yield from selection.collect_statistics()).document_count, selection.index
         inverted = [index.text, *index.tags.values()]
         sizes = {
@@ -83,7 +93,8 @@ class UsageTask(Struct):
             (name, each.count, each.reason.encode("utf-8", "surrogateescape"), each.key)
             for name, each in index.failures.items()
         ]
-        return IndexUsage("" if shard.core.cluster is None else shard.core.cluster.myself.id, count, sizes, failures)
+        node_id = "" if shard.core.cluster is None else shard.core.cluster.myself.id
+        return IndexUsage(node_id, count, sizes, failures, selection.measure_progress())
 
 
 def _as_status(text: bytes) -> str | bytes:
@@ -139,8 +150,8 @@ def _describe_failures(failures: list[Failure], name: bytes | None) -> dict[str,
 
 
 def report_index(shard: LocalShard, index: SearchIndex, resp: int) -> Steps[Reply]:
-    """Return the reply to FT.INFO. It waits for the initial scan, so `indexing` is always 0."""
-    shards = yield from gather_from_index(shard, index, UsageTask(index.name, index.fingerprint))
+    """Return the reply to FT.INFO. It waits only for a brief scan."""
+    shards = yield from gather_from_index(shard, index, UsageTask(index.name, index.fingerprint, waits=False))
     nodes, schema = {answer.node_id: answer for answer in shards}.values(), index.schema
     failures = [failure for each in nodes for failure in each.failures]
     count = sum(answer.documents for answer in shards)
@@ -156,8 +167,8 @@ def report_index(shard: LocalShard, index: SearchIndex, resp: int) -> Steps[Repl
         "records_per_doc_avg": sizes["num_records"] / (count or 1),
         "bytes_per_record_avg": sizes["inverted_sz_mb"] / (sizes["num_records"] or 1),
         "hash_indexing_failures": _describe_failures(failures, None)["indexing failures"],
-        "indexing": 0,
-        "percent_indexed": 1.0,
+        "indexing": int(any(answer.progress < 1 for answer in shards)),
+        "percent_indexed": sum(answer.progress for answer in shards) / len(shards),
         "cleaning": 0,
     }
     if schema.stop_words is not DEFAULT_STOP_WORDS:
@@ -185,7 +196,7 @@ class TagsTask(Struct):
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[list[list[bytes]]]:
         """Return the tags of the documents in `scope`, as sorted runs."""
-        selection = yield from _select_everything(shard, self.index, self.fingerprint, scope)
+        selection = yield from _select_everything(shard, self.index, self.fingerprint, scope, self.field)
         if (table := selection.index.tags.get(self.field)) is None:
             raise CommandError("Not a tag field" if self.field in selection.index.schema.fields else "No such field")
         cursor, runs = None, []

@@ -160,11 +160,9 @@ class SearchTask(Struct):
             and request.offset + request.count <= loader.batch_size
             and (matches := selection.match_at_once()) is not None
         ):
-            loader.load(
-                MatchBatch(
-                    selection,
-                    selection.index.documents.select_best(matches, request.offset + request.count, 1, prepared.ties_by_key),
-                )
+            best = selection.index.documents.select_best(matches, request.offset + request.count, 1, prepared.ties_by_key)
+            yield from selection.visit_matches(
+                best, lambda part: loader.load(MatchBatch(selection, part)), loader.batch_size
             )
             return ShardHits(
                 len(matches), sorted(sorted(loader.hits.values(), key=_RANK), key=_SCORE, reverse=True)[self.skipped :]
@@ -251,6 +249,7 @@ class _HitLoader(RowHolder):
     def __init__(self, selection: Selection, request: SearchRequest) -> None:
         """Prepare to load the matches of `selection` for `request`."""
         self._selection, self._request, self._size = selection, request, 0
+        self._batch_bytes = 0
         self.hits: dict[bytes, SearchHit] = {}
         self.batch_size = (
             1 if request.highlighted is not None else min(_LOADED_PER_STEP, max(1, 256 // len(request.returned or "*")))
@@ -259,13 +258,14 @@ class _HitLoader(RowHolder):
 
     def _add_size(self, texts: Iterable[bytes | None]) -> None:
         """Count `texts` as a part of the reply. Raises: CommandError if that is too large."""
-        self._size += sum(map(len, filter(None, texts)))
-        if self._size > REPLY_BYTES_MAX:
+        self._batch_bytes += sum(map(len, filter(None, texts)))
+        if self._size + self._batch_bytes > REPLY_BYTES_MAX:
             raise CommandError("ERR The reply would be larger than 512 MB. Lower LIMIT, or RETURN fewer fields")
 
     def load(self, batch: MatchBatch) -> None:
         """Add the documents of `batch`. Raises: CommandError if the reply would be too large."""
         request, prepared, nothing = self._request, self._selection.prepared, [None] * len(batch)
+        self._batch_bytes = 0
         distances = batch.distances if prepared.distance_names else {}
         sort_by, payload_path = request.sort_by, batch.schema.special_fields.get(b"PAYLOAD_FIELD")
         values = nothing if sort_by is None else distances.get(sort_by) or _list_sort_values(batch, sort_by)
@@ -274,6 +274,7 @@ class _HitLoader(RowHolder):
         payloads = batch.load(payload_path) if payload_path and request.with_payloads else nothing
         if self.hits and request.returned is None:
             self._add_size(chain.from_iterable(fields))
+        self._size += self._batch_bytes
         hits = map(SearchHit, batch.keys, batch.ranks, batch.scores, values, nearness, fields, payloads)
         self.hits.update(zip(batch.keys, hits, strict=True))
 
@@ -355,7 +356,8 @@ def run_search(
 ) -> Steps[Reply]:
     """Return the reply to FT.SEARCH, for the protocol version `resp`."""
     needs_scores = bool(request.count) and (request.with_scores or request.sort_by is None)
-    prepared = yield from prepare_query(shard, index, options, needs_scores)
+    read_fields = [request.sort_by or b"", *[source for source, _ in request.returned or ()]]
+    prepared = yield from prepare_query(shard, index, options, needs_scores, read_fields)
     if (
         request.sort_by is not None
         and request.sort_by not in index.schema.fields

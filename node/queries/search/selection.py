@@ -7,7 +7,8 @@ suspended are evaluated again if the index has changed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Any, ClassVar
 
 from msgspec import Struct
@@ -16,12 +17,14 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.gathering import gather
 from hashslot.node.queries.local_shard import LocalShard
+from hashslot.node.queries.search.loading_budget import BatchTooLarge, LoadingBudget
 from hashslot.node.queries.search.nearest import NearestSearch
 from hashslot.node.queries.search.rows import BATCH_SIZE
-from hashslot.node.queries.tasks import KeyScope, ShardTask, T
+from hashslot.node.queries.tasks import KeyScope, ShardTask, T, TaskPostponed, TaskRestarted
 from hashslot.node.search import plan, scoring, syntax
 from hashslot.node.search.documents import Document, load_all_fields, open_document
 from hashslot.node.search.index import SearchIndex
+from hashslot.node.search.indexer import Accepts
 from hashslot.node.search.kernels import KERNEL_COST, Matches, TermTable
 from hashslot.node.search.options import QueryOptions, show
 from hashslot.node.search.planner import QueryPlanner, find_vector_field
@@ -30,6 +33,7 @@ from hashslot.node.search.scoring import TermStatistics
 from hashslot.node.search.tables import Domain
 
 _WINDOW_COST = 100_000
+_NEGLIGIBLE_BYTES = 64
 REDEFINED = "TRYAGAIN The index was rebuilt while the query was running"
 
 
@@ -40,6 +44,7 @@ class PreparedQuery(Struct, dict=True):
         statistics: Those of the whole cluster; None if a shard's own are those of all documents, or none are needed.
         nearest_count: The k of a KNN clause.
         fingerprint: That of the index for which the query was authorized and planned. Older releases send none.
+        read_fields: The fields that are sorted by or loaded. None, from older releases, stands for any.
     """
 
     options: QueryOptions
@@ -49,6 +54,7 @@ class PreparedQuery(Struct, dict=True):
     distance_names: list[bytes] = []
     statistics: TermStatistics | None = None
     fingerprint: bytes = b""
+    read_fields: list[bytes] | None = None
 
     def get_tree(self) -> syntax.Clause:
         """Return the parsed query. It is parsed once on each node."""
@@ -57,10 +63,56 @@ class PreparedQuery(Struct, dict=True):
             tree = self.__dict__["tree"] = syntax.parse_query(options.query, options.dialect, options.params or {})
         return tree
 
+    def names_any(self, fields: set[bytes]) -> bool:
+        """Return whether the query or its options may name one of `fields`."""
+        if self.read_fields is None:
+            return bool(fields)
+        options = self.options
+        named = [*self.read_fields, *(options.in_fields or ()), *[name for name, _ in options.filters or ()]]
+        return not (fields.isdisjoint(named) and fields.isdisjoint(_iterate_fields(self.get_tree())))
+
+
+def _iterate_fields(clause: syntax.Clause) -> Iterator[bytes]:
+    """Yield the fields that `clause` and its operands name."""
+    yield from clause.fields or ()
+    if (field := getattr(clause, "field", None)) is not None:
+        yield field
+    if isinstance(clause, syntax.Combination):
+        for operand in clause.operands:
+            yield from _iterate_fields(operand)
+    elif isinstance(clause, syntax.VectorClause) and clause.filter is not None:
+        yield from _iterate_fields(clause.filter)
+
+
+def _wait_for_index(
+    shard: LocalShard, prepared: PreparedQuery, scope: KeyScope, accepts: Accepts | None
+) -> Steps[tuple[SearchIndex, Accepts]]:
+    """Return the index on which a query runs, once that is current, and what the query `accepts`.
+
+    By default, it accepts a previous index that has all the fields which it names.
+
+    Raises: CommandError if the index has been dropped. TaskPostponed instead of a long wait, if `scope` allows that.
+    """
+    indexer, name = shard.search.indexer, prepared.options.index
+    if indexer is None or (latest := indexer.find(name)) is None:
+        raise CommandError(f"{show(name)}: no such index")
+    check_definition(latest, prepared.fingerprint)
+    if accepts is None:
+        previous = indexer.get_previous(latest)
+        lacks_field = previous is not None and prepared.names_any(latest.schema.fields.keys() - previous.schema.fields)
+        accepts = Accepts.LATEST if lacks_field else Accepts.PREVIOUS
+    if (index := indexer.find_current(name, accepts)) is None:
+        if scope.may_postpone and indexer.has_long_scan(latest) and indexer.choose_served(latest, accepts) is None:
+            raise TaskPostponed
+        index = yield from shard.memory.run_uncharged(indexer.catch_up(name, accepts))
+        if index is None or indexer.find(name) is not latest:
+            raise TaskRestarted
+    return index, accepts
+
 
 def check_definition(index: SearchIndex, fingerprint: bytes) -> None:
-    """Raise CommandError (TRYAGAIN) if a query has begun with a `fingerprint` that is not that of `index`."""
-    if fingerprint and fingerprint != index.fingerprint:
+    """Raise CommandError (TRYAGAIN) if a query has begun with a `fingerprint` that `index` neither has nor extends."""
+    if fingerprint and fingerprint not in index.fingerprints:
         raise CommandError(REDEFINED)
 
 
@@ -75,7 +127,9 @@ def gather_from_index(shard: LocalShard, index: SearchIndex, task: ShardTask[T])
     return results
 
 
-def prepare_query(shard: LocalShard, index: SearchIndex, options: QueryOptions, needs_scores: bool) -> Steps[PreparedQuery]:
+def prepare_query(
+    shard: LocalShard, index: SearchIndex, options: QueryOptions, needs_scores: bool, read_fields: Iterable[bytes] = ()
+) -> Steps[PreparedQuery]:
     """Parse a query and, if it `needs_scores`, collect its statistics from all shards.
 
     Raises: CommandError if it is invalid.
@@ -84,7 +138,7 @@ def prepare_query(shard: LocalShard, index: SearchIndex, options: QueryOptions, 
     prepared = PreparedQuery(
         options, needs_scores, shard.core.clustered or shard.core.config.search_ties_by_key, fingerprint=index.fingerprint
     )
-    tree = prepared.get_tree()
+    prepared.read_fields, tree = [*read_fields], prepared.get_tree()
     if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
         prepared.nearest_count = tree.count
     if options.params:
@@ -128,13 +182,20 @@ class Selection:
     """One query on the keys of one shard. `planner` knows its terms."""
 
     def __init__(
-        self, shard: LocalShard, index: SearchIndex, prepared: PreparedQuery, scope: KeyScope, is_scored: bool
+        self,
+        shard: LocalShard,
+        index: SearchIndex,
+        prepared: PreparedQuery,
+        scope: KeyScope,
+        is_scored: bool,
+        accepts: Accepts,
     ) -> None:
         """Prepare to plan a query. Use `start` instead."""
         indexer = shard.search.indexer
         assert indexer is not None
         self._indexer, self._context, self._scope, self._is_scored = indexer, shard.core.context, scope, is_scored
         self.index, self.prepared, self._memory = index, prepared, shard.memory
+        self._accepts, self.budget = accepts, LoadingBudget()
         self.planner = QueryPlanner(index, prepared.options, shard.core.config.search_max_prefix_expansions)
         self._root: plan.Operator
         self._nearest: syntax.VectorClause | None = None
@@ -144,16 +205,12 @@ class Selection:
         )
 
     @staticmethod
-    def start(shard: LocalShard, prepared: PreparedQuery, scope: KeyScope, *, is_scored: bool) -> Steps[Selection]:
-        """Wait until the index is current, and plan the query. Raises: CommandError if there is no such index."""
-        indexer, name = shard.search.indexer, prepared.options.index
-        index = None if indexer is None else indexer.find(name)
-        if indexer is not None and index is not None and not indexer.is_current(index):
-            index = yield from shard.memory.run_uncharged(indexer.catch_up(name))
-        if indexer is None or index is None:
-            raise CommandError(f"{show(name)}: no such index")
-        check_definition(index, prepared.fingerprint)
-        self, tree = Selection(shard, index, prepared, scope, is_scored), prepared.get_tree()
+    def start(
+        shard: LocalShard, prepared: PreparedQuery, scope: KeyScope, *, is_scored: bool, accepts: Accepts | None = None
+    ) -> Steps[Selection]:
+        """Wait for the index as `_wait_for_index` does, and plan the query."""
+        index, accepts = yield from _wait_for_index(shard, prepared, scope, accepts)
+        self, tree = Selection(shard, index, prepared, scope, is_scored, accepts), prepared.get_tree()
         if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
             self._nearest = tree if find_vector_field(index, tree) else None
             self.planner.yielded += [tree] * (self._nearest is not None)
@@ -201,12 +258,22 @@ class Selection:
 
     def _is_behind(self) -> bool:
         """Return whether the index lacks a change of the keys, or has been dropped or replaced."""
-        return self._indexer.indexes.get(self.index.name) is not self.index or not self._indexer.is_current(self.index)
+        return self._indexer.find_current(self.index.name, self._accepts) is not self.index
 
     def _catch_up(self) -> Steps[None]:
-        """Wait until the index is current. Raises: CommandError if it has been dropped or replaced."""
-        if (yield from self._memory.run_uncharged(self._indexer.catch_up(self.index.name))) is not self.index:
-            raise CommandError(REDEFINED)
+        """Wait until the index is current.
+
+        Raises: TaskRestarted if an index that extends it has taken its place. CommandError if it is gone otherwise.
+        """
+        current = yield from self._memory.run_uncharged(self._indexer.catch_up(self.index.name, self._accepts))
+        if current is not self.index:
+            own = self.index.fingerprint
+            is_extended = current is not None and own != current.fingerprint and own in current.fingerprints
+            raise TaskRestarted if is_extended else CommandError(REDEFINED)
+
+    def measure_progress(self) -> float:
+        """Return what fraction of the keys the latest definition of the index has scanned."""
+        return self._indexer.measure_progress(self._indexer.indexes[self.index.name])
 
     def pause(self) -> Steps[None]:
         """Let the query be suspended, and then wait until the index is current again."""
@@ -249,30 +316,40 @@ class Selection:
 
         `consume` costs `extra_cost` for each. It may return steps, which are run before the next call.
         """
-        root, index, total, is_first = self._root, self.index, 0, True
+        root, total, is_first = self._root, 0, True
         for window in self.split_windows(root.total_cost + root.count * extra_cost, root.cost + extra_cost):
             if not is_first:
                 yield from self.pause()
-            matches, version, is_first = self.evaluate(window), index.version, False
-            for start in range(0, len(matches), size):
-                if start:
-                    yield from self.pause()
-                part = matches if len(matches) <= size else matches.slice(start, start + size)
-                if part := part if version == index.version else self.evaluate(part):
-                    total += len(part)
-                    if (steps := consume(part)) is not None:
-                        yield from steps
+            total += yield from self.visit_matches(self.evaluate(window), consume, size)
+            is_first = False
+        return total
+
+    def visit_matches(self, matches: Matches, consume: Callable[[Matches], Steps[None] | None], size: int) -> Steps[int]:
+        """Like `visit`, for `matches` that have just been found. Large documents make the batches smaller."""
+        version, start, total = self.index.version, 0, 0
+        while start < len(matches):
+            count = self.budget.begin_batch(min(size, len(matches) - start))
+            part = matches if count == len(matches) else matches.slice(start, start + count)
+            part = part if version == self.index.version else self.evaluate(part)
+            with suppress(BatchTooLarge):
+                if part and (steps := consume(part)) is not None:
+                    yield from steps
+                start, total = start + count, total + len(part)
+            if start < len(matches):
+                yield from self.pause()
         return total
 
     def visit_keys(self, keys: list[bytes], consume: Callable[[MatchBatch], None], size: int = BATCH_SIZE) -> Steps[int]:
         """Pass those of `keys` that still match to `consume`, in batches of `size`, and return their number."""
-        total = 0
-        for start in range(0, len(keys), size):
-            if start or self._is_behind():
+        start, total, is_first = 0, 0, True
+        while start < len(keys):
+            if not is_first or self._is_behind():
                 yield from self.pause()
-            if matches := self.evaluate(plan.find_documents(self.index.documents, keys[start : start + size])):
-                total += len(matches)
-                consume(MatchBatch(self, matches))
+            count, is_first = self.budget.begin_batch(min(size, len(keys) - start)), False
+            with suppress(BatchTooLarge):
+                if matches := self.evaluate(plan.find_documents(self.index.documents, keys[start : start + count])):
+                    consume(MatchBatch(self, matches))
+                start, total = start + count, total + len(matches)
         return total
 
     def visit_batches(self, consume: Callable[[MatchBatch], None], size: int = BATCH_SIZE) -> Steps[int]:
@@ -317,7 +394,11 @@ class Selection:
     def load_all(self, keys: list[bytes]) -> list[list[bytes]]:
         """Return the names and values of all fields of each of `keys`."""
         cutoff_ms, as_array = self._context.expired_until_ms, self.prepared.options.dialect >= 3
-        return [load_all_fields(found[0], cutoff_ms, as_array) for found in map(self._indexer.database.data.peek, keys)]
+        documents, spend = [], self.budget.spend
+        for found in map(self._indexer.database.data.peek, keys):
+            documents.append(fields := load_all_fields(found[0], cutoff_ms, as_array))
+            spend(sum(map(len, fields)))
+        return documents
 
     def open_documents(self, keys: list[bytes]) -> list[Document | None]:
         """Return a reader for each of `keys`."""
@@ -332,7 +413,8 @@ class Selection:
 class MatchBatch:
     """Some matches of a query. It is valid only until the query is suspended.
 
-    Its lists have one element for each document. `ranks` order ties as a single server does.
+    Its lists have one element for each document. `ranks` order ties as a single server does. Loading from the keys
+    may raise `BatchTooLarge`.
     """
 
     __slots__ = ("_documents", "_keys", "_selection", "matches", "schema")
@@ -396,6 +478,8 @@ class MatchBatch:
         """Return a reader for each document."""
         if self._documents is None:
             self._documents = self._selection.open_documents(self.keys)
+            if self.schema.on_json:
+                self._selection.budget.spend(sum([each.access_bytes for each in self._documents if each is not None]))
         return self._documents
 
     def load(self, name: bytes, *, first_only: bool = False) -> list[bytes | None]:
@@ -405,7 +489,12 @@ class MatchBatch:
         """
         path = self.schema.fields[name].path if name in self.schema.fields else name
         as_array = self._selection.prepared.options.dialect >= 3 and not first_only
-        return [None if document is None else document.load(path, as_array) for document in self._get_documents()]
+        values, spend = [], self._selection.budget.spend
+        for document in self._get_documents():
+            values.append(value := None if document is None else document.load(path, as_array))
+            if value is not None and len(value) > _NEGLIGIBLE_BYTES:
+                spend(len(value))
+        return values
 
     def load_all(self) -> list[list[bytes]]:
         """Return the names and values of all fields, alternating. A JSON document is the one field `$`."""

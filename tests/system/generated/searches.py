@@ -37,7 +37,8 @@ _CURSOR_QUERY = (
 )
 CATALOG_CHANGES = (
     "FT.DROPINDEX index", "FT.DROPINDEX index DD", "FT.DROP index", "FT._DROPIFX index KEEPDOCS", "FT._DROPINDEXIFX index",
-    "FT.CREATE index SCHEMA a TAG", "FT._CREATEIFNX index SCHEMA a TAG", "FT.ALTER index SCHEMA ADD {name} TAG",
+    "FT.CREATE index SCHEMA a TAG", "FT._CREATEIFNX index SCHEMA a TAG",
+    "FT.ALTER index SCHEMA ADD color AS {name} TAG",
     "FT._ALTERIFNX index SCHEMA ADD {name} TEXT", "FT.SYNUPDATE index {name} apple green", "FT.ALIASADD alias index",
     "FT._ALIASADDIFNX alias index", "FT.ALIASUPDATE alias index", "FT.ALIASDEL alias", "FT._ALIASDELIFX alias",
 )  # fmt: skip
@@ -72,8 +73,6 @@ class _Searcher:
                 except ConnectionLost as error:
                     check_lost_connection(host, began_s, error)
                 else:
-                    if isinstance(reply, ErrorReply) and reply.code == "READONLY":  # A replica refuses changes.
-                        continue
                     if not isinstance(reply, ErrorReply) or reply.code not in _UNAVAILABLE:
                         return reply, is_repeated
                     is_excused = was_down or world.may_be_down or any(each.was_absent(began_s) for each in world.hosts)
@@ -95,6 +94,17 @@ class _Searcher:
             raise Finding("different result", f"{request}\n{self._router.last_host.name}: {actual}\noracle: {expected}")
         return expected
 
+    def is_indexing(self) -> bool:
+        """Return whether the cluster or the oracle is building the index. If not, both must count the same documents."""
+        replies = self.send(("FT.INFO", "index"))[0], self._client.oracle.call("FT.INFO", "index")
+        if not isinstance(replies[0], list | dict):
+            raise Finding("different result", f"FT.INFO\n{self._router.last_host.name}: {replies[0]}")
+        actual, expected = map(_read_info, replies)
+        if actual["num_docs"] != expected["num_docs"] and not (actual["indexing"] or expected["indexing"]):
+            raise Finding("different result", f"FT.INFO\n{self._router.last_host.name}: {actual}\noracle: {expected}")
+        self._world.counts["reports of unfinished indexes"] += actual["indexing"]
+        return bool(actual["indexing"] or expected["indexing"])
+
     def compare_cursor(self) -> None:
         """Read a cursor from any nodes, and require the oracle's pages. It may be lost only if a node was absent."""
         world, oracle, began_s = self._world, self._client.oracle, self._world.now_s
@@ -110,6 +120,11 @@ class _Searcher:
                 oracle.call("FT.CURSOR", "DEL", "index", expected[1])
                 return
             expected = oracle.call("FT.CURSOR", "READ", "index", expected[1])
+
+
+def _read_info(reply: Any) -> dict[str, Any]:
+    pairs = reply.items() if isinstance(reply, dict) else zip(reply[::2], reply[1::2], strict=True)
+    return {name.decode() if isinstance(name, bytes) else str(name): value for name, value in pairs}
 
 
 def _disregard_field_order(reply: Any) -> Any:
@@ -143,14 +158,26 @@ def search_documents(client: Client) -> None:
         for _ in range(random.randrange(4)):
             client.execute(build_single(*_choose_write(random, random.choice(prefixes) + b"%d" % random.randrange(8))))
         if random.random() < 0.1:
-            searcher.compare(
-                *random.choice(CATALOG_CHANGES).format(name=f"n{random.getrandbits(20)}").split(), is_change=True
-            )
+            _change_index(client, searcher, prefixes)
         if random.random() < 0.1:
             searcher.compare_cursor()
         name, *options = random.choice(_QUERIES).split()
         searcher.compare(name, *[random.choice(("index", "index", "index", "alias"))] * bool(options), *options)
     searcher.close()
+
+
+def _change_index(client: Client, searcher: _Searcher, prefixes: list[bytes]) -> None:
+    """Change the definitions. While that builds an index, write, and send the queries that must be exact meanwhile."""
+    random = client.random
+    change, name = random.choice(CATALOG_CHANGES), f"n{random.getrandbits(20)}"
+    searcher.compare(*change.format(name=name).split(), is_change=True)
+    if change.startswith("FT.ALTER"):
+        searcher.compare("FT.SEARCH", "index", f"@{name}:{{red}}", "NOCONTENT", "SORTBY", "price")
+    while "{name}" in change and searcher.is_indexing():
+        client.execute(build_single(*_choose_write(random, random.choice(prefixes) + b"%d" % random.randrange(8))))
+        command, *options = random.choice([each for each in _QUERIES if " " in each and "apple" not in each]).split()
+        searcher.compare(command, "index", *options)
+        client.world.actors.sleep(0.005)
 
 
 def _choose_write(random: Random, key: bytes) -> Request:

@@ -30,15 +30,28 @@ _SMALL_VALUES = {
     "types.sizes.LARGE_ELEMENTS": (0, 0, 1, 4),
 }
 """The choices for each constant, by its path in `hashslot.node`."""
+_SMALL_QUERY_VALUES = {
+    "queries.lanes._OTHER_WIDTH": (1,),
+    "queries.lanes._OVERFLOW": (1, 3),
+    "queries.lanes._QUERY_WIDTH": (1, 2),
+    "queries.search.loading_budget.STEP_BYTES": (16, 256),
+    "search.indexer._BRIEF_SCAN_DOCUMENTS": (0, 0, 5),
+    "search.indexer._KEYS_PER_STEP": _COUNTS,
+}
 
 
 def shrink_thresholds(random: Random) -> None:
     """Give each threshold a small value, for all simulated nodes. Sometimes migrate values as to other servers."""
-    for path, choices in _SMALL_VALUES.items():
-        module, _, name = path.rpartition(".")
-        replace_everywhere(f"hashslot.node.{module}", name, random.choice(choices))
+    _choose_values(random, _SMALL_VALUES)
     if random.random() < 0.3:
         migrate_as_commands()
+    _choose_values(random, _SMALL_QUERY_VALUES)  # Chosen last, so that the fixed seeds keep their other choices.
+
+
+def _choose_values(random: Random, values: dict[str, tuple[int, ...]]) -> None:
+    for path, choices in values.items():
+        module, _, name = path.rpartition(".")
+        replace_everywhere(f"hashslot.node.{module}", name, random.choice(choices))
 
 
 def migrate_as_commands() -> None:

@@ -1,0 +1,110 @@
+"""Limit how many requests this node's queries have in progress on another node. The others wait in order. No I/O.
+
+Each request takes a connection, which counts against the other node's `maxclients`. A request that turns out to be slow
+makes room for another, up to `_OVERFLOW` times the width of its lane, so that a few slow queries do not stall the rest.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from enum import Enum, auto
+from functools import partial
+
+from msgspec import Struct
+
+from hashslot.gossip.ids import NodeId
+from hashslot.node.keyspace.memory_accounts import AccountGroup, MemoryAccount
+from hashslot.node.state.node_io import NodeIO, PeerReply
+
+
+class Lane(Enum):
+    """A kind of request. Serving one may need requests only of a later lane, so full lanes cannot deadlock."""
+
+    QUERY = auto()
+    CHANGE = auto()
+    """A change of definitions, for the owner of slot 0."""
+    CATALOG = auto()
+    """A comparison or an offer of catalogs."""
+
+
+_QUERY_WIDTH, _OTHER_WIDTH, _OVERFLOW, _SLOW_MS = 4, 2, 3, 50
+
+
+class _Request(Struct, eq=False):
+    """A request, and the `account` of its query."""
+
+    args: list[bytes]
+    done: Callable[[PeerReply], None]
+    account: MemoryAccount | None
+
+
+class PeerLanes:
+    """The lanes to all other nodes."""
+
+    def __init__(self, io: NodeIO, memory: AccountGroup) -> None:
+        """Start without any request."""
+        self._io, self._memory = io, memory
+        self._queues: dict[tuple[NodeId, Lane], _Queue] = {}
+
+    def send(self, node_id: NodeId, lane: Lane, args: list[bytes], done: Callable[[PeerReply], None]) -> Callable[[], None]:
+        """Like `NodeIO.send_to_peer`, once `lane` has room."""
+        if (queue := self._queues.get((node_id, lane))) is None:
+            width = _QUERY_WIDTH if lane is Lane.QUERY else _OTHER_WIDTH
+            queue = self._queues[node_id, lane] = _Queue(self._io, self._memory, node_id, width)
+        queue.add(request := _Request(args, done, self._memory.active))
+        return partial(queue.cancel, request)
+
+
+class _Queue:
+    """The requests of one lane to one node."""
+
+    def __init__(self, io: NodeIO, memory: AccountGroup, node_id: NodeId, width: int) -> None:
+        """Allow `width` requests to `node_id` at a time, apart from slow ones."""
+        self._io, self._memory, self._node_id, self._width = io, memory, node_id, width
+        self._waiting: OrderedDict[_Request, None] = OrderedDict()
+        self._sent: dict[_Request, tuple[int, Callable[[], None]]] = {}
+        """When each request in progress was sent, and the function that cancels it."""
+        self._has_timer = False
+
+    def add(self, request: _Request) -> None:
+        """Send `request` after those that are waiting."""
+        self._waiting[request] = None
+        self._send_waiting()
+
+    def cancel(self, request: _Request) -> None:
+        """Forget `request`, unless it has ended."""
+        self._waiting.pop(request, None)
+        if request in self._sent:
+            self._sent.pop(request)[1]()
+            self._send_waiting()
+
+    def _has_room(self, now_ms: int) -> bool:
+        """Return whether another request may be sent."""
+        recent = sum([now_ms - sent_ms < _SLOW_MS for sent_ms, _ in self._sent.values()])
+        return recent < self._width and len(self._sent) < _OVERFLOW * self._width
+
+    def _send_waiting(self) -> None:
+        """Send the requests that there is room for, each on the account of its own query."""
+        while self._waiting and self._has_room(now_ms := self._io.monotonic_ms()):
+            request = self._waiting.popitem(last=False)[0]
+            outer = self._memory.activate(request.account)
+            try:
+                cancel = self._io.send_to_peer(self._node_id, request.args, partial(self._on_reply, request))
+            finally:
+                self._memory.activate(outer)
+            self._sent[request] = now_ms, cancel
+        if self._waiting and not self._has_timer:
+            self._has_timer = True
+            self._io.call_later(_SLOW_MS, self._on_timer)
+
+    def _on_timer(self) -> None:
+        """Use the room that slow requests have made."""
+        self._has_timer = False
+        self._send_waiting()
+
+    def _on_reply(self, request: _Request, reply: PeerReply) -> None:
+        """End `request`, and send the next."""
+        del self._sent[request]
+        request.done(reply)
+        self._send_waiting()

@@ -1,0 +1,187 @@
+"""Queries are served while indexes are built, in bounded steps, over few connections, and from any node."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.queries.search import selection
+from hashslot.node.search import documents, indexer
+from tests.support.fakes.machines import ME, B, C, D
+from tests.support.harness import Harness
+from tests.support.simulated.shards import PORTS, E, Shards, ShardsWithoutBus
+
+SYNONYMS = ("FT.SYNUPDATE", "i", "g", "boy", "child")
+ALTER = ("FT.ALTER", "i", "SCHEMA", "ADD", "n", "AS", "m", "NUMERIC", "u", "TEXT", "SORTABLE", "g", "TAG")
+
+
+def build_count(query, index="i"):
+    return "FT.SEARCH", index, query, "LIMIT", 0, 0
+
+
+def read_progress(info):
+    return tuple(float(info[info.index(name) + 1]) for name in (b"num_docs", b"indexing", b"percent_indexed"))
+
+
+def run_timers(redis):
+    while redis.io.timers:
+        redis.io.timers.pop(0)()
+
+
+@pytest.fixture
+def redis():
+    redis = Harness()
+    redis.run("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+    for n in range(600):
+        redis.run("HSET", f"d{n}", "t", "boy", "n", n, "u", "new", "g", "x")
+    run_timers(redis)
+    return redis
+
+
+@pytest.fixture
+def long_scans(monkeypatch):
+    monkeypatch.setattr(indexer, "_BRIEF_SCAN_DOCUMENTS", 0)
+
+
+@pytest.mark.parametrize(("change", "query"), [(SYNONYMS, "child"), (ALTER, "new")])
+def test_small_index_shows_a_change_at_once(redis, change, query):
+    redis.run(*change)
+    assert redis.query(*build_count(query)) == [600]
+
+
+def test_previous_index_serves_and_follows_writes_until_the_latest_is_complete(redis, long_scans):
+    redis.run(*SYNONYMS)
+    redis.run(*ALTER)
+    redis.run("DEL", "d1", "d2")
+    redis.run("HSET", "more", "t", "boy")
+    redis.run("PEXPIRE", "d3", 1)
+    redis.advance(2)
+    assert redis.run(*build_count("boy")) == [598]
+    assert redis.run(*build_count("child")) == [0]
+    assert read_progress(redis.query("FT.INFO", "i")) == (598, 1, 0)
+    run_timers(redis)
+    assert redis.run(*build_count("child")) == [598]
+    assert read_progress(redis.query("FT.INFO", "i")) == (598, 0, 1)
+
+
+def test_info_reports_the_progress_of_a_new_index(redis, long_scans):
+    redis.run("FT.CREATE", "j", "SCHEMA", "t", "TEXT")
+    reports = []
+    while redis.io.timers:
+        redis.io.timers.pop(0)()
+        reports.append(read_progress(redis.query("FT.INFO", "j")))
+    assert len(set(reports)) > 2 and reports[-1] == (600, 0, 1)
+    assert all(fraction == pytest.approx(count / 600, abs=0.02) for count, _, fraction in reports)
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "FT.SEARCH i -@g:{x}", "FT.SEARCH i @u:new", "FT.SEARCH i new INFIELDS 1 u", "FT.SEARCH i * FILTER m 1 2",
+        "FT.SEARCH i * SORTBY m DESC", "FT.SEARCH i * RETURN 1 m", "FT.AGGREGATE i * GROUPBY 1 @u", "FT.TAGVALS i g",
+    ],
+)  # fmt: skip
+def test_query_that_names_a_new_field_waits_for_it(redis, long_scans, query):
+    redis.run(*ALTER)
+    early = redis.query(*query.split())
+    run_timers(redis)
+    assert early == redis.query(*query.split())
+
+
+def test_suspended_query_survives_a_change_and_the_switch(redis, long_scans, monkeypatch):
+    monkeypatch.setattr(selection, "_WINDOW_COST", 20)
+    monkeypatch.setattr("hashslot.node.commands.query_runner.STEP_NS", 1)
+    reply = redis.run(*build_count("boy"))
+    assert isinstance(reply, Deferred)
+    redis.run(*SYNONYMS)
+    assert redis.finish(reply) == [600]
+
+
+def test_previous_index_is_freed_before_a_key_is_evicted(redis, long_scans):
+    redis.run(*SYNONYMS)
+    before = redis.node.search.count_bytes()
+    assert redis.node.search.release_memory() and redis.node.search.count_bytes() < before / 2
+    assert redis.query(*build_count("child")) == [600]
+
+
+@pytest.mark.parametrize(
+    "query", ["FT.SEARCH j * SORTBY t NOCONTENT", "FT.SEARCH j * RETURN 1 t", "FT.AGGREGATE j * GROUPBY 1 @t"]
+)
+def test_step_parses_one_large_document(monkeypatch, query):
+    redis, parsed, parse = Harness(), [], documents.json.parse_compact
+    redis.run("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$.t", "AS", "t", "TAG")
+    for n in range(40):
+        redis.run("JSON.SET", f"d{n}", "$", json.dumps({"t": str(n), "more": "x" * 50_000 * (n % 8 > 3)}))
+    monkeypatch.setattr("hashslot.node.commands.query_runner.STEP_NS", 1)
+    with monkeypatch.context() as patch:
+        patch.setattr("hashslot.node.queries.search.loading_budget.STEP_BYTES", 1 << 30)
+        expected = redis.query(*query.split())
+    monkeypatch.setattr(documents.json, "parse_compact", lambda text: parsed.append((redis.io.ticks, text)) or parse(text))
+    assert redis.query(*query.split()) == expected
+    steps = [ticks for ticks, text in parsed if len(text) > 50_000]
+    assert len(set(steps)) == len(steps) > 1
+
+
+@pytest.fixture
+def cluster():
+    cluster = ShardsWithoutBus()
+    cluster.query(ME, "FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+    cluster.query(C, "HSET", "{a}:1", "t", "boy")
+    return cluster
+
+
+def test_concurrent_queries_share_a_few_connections(cluster):
+    cluster.nodes[C].run("CONFIG", "SET", "maxclients", 20)
+    replies = [cluster.start(ME, *build_count("boy")) for _ in range(60)]
+    assert [cluster.finish(reply) for reply in replies] == [[1]] * 60
+    assert sum(link.up.remote[1] == PORTS[C] for link in cluster.links) <= 4
+
+
+def test_full_lanes_do_not_deadlock(cluster):
+    requests = [(node_id, ("FT.ALIASADD", f"{node_id}{n}", "i")) for n in range(8) for node_id in (ME, B, E)]
+    requests += [(node_id, build_count("boy")) for node_id in (ME, B, C, E) * 15]
+    replies = [cluster.start(node_id, *request) for node_id, request in requests]
+    assert [cluster.finish(reply) for reply in replies] == [b"OK"] * 24 + [[1]] * 60
+
+
+def test_slow_requests_do_not_stall_the_others(cluster, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.nodes[ME].io, "send_to_peer", lambda *_: bool)
+        slow = [cluster.start(ME, *build_count("boy")) for _ in range(4)]
+    assert cluster.query(ME, *build_count("boy")) == [1] and not any(reply.ready for reply in slow)
+
+
+def test_queries_that_wait_for_a_scan_do_not_stall_the_others(cluster, long_scans, monkeypatch):
+    cluster.advance(50)
+    stalled = cluster.nodes[C].node.search.indexer
+    with monkeypatch.context() as patch:
+        patch.setattr(stalled, "_work", bool)
+        cluster.query(ME, *ALTER)
+        waiting = [cluster.start(ME, *build_count("-@g:{x}")) for _ in range(20)]
+        assert cluster.query(ME, *build_count("boy")) == [1] and not any(reply.ready for reply in waiting)
+        assert read_progress(cluster.query(B, "FT.INFO", "i")) == (1, 1, pytest.approx(2 / 3))
+    stalled.schedule()
+    assert [cluster.finish(reply) for reply in waiting] == [[1]] * 20
+
+
+def test_script_queries_an_index_of_one_slot_and_has_the_catalog_compared(cluster):
+    cluster.query(ME, "FT.CREATE", "h", "PREFIX", 1, "{a}:", "SCHEMA", "t", "TEXT")
+    assert cluster.query(C, "EVAL", "return redis.call(unpack(ARGV))", 0, *build_count("boy", "h")) == [1]
+    cluster.advance(100)
+    assert cluster.nodes[C].node.catalog_keeper.is_current
+
+
+def test_replica_forwards_changes_of_definitions_except_in_a_script():
+    cluster = Shards()
+    cluster.advance(3000)
+    cluster.query(ME, "HSET", "b", "t", "boy")
+    for change in (("FT.CREATE", "i", "SCHEMA", "t", "TEXT"), SYNONYMS, ("FT.ALIASADD", "alias", "i")):
+        assert cluster.query(D, *change) == b"OK"
+    assert cluster.query(D, *build_count("child", "alias")) == [1]
+    with pytest.raises(CommandError, match="READONLY"):
+        cluster.query(D, "EVAL", "return redis.call('FT.DROPINDEX', 'i')", 0)
+    assert cluster.query(D, "FT.DROPINDEX", "i", "DD") == b"OK"
+    assert cluster.query(D, "FT._LIST") == [] and cluster.query(ME, "DBSIZE") == 0
