@@ -20,10 +20,11 @@ VECTOR_TYPES = {"FLOAT32": 4, "FLOAT64": 8, "FLOAT16": 2, "BFLOAT16": 2, "INT8":
 """The bytes per component. The kernels number the types in this order, and the metrics in theirs."""
 METRICS = ("L2", "IP", "COSINE")
 
+_DEFAULT_EPSILON = 0.01
 _INDEX_FLAGS = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS", b"SKIPINITIALSCAN")
 _SPECIAL_FIELDS = (b"LANGUAGE_FIELD", b"SCORE_FIELD", b"PAYLOAD_FIELD")
 _TUNING_ONLY = frozenset(
-    b"INITIAL_CAP BLOCK_SIZE EPSILON COMPRESSION CONSTRUCTION_WINDOW_SIZE GRAPH_MAX_DEGREE SEARCH_WINDOW_SIZE "
+    b"INITIAL_CAP BLOCK_SIZE COMPRESSION CONSTRUCTION_WINDOW_SIZE GRAPH_MAX_DEGREE SEARCH_WINDOW_SIZE "
     b"TRAINING_THRESHOLD REDUCE".split()
 )
 """Parameters of a vector field that are accepted, and have no effect."""
@@ -48,6 +49,7 @@ class VectorLayout(Struct, frozen=True):
     links: int
     build_effort: int
     search_effort: int
+    epsilon: float
 
     @property
     def size(self) -> int:
@@ -238,6 +240,7 @@ def _read_vector_layout(reader: ArgumentReader) -> VectorLayout:
         b"TYPE",
         b"DIM",
         b"DISTANCE_METRIC",
+        b"EPSILON",
         *([] if algorithm == "FLAT" else [b"M", b"EF_CONSTRUCTION", b"EF_RUNTIME"]),
     }
     for name in given:
@@ -264,4 +267,7 @@ def _read_vector_layout(reader: ArgumentReader) -> VectorLayout:
         raise CommandError(f"Bad arguments for vector similarity {algorithm} index {wrong}: Unknown argument")
     links = 0 if algorithm == "FLAT" else get_number(b"M", 16, 2, LINKS_MAX)
     efforts = get_number(b"EF_CONSTRUCTION", 200, 1, EFFORT_MAX), get_number(b"EF_RUNTIME", 10, 1, 1 << 31)
-    return VectorLayout(kind, get_number(b"DIM", 0, 1, DIMENSIONS_MAX), metric, links, *efforts)
+    epsilon = parse_double(given.get(b"EPSILON", b""))
+    if epsilon is None or not 0 < epsilon < math.inf:  # Not an error, because a stored definition may have any value.
+        epsilon = _DEFAULT_EPSILON
+    return VectorLayout(kind, get_number(b"DIM", 0, 1, DIMENSIONS_MAX), metric, links, *efforts, epsilon)

@@ -73,6 +73,10 @@ class Matches:
         """Return the documents that are not in `other`."""
         return _collect(pair for pair in self.by_number.items() if pair[0] not in other.by_number)
 
+    def keep_within(self, within: Domain) -> Matches:
+        """Return the documents that are `within` a domain."""
+        return _collect((number, self.by_number[number]) for number in _intersect(self.by_number, within))
+
     def keep_up_to(self, score_max: float) -> Matches:
         """Return the documents whose score is at most `score_max`."""
         return _collect(pair for pair in self.by_number.items() if pair[1] <= score_max)
@@ -478,6 +482,17 @@ class VectorTable:
         """Add one waiting document to the graph. Return False if none waits."""
         return False
 
-    def search_graph(self, query: bytes, effort: int) -> Matches:
-        """Return up to `effort` documents of the graph that are near `query`, without scores."""
+    def walk_graph(self, query: bytes, effort: int, reach: float) -> GraphWalk:
+        """Start to search the graph for the `effort` vectors nearest to `query`, and for all up to the distance `reach`."""
+        return GraphWalk()
+
+
+class GraphWalk:
+    """A search of the graph of a `VectorTable`, which may change between its steps."""
+
+    def advance(self, comparisons: int) -> Matches | None:
+        """Make about this many `comparisons`. Return None if there is more to do, and else the documents, without scores.
+
+        Some of them may have been changed or removed since they were found.
+        """
         return Matches()

@@ -46,6 +46,7 @@ WORKLOADS = (
     *[f"{size}-nodes" for size in idle.SIZES],
     *whole_cluster.ROW_NAMES,
     *search.INDEXES,
+    *search.EMBEDDINGS,
     *time_series.WORKLOADS,
     "settings",
     "cluster-publish",

@@ -2,6 +2,9 @@
 
 A document is a hash with 56 words, Zipf-distributed over 30,000, two tags, two numbers and 128 floats. Writes are pipelined
 by 100, and count until the index has them. Queries are random, are sent singly, and return ten whole documents.
+
+The embeddings are 20,000 synthetic vectors (see `generate_embeddings`) in an HNSW index with COSINE and default parameters.
+Their queries return the ten nearest keys with their distances. A range has the median distance of the tenth nearest.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ import time
 from array import array
 from collections.abc import Callable, Iterator
 from heapq import nsmallest
-from itertools import accumulate, pairwise
+from itertools import accumulate, islice, pairwise
 from math import dist
 from random import Random
 from typing import Any
@@ -32,6 +35,13 @@ INDEXES = {
     "text": f"{_FILTERS} body TEXT",
     "flat": f"{_FILTERS} vector VECTOR FLAT {_VECTOR}",
     "hnsw": f"{_FILTERS} vector VECTOR HNSW {_VECTOR}",
+}
+EMBEDDINGS = {"embeddings-384": 384, "embeddings-1536": 1536}
+EMBEDDING_COUNT, EMBEDDING_TARGET = 20_000, 1.5
+_RANGE = "@vector:[VECTOR_RANGE $radius $v]=>{$YIELD_DISTANCE_AS: d; $EPSILON: %s}"
+_EMBEDDING_QUERIES = {
+    **{f"KNN, EF {effort}": f"*=>[KNN 10 @vector $v EF_RUNTIME {effort} AS d]" for effort in (10, 50, 200, 500)},
+    **{f"range, EPSILON {epsilon}": _RANGE % epsilon for epsilon in (0.01, 0.5)},
 }
 
 Request = tuple[Any, ...]
@@ -193,14 +203,69 @@ def _measure_index(plan: BenchPlan, corpus: Corpus, name: str, servers: list[Ben
         results.add(f"index bytes per document, {name}", _BYTES, server.kind.name, _count_index_bytes(server) / count)
 
 
+def generate_embeddings(dimensions: int) -> Iterator[bytes]:
+    """Yield vectors that are each the sum of 32 of 600 random word vectors: 24 from one of 200 topics, and 8 from all.
+
+    A topic has 16 words, so the clusters overlap. For speed, a vector is summed as one integer, with 16 bits per component.
+    """
+    random, ones = Random(dimensions), int.from_bytes(b"\1\0" * dimensions, "little")
+    words = [(random.getrandbits(16 * dimensions) & 1023 * ones) + 512 * ones for _ in range(600)]
+    topics, signs = [random.sample(words, 16) for _ in range(200)], ones << 15
+    while True:
+        total = sum(random.choices(random.choice(topics), k=24) + random.choices(words, k=8))
+        yield array("f", array("h", (total ^ signs).to_bytes(2 * dimensions, "little"))).tobytes()
+
+
+def _search_embeddings(query: str, vector: bytes, radius: float, count: int) -> Request:
+    return search(query, "SORTBY", "d", "RETURN", 1, "d", "LIMIT", 0, count, "PARAMS", 4, "v", vector, "radius", radius)
+
+
+def _find_distances(server: BenchServer, query: str, vectors: list[bytes], radius: float) -> list[dict[bytes, float]]:
+    """Return the keys and distances of up to 200 results for each of `vectors`, nearest first."""
+    with server.connect() as client:
+        replies = [client.execute(*_search_embeddings(query, vector, radius, 200)) for vector in vectors]
+    return [{key: float(fields[1]) for key, fields in zip(reply[1::2], reply[2::2], strict=True)} for reply in replies]
+
+
+def _measure_embeddings(plan: BenchPlan, dimensions: int, servers: list[BenchServer], results: Comparison) -> None:
+    source, name = generate_embeddings(dimensions), f"{dimensions:,} dimensions"
+    vectors = list(islice(source, 200))
+    writes = [encode("HSET", f"doc:{number}", "vector", next(source)) for number in range(plan.scale(EMBEDDING_COUNT))]
+    for server in servers:
+        plan.show_status(f"{name}: writing to {server.kind.name}")
+        server.execute(
+            *f"FT.CREATE index SCHEMA vector VECTOR HNSW 6 TYPE FLOAT32 DIM {dimensions} DISTANCE_METRIC COSINE".split()
+        )
+        _measure_writes(server, writes, f"{name}: HSET", results)
+    ours = next(server for server in servers if server.kind.name == OURS)
+    exact = _find_distances(ours, "*=>[KNN 200 @vector $v HYBRID_POLICY ADHOC_BF AS d]", vectors, 0)
+    radius = statistics.median(max(islice(each.values(), 10)) for each in exact)
+    nearest = [set(islice(each, 10)) for each in exact]
+    inside = [{key for key, distance in each.items() if distance <= radius} for each in exact]
+    for label, query in _EMBEDDING_QUERIES.items():
+        plan.show_status(row := f"{name}: {label}")
+        expected = nearest if "KNN" in query else inside
+        for server in servers:
+            found = sum(map(len, map(set.intersection, expected, _find_distances(server, query, vectors, radius))))
+            results.add(f"recall in %, {row}", _RECALL, server.kind.name, 100 * found / sum(map(len, expected)))
+        requests = [encode(*_search_embeddings(query, vector, radius, 10)) for vector in vectors]
+        for server in plan.take_turns(servers):
+            with server.connect() as client, server.measure_usage() as usage:
+                client.execute_all(requests, 1)
+            results.add(row, _CPU, server.kind.name, usage.cpu_s / len(requests) * 1e6)
+
+
 def measure(plan: BenchPlan) -> Comparison:
     """Return the CPU microseconds of each write and query, the bytes per document, and the recall."""
     results, kinds = Comparison(), list_module_servers(plan.kinds)
     corpus = Corpus(plan.scale(DOCUMENTS)) if plan.select(list(INDEXES)) else None
-    for name in plan.select(list(INDEXES)):
+    for name in plan.select([*INDEXES, *EMBEDDINGS]):
         with contextlib.ExitStack() as stack:
             servers = [stack.enter_context(start_empty_server(kind, cluster=False)) for kind in kinds]
-            _measure_index(plan, corpus, name, servers, results)
+            if name in EMBEDDINGS:
+                _measure_embeddings(plan, EMBEDDINGS[name], servers, results)
+            else:
+                _measure_index(plan, corpus, name, servers, results)
     return results
 
 
@@ -211,6 +276,8 @@ def build_tables(results: Comparison) -> list[ResultTable]:
         rows = [row for row, metrics in results.samples.items() if metric in metrics]
         for row in rows:
             target = QUERY_TARGET if row in queries else 1.0 if metric == _BYTES else None
+            if metric == _CPU and row.partition(": ")[2] in _EMBEDDING_QUERIES:
+                target = EMBEDDING_TARGET
             table.rows.append([row, results.format_pair(row, metric), results.format_ratio(row, metric, target)])
         if metric == _CPU and (ratios := [ratio for row in rows if (ratio := results.compute_ratio(row, metric))]):
             table.rows.append(["**geometric mean of CPU time**", "", f"**{statistics.geometric_mean(ratios):.2f}**"])

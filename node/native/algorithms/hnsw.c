@@ -1,6 +1,5 @@
 /* The HNSW graph of a vector set. algorithms/hnsw.h documents the public functions. */
 #include <Python.h> /* a graph is allocated with PyMem_Malloc, so that it counts as used memory */
-#include <stdlib.h>
 #include <string.h>
 #include "algorithms/hnsw.h"
 #include "algorithms/vectors.h"
@@ -19,7 +18,7 @@ static int is_nearer(Neighbor a, Neighbor b) {
 static bool neighbors_append(NeighborList *list, Neighbor candidate) {
     if (list->count == list->capacity) {
         size_t capacity = list->capacity ? 2 * list->capacity : 64;
-        Neighbor *items = realloc(list->items, capacity * sizeof *items);
+        Neighbor *items = PyMem_RawRealloc(list->items, capacity * sizeof *items);
         if (!items) return false;
         list->items = items;
         list->capacity = capacity;
@@ -131,7 +130,7 @@ static bool search_layer(Graph *g, const char *vector, NeighborList *found, uint
         size_t count = 0;
         if (!links) continue;
         if (unvisited_capacity < links->count) {
-            Point **grown = realloc(unvisited, links->capacity * sizeof *grown);
+            Point **grown = PyMem_RawRealloc(unvisited, links->capacity * sizeof *grown);
             if (!grown) {
                 failed = 1;
                 break;
@@ -161,7 +160,7 @@ static bool search_layer(Graph *g, const char *vector, NeighborList *found, uint
         if (accepts && count && seen >= tries) break;
     }
     sort_heap(&best);
-    free(found->items);
+    PyMem_RawFree(found->items);
     *found = best;
     return !failed;
 }
@@ -294,8 +293,8 @@ static int is_nearer_to_chosen(const Graph *g, Neighbor candidate, Point *const 
  * memory. */
 static bool link_new_point(Graph *g, Point *p, uint32_t level, const NeighborList *found, const LinkObserver *observer) {
     size_t considered = found->count < count_candidates(g) ? found->count : count_candidates(g), count = 0, others = 0;
-    Point **chosen = malloc((g->width + 1) * sizeof *chosen);
-    Neighbor *deferred = malloc((considered + 1) * sizeof *deferred);
+    Point **chosen = PyMem_RawMalloc((g->width + 1) * sizeof *chosen);
+    Neighbor *deferred = PyMem_RawMalloc((considered + 1) * sizeof *deferred);
     int result = chosen && deferred ? 0 : -1;
     for (size_t i = 0; i < considered && count < g->width && result >= 0; i++) {
         if (is_nearer_to_chosen(g, found->items[i], chosen, count)) deferred[others++] = found->items[i];
@@ -306,8 +305,8 @@ static bool link_new_point(Graph *g, Point *p, uint32_t level, const NeighborLis
     if (!count && considered && result >= 0)
         result =
             !before_relink(observer, found->items[0].point) || !link_both_ways(g, p, found->items[0].point, level) ? -1 : 1;
-    free(chosen);
-    free(deferred);
+    PyMem_RawFree(chosen);
+    PyMem_RawFree(deferred);
     return result >= 0;
 }
 
@@ -319,7 +318,7 @@ static bool relink(Graph *g, Point *p, uint32_t level, const Links *around) {
     size_t count = 0;
     if (links_count(p, level) >= max_links(g, level)) return true;
     if (capacity < around->count) {
-        Point **grown = realloc(others, around->capacity * sizeof *grown);
+        Point **grown = PyMem_RawRealloc(others, around->capacity * sizeof *grown);
         if (!grown) return false;
         others = grown;
         capacity = around->capacity;
@@ -390,8 +389,8 @@ Point *graph_add(Graph *g, uint64_t id, const char *vector, uint32_t layers, siz
             graph_remove(g, p);
             p = NULL;
         }
-    for (uint32_t level = 0; level < common; level++) free(found[level].items);
-    free(next.items);
+    for (uint32_t level = 0; level < common; level++) PyMem_RawFree(found[level].items);
+    PyMem_RawFree(next.items);
     CHECK_STRUCTURE(check_graph(g), g->count * g->width);
     return p;
 }

@@ -1,6 +1,6 @@
 /* The HNSW graph of a vector set. node/types/vector_graph.py defines the algorithm, and this code gives the same results.
  *
- * Not thread-safe: callers hold the GIL. */
+ * Not thread-safe: callers hold the GIL. Lists of neighbors are freed with PyMem_RawFree. */
 #ifndef HASHSLOT_ALGORITHMS_HNSW_H
 #define HASHSLOT_ALGORITHMS_HNSW_H
 #include <stdbool.h>

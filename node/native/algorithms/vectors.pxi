@@ -171,7 +171,7 @@ cdef class NativeVectorGraph:
         cdef list found = [] if failed else [
             (neighbors.items[i].distance, neighbors.items[i].point.id) for i in range(neighbors.count)
         ]
-        free(neighbors.items)
+        PyMem_RawFree(neighbors.items)
         if search_filter is not None and search_filter.error is not None:
             raise search_filter.error
         if failed:

@@ -1,6 +1,5 @@
 /* The documents of an index, and choosing the best of them. search/tables.h documents the public functions. */
 #include "search/tables.h"
-#include <stdlib.h>
 #include <string.h>
 
 enum { LOWEST_FIRST, HIGHEST_FIRST, HIGHEST_AND_LATEST_FIRST };

@@ -1,10 +1,9 @@
 /* Sets of scored documents. search/tables.h documents the public functions. */
 #include "search/tables.h"
-#include <stdlib.h>
 #include <string.h>
 
 bool matches_reserve(MatchList *out, size_t capacity) {
-    out->scores = malloc(capacity * (sizeof(double) + sizeof(uint32_t)) + 1);
+    out->scores = PyMem_RawMalloc(capacity * (sizeof(double) + sizeof(uint32_t)) + 1);
     out->numbers = out->scores ? (uint32_t *)(out->scores + capacity) : NULL;
     return out->scores != NULL;
 }
@@ -43,6 +42,17 @@ bool matches_subtract(const MatchList *list, const MatchList *other, MatchList *
     return true;
 }
 
+bool matches_keep_within(const MatchList *list, Domain within, MatchList *out) {
+    size_t size = domain_size(within), j = 0;
+    if (!size) return true;
+    if (!matches_reserve(out, Py_MIN(size, list->count))) return false;
+    uint32_t last = domain_at(within, size - 1);
+    for (size_t i = skip_to(list, 0, domain_at(within, 0)); i < list->count && list->numbers[i] <= last; i++)
+        if (!within.list || within.list->numbers[j = skip_to(within.list, j, list->numbers[i])] == list->numbers[i])
+            matches_append(out, list->numbers[i], list->scores[i]);
+    return true;
+}
+
 void matches_add_scores(MatchList *list, const MatchList *other) {
     for (size_t i = 0, j = 0; i < list->count && (j = skip_to(other, j, list->numbers[i])) < other->count; i++)
         if (other->numbers[j] == list->numbers[i]) list->scores[i] += other->scores[j];
@@ -73,9 +83,9 @@ static bool unite_by_rank(const MatchList *const *lists, size_t count, bool take
     struct {
         uint64_t bits;
         size_t rank;
-    } *map = calloc(words, sizeof *map);
+    } *map = PyMem_RawCalloc(words, sizeof *map);
 
-    if (!map || !matches_reserve(out, total)) return free(map), false;
+    if (!map || !matches_reserve(out, total)) return PyMem_RawFree(map), false;
     for (size_t n = 0; n < count; n++)
         for (size_t i = 0; i < lists[n]->count; i++)
             map[(lists[n]->numbers[i] - low) / 64].bits |= 1ull << (lists[n]->numbers[i] - low) % 64;
@@ -92,7 +102,7 @@ static bool unite_by_rank(const MatchList *const *lists, size_t count, bool take
                 map[offset / 64].rank + (size_t)__builtin_popcountll(map[offset / 64].bits & ((1ull << offset % 64) - 1));
             out->scores[rank] = combine(out->scores[rank], lists[n]->scores[i], takes_highest);
         }
-    free(map);
+    PyMem_RawFree(map);
     return true;
 }
 
@@ -110,7 +120,7 @@ bool matches_unite(const MatchList *const *lists, size_t count, bool takes_highe
         MatchList before = *out;
         *out = (MatchList){0};
         bool has_merged = merge(&before, lists[n], takes_highest, out);
-        free(before.scores);
+        PyMem_RawFree(before.scores);
         if (!has_merged) return false;
     }
     return true;

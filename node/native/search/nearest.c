@@ -4,7 +4,6 @@
  * Python. The graph is navigated in single precision. */
 #include "search/tables.h"
 #include <math.h>
-#include <stdlib.h>
 #include <string.h>
 #include "store/check.h"
 
@@ -33,13 +32,19 @@ static inline Point *get_next(const Vectors *v, const Point *p) { return get_tra
 
 /* Distances ------------------------------------------------------------------------------------------------------------- */
 
+#define ALWAYS_INLINE static inline __attribute__((always_inline))
+
+ALWAYS_INLINE size_t get_component_size(int type) {
+    return type == FLOAT32 ? 4 : type == FLOAT64 ? 8 : type <= BFLOAT16 ? 2 : 1;
+}
+
 static inline float from_bits(uint32_t bits) {
     float number;
     memcpy(&number, &bits, sizeof number);
     return number;
 }
 
-static inline __attribute__((always_inline)) double load_component(int type, const char *vector, size_t i) {
+ALWAYS_INLINE double load_component(int type, const char *vector, size_t i) {
     if (type == FLOAT32) return ((const float *)vector)[i];
     if (type == FLOAT64) return ((const double *)vector)[i];
     if (type == INT8) return ((const int8_t *)vector)[i];
@@ -51,6 +56,8 @@ static inline __attribute__((always_inline)) double load_component(int type, con
 }
 
 typedef float Floats __attribute__((vector_size(32), aligned(4)));
+typedef int32_t Integers __attribute__((vector_size(32)));
+typedef uint32_t Words __attribute__((vector_size(32)));
 typedef double Doubles __attribute__((vector_size(32)));
 
 #define ADD_TERM(sum, x, y) ((sum) += is_l2 ? ((x) - (y)) * ((x) - (y)) : (x) * (y))
@@ -59,8 +66,7 @@ typedef double Doubles __attribute__((vector_size(32)));
                load_component(type, vector, (i) + 2), load_component(type, vector, (i) + 3)})
 
 /* Return the sum of the squared differences, or of the products, of the components from `i` up to `count`. */
-static inline __attribute__((always_inline)) double sum_exactly(int type, bool is_l2, size_t i, size_t count, const char *a,
-                                                                const char *b) {
+ALWAYS_INLINE double sum_exactly(int type, bool is_l2, size_t i, size_t count, const char *a, const char *b) {
     Doubles even = {0}, odd = {0};
     for (; i + 8 <= count; i += 8) {
         Doubles x = LOAD_FOUR(a, i), y = LOAD_FOUR(b, i), z = LOAD_FOUR(a, i + 4), w = LOAD_FOUR(b, i + 4);
@@ -73,51 +79,74 @@ static inline __attribute__((always_inline)) double sum_exactly(int type, bool i
     return total;
 }
 
-/* The same for all components of two FLOAT32 vectors, in single precision. */
-static inline __attribute__((always_inline)) double sum_quickly(bool is_l2, size_t count, const char *a, const char *b) {
-    Floats even = {0}, odd = {0};
-    const Floats *x = (const Floats *)a, *y = (const Floats *)b;
-    for (size_t i = 0; i < count / 16 * 2; i += 2) {
-        ADD_TERM(even, x[i], y[i]);
-        ADD_TERM(odd, x[i + 1], y[i + 1]);
+#define LOAD_EIGHT(from) {(from)[0], (from)[1], (from)[2], (from)[3], (from)[4], (from)[5], (from)[6], (from)[7]}
+
+/* Set `out` to eight components from `i` on, of any type but FLOAT64. An infinite FLOAT16 is only a large number. */
+ALWAYS_INLINE void load_floats(int type, const char *vector, size_t i, Floats *out) {
+    if (type == FLOAT32) *out = *(const Floats *)(vector + 4 * i);
+    else if (type == INT8) *out = __builtin_convertvector((Integers)LOAD_EIGHT((const int8_t *)vector + i), Floats);
+    else if (type == UINT8) *out = __builtin_convertvector((Integers)LOAD_EIGHT((const uint8_t *)vector + i), Floats);
+    else {
+        Integers bits = (Integers)((Words)LOAD_EIGHT((const uint16_t *)vector + i) << 16);
+        *out = type == BFLOAT16 ? (Floats)bits : (Floats)(bits >> 3 & ~0x70000000) * 0x1p112f;
     }
-    even += odd;
-    float total = ((even[0] + even[4]) + (even[1] + even[5])) + ((even[2] + even[6]) + (even[3] + even[7]));
-    return count % 16 ? total + sum_exactly(FLOAT32, is_l2, count / 16 * 16, count, a, b) : total;
 }
 
-static inline __attribute__((always_inline)) double sum_any(int type, bool is_l2, bool is_exact, size_t n, const char *a,
-                                                            const char *b) {
-    if (type == FLOAT32 && !is_exact) return is_l2 ? sum_quickly(true, n, a, b) : sum_quickly(false, n, a, b);
-#define SUM_AS(type) (is_l2 ? sum_exactly(type, true, 0, n, a, b) : sum_exactly(type, false, 0, n, a, b))
+/* Like sum_exactly for all components, in single precision. Waiting for memory takes longer than the arithmetic, so this
+ * fetches as much of `next` as it reads of `b`. */
+ALWAYS_INLINE double sum_quickly(int type, bool is_l2, size_t count, const char *a, const char *b, const char *next) {
+    Floats sums[4] = {{0}}, x, y;
+    size_t i = 0;
+    for (; i + 32 <= count; i += 32) {
+        __builtin_prefetch(next + i * get_component_size(type));
+        if (type == FLOAT32) __builtin_prefetch(next + i * 4 + CACHE_LINE);
+#pragma GCC unroll 4
+        for (size_t n = 0; n < 4; n++) {
+            load_floats(type, a, i + 8 * n, &x);
+            load_floats(type, b, i + 8 * n, &y);
+            ADD_TERM(sums[n], x, y);
+        }
+    }
+    x = (sums[0] + sums[1]) + (sums[2] + sums[3]);
+    float total = ((x[0] + x[4]) + (x[1] + x[5])) + ((x[2] + x[6]) + (x[3] + x[7]));
+    return i < count ? total + sum_exactly(type, is_l2, i, count, a, b) : total;
+}
+
+/* Here and below, the sum is exact if `next` is NULL. */
+ALWAYS_INLINE double sum_as(int type, bool is_l2, size_t n, const char *a, const char *b, const char *next) {
+    if (next && type != FLOAT64)
+        return is_l2 ? sum_quickly(type, true, n, a, b, next) : sum_quickly(type, false, n, a, b, next);
+    return is_l2 ? sum_exactly(type, true, 0, n, a, b) : sum_exactly(type, false, 0, n, a, b);
+}
+
+ALWAYS_INLINE double sum_any(int type, bool is_l2, size_t n, const char *a, const char *b, const char *next) {
     switch (type) {
-    case FLOAT32: return SUM_AS(FLOAT32);
-    case FLOAT64: return SUM_AS(FLOAT64);
-    case FLOAT16: return SUM_AS(FLOAT16);
-    case BFLOAT16: return SUM_AS(BFLOAT16);
-    case INT8: return SUM_AS(INT8);
-    default: return SUM_AS(UINT8);
+    case FLOAT32: return sum_as(FLOAT32, is_l2, n, a, b, next);
+    case FLOAT64: return sum_as(FLOAT64, is_l2, n, a, b, next);
+    case FLOAT16: return sum_as(FLOAT16, is_l2, n, a, b, next);
+    case BFLOAT16: return sum_as(BFLOAT16, is_l2, n, a, b, next);
+    case INT8: return sum_as(INT8, is_l2, n, a, b, next);
+    default: return sum_as(UINT8, is_l2, n, a, b, next);
     }
-#undef SUM_AS
 }
 
 #if defined(__x86_64__) && defined(__linux__)
-__attribute__((target("avx2"))) static double sum_with_avx2(int type, bool is_l2, bool is_exact, size_t n, const char *a,
-                                                            const char *b) {
-    return sum_any(type, is_l2, is_exact, n, a, b);
+__attribute__((target("avx2"))) static double sum_with_avx2(int type, bool is_l2, size_t n, const char *a, const char *b,
+                                                            const char *next) {
+    return sum_any(type, is_l2, n, a, b, next);
 }
 #endif
 
-static double sum_components(const Vectors *v, bool is_l2, bool is_exact, const char *a, const char *b) {
+static double sum_components(const Vectors *v, bool is_l2, const char *a, const char *b, const char *next) {
 #if defined(__x86_64__) && defined(__linux__)
-    if (__builtin_cpu_supports("avx2")) return sum_with_avx2(v->type, is_l2, is_exact, v->graph.dimensions, a, b);
+    if (__builtin_cpu_supports("avx2")) return sum_with_avx2(v->type, is_l2, v->graph.dimensions, a, b, next);
 #endif
-    return sum_any(v->type, is_l2, is_exact, v->graph.dimensions, a, b);
+    return sum_any(v->type, is_l2, v->graph.dimensions, a, b, next);
 }
 
 /* Return the distance of two stored vectors. */
-static inline double compute_distance(const Vectors *v, bool is_exact, const char *a, const char *b) {
-    double distance = sum_components(v, v->metric == L2, is_exact, a, b);
+static inline double compute_distance(const Vectors *v, const char *a, const char *b, const char *next) {
+    double distance = sum_components(v, v->metric == L2, a, b, next);
     if (v->metric == COSINE) distance *= get_trailer(v, a)->scale * get_trailer(v, b)->scale;
     if (v->metric != L2) distance = 1 - (v->type == FLOAT64 ? distance : (float)distance);
     if (v->type != FLOAT64) distance = (float)distance;
@@ -125,20 +154,24 @@ static inline double compute_distance(const Vectors *v, bool is_exact, const cha
 }
 
 static float measure_for_graph(const Graph *g, const char *a, const char *b) {
-    return (float)compute_distance((const Vectors *)g, false, a, b);
+    return (float)compute_distance((const Vectors *)g, a, b, b);
+}
+
+float vectors_estimate(const Vectors *v, const char *query, const Point *p, const Point *next) {
+    return (float)compute_distance(v, query, point_vector(p), (const char *)next + CACHE_LINE);
 }
 
 /* Write `vector` and its trailer to `stored`. */
 static void store_vector(const Vectors *v, const char *vector, char *stored) {
     memcpy(stored, vector, v->size);
-    double squares = v->metric == COSINE ? sum_components(v, false, true, stored, stored) : 0;
+    double squares = v->metric == COSINE ? sum_components(v, false, stored, stored, NULL) : 0;
     *get_trailer(v, stored) = (Trailer){squares ? 1 / sqrt(squares) : 0, NULL};
 }
 
 /* Changes --------------------------------------------------------------------------------------------------------------- */
 
 void vectors_init(Vectors *v, int type, size_t dimensions, int metric, size_t links, size_t build_effort) {
-    size_t size = dimensions * (size_t)(type == FLOAT32 ? 4 : type == FLOAT64 ? 8 : type <= BFLOAT16 ? 2 : 1);
+    size_t size = dimensions * get_component_size(type);
     *v = (Vectors){.type = type, .metric = metric, .size = size, .build_effort = build_effort};
     v->graph.dimensions = dimensions;
     v->graph.size = (size + 7) / 8 * 8 + sizeof(Trailer);
@@ -236,11 +269,22 @@ bool vectors_link_next(Vectors *v) {
 
 /* Queries --------------------------------------------------------------------------------------------------------------- */
 
+char *vectors_prepare_query(const Vectors *v, const char *query) {
+    char *stored = PyMem_RawMalloc(v->graph.size);
+    if (stored) store_vector(v, query, stored);
+    return stored;
+}
+
+const Point *vectors_find_point(const Vectors *v, uint64_t id) {
+    const Point *p = get_first(v, (uint32_t)id);
+    while (p && p->id != id) p = get_next(v, p);
+    return p;
+}
+
 bool vectors_measure(const Vectors *v, const char *query, Domain within, MatchList *out) {
     size_t size = domain_size(within), prefetched = Py_MIN(sizeof(Point) + v->graph.size, PREFETCHED_BYTES);
-    char *stored = malloc(v->graph.size);
-    if (!stored || !matches_reserve(out, size)) return free(stored), false;
-    store_vector(v, query, stored);
+    char *stored = vectors_prepare_query(v, query);
+    if (!stored || !matches_reserve(out, size)) return PyMem_RawFree(stored), false;
     for (size_t i = 0; i < size; i++) {
         const char *ahead =
             i + PREFETCHED_AHEAD < size ? (char *)get_first(v, domain_at(within, i + PREFETCHED_AHEAD)) : NULL;
@@ -249,12 +293,12 @@ bool vectors_measure(const Vectors *v, const char *query, Domain within, MatchLi
         if (!p) continue;
         double least = INFINITY;
         for (; p; p = get_next(v, p)) {
-            double distance = compute_distance(v, true, stored, point_vector(p));
+            double distance = compute_distance(v, stored, point_vector(p), NULL);
             if (distance < least) least = distance;
         }
         matches_append(out, domain_at(within, i), least);
     }
-    free(stored);
+    PyMem_RawFree(stored);
     return true;
 }
 
@@ -276,21 +320,8 @@ bool vectors_match_unlinked(const Vectors *v, Domain within, MatchList *out) {
     return true;
 }
 
-bool vectors_search_graph(Vectors *v, const char *query, size_t effort, MatchList *out) {
-    if (!v->graph.count || !effort) return true;
-    NeighborList found = {0};
-    char *stored = malloc(v->graph.size);
-    if (stored) store_vector(v, query, stored);
-    bool has_succeeded =
-        stored && graph_search(&v->graph, stored, effort, NULL, NULL, 0, &found) && matches_reserve(out, found.count);
-    for (size_t i = 0; has_succeeded && i < found.count; i++) matches_append(out, (uint32_t)found.items[i].point->id, 0);
-    if (has_succeeded) matches_sort(out);
-    free(found.items);
-    free(stored);
-    return has_succeeded;
-}
-
 bool vectors_free_some(Vectors *v) {
+    v->graph.entry = NULL; /* so that no walk starts */
     size_t end = v->points.page_count * COLUMN_PAGE;
     for (size_t i = 1; end && i <= COLUMN_PAGE; i++)
         for (Point *p = get_first(v, (uint32_t)(end - i)), *next; p; p = next) {
@@ -303,6 +334,5 @@ bool vectors_free_some(Vectors *v) {
     if (v->graph.count) return true;
     graph_free(&v->graph);
     v->graph.points = NULL;
-    v->graph.entry = NULL;
     return false;
 }

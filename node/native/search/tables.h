@@ -1,7 +1,8 @@
 /* The tables of a search index. node/search/tables.py defines them, and documents the methods that these functions
  * implement for search/tables.pxi. A function that returns bool returns false if out of memory. Those that produce matches
  * take an empty `out`, which the caller frees in either case. Any document number may be passed, whether it exists or not.
- */
+ *
+ * Temporary memory comes from PyMem_RawMalloc rather than malloc, so that tests can make it fail. */
 #ifndef HASHSLOT_SEARCH_TABLES_H
 #define HASHSLOT_SEARCH_TABLES_H
 #include "search/containers.h"
@@ -36,6 +37,7 @@ bool matches_reserve(MatchList *out, size_t capacity);
 void matches_sort(MatchList *list);
 
 bool matches_subtract(const MatchList *list, const MatchList *other, MatchList *out);
+bool matches_keep_within(const MatchList *list, Domain within, MatchList *out);
 bool matches_unite(const MatchList *const *lists, size_t count, bool takes_highest, MatchList *out);
 void matches_add_scores(MatchList *list, const MatchList *other);
 
@@ -159,7 +161,52 @@ bool vectors_match_unlinked(const Vectors *v, Domain within, MatchList *out);
 /* Link the first document that waits, of which there must be one. */
 bool vectors_link_next(Vectors *v);
 
-bool vectors_search_graph(Vectors *v, const char *query, size_t effort, MatchList *out);
+/* Return a query in the form of a stored vector, or NULL if out of memory. The caller frees it with PyMem_RawFree. */
+char *vectors_prepare_query(const Vectors *v, const char *query);
+
+/* Return the distance of a point from a prepared query, in single precision. Meanwhile, fetch `next` into the cache. */
+float vectors_estimate(const Vectors *v, const char *query, const Point *p, const Point *next);
+
+/* Return the point with an ID, which is its position among its document's vectors << 32 | the document, or NULL. */
+const Point *vectors_find_point(const Vectors *v, uint64_t id);
+
 bool vectors_free_some(Vectors *v);
+
+/* Searching the graph (walk.c) ------------------------------------------------------------------------------------------ */
+
+typedef struct {
+    float distance;
+    uint64_t id;
+} Candidate;
+
+typedef struct {
+    Candidate *items;
+    size_t count, capacity;
+} CandidateList;
+
+/* A hash table with linear probing. Its capacity is a power of two, and 0 marks a free cell. */
+typedef struct {
+    uintptr_t *cells;
+    size_t count, capacity;
+} AddressSet;
+
+typedef struct {
+    const Vectors *table;
+    char *query;
+    size_t effort, work; /* work: so far, in comparisons */
+    double reach;
+    uint32_t level;
+    bool is_done;
+    CandidateList frontier; /* a heap of the points whose links have not been followed */
+    CandidateList best;     /* a heap with negated distances; it exceeds the effort only if all are in reach */
+    CandidateList upper;    /* all that were compared above the lowest layer */
+    AddressSet visited;
+} GraphWalk;
+
+/* The table must outlive the walk. After one of these has failed, the walk is only good for walk_free. */
+bool walk_start(GraphWalk *w, const Vectors *v, const char *query, size_t effort, double reach);
+bool walk_advance(GraphWalk *w, size_t comparisons);
+bool walk_list_matches(const GraphWalk *w, MatchList *out);
+void walk_free(GraphWalk *w);
 
 #endif

@@ -43,6 +43,8 @@ cdef extern from "search/tables.h":
     ctypedef struct Vectors:
         CGraph graph
         size_t size, count, unlinked_count, bytes
+    ctypedef struct GraphWalk:
+        bint is_done
     int64_t names_find(const NameTable *names, const char *data, size_t size)
     int64_t names_add(NameTable *names, const char *data, size_t size, size_t *bytes)
     void names_remove(NameTable *names, uint32_t number, size_t *bytes)
@@ -50,6 +52,7 @@ cdef extern from "search/tables.h":
     bint matches_reserve(MatchList *out, size_t capacity)
     void matches_sort(MatchList *matches)
     bint matches_subtract(const MatchList *matches, const MatchList *other, MatchList *out)
+    bint matches_keep_within(const MatchList *matches, Domain within, MatchList *out)
     bint matches_unite(const MatchList **lists, size_t count, bint takes_highest, MatchList *out)
     void matches_add_scores(MatchList *matches, const MatchList *other)
     DocumentRow *find_document(const Documents *d, uint32_t number)
@@ -74,8 +77,11 @@ cdef extern from "search/tables.h":
     bint vectors_measure(const Vectors *v, const char *query, Domain within, MatchList *out)
     bint vectors_match_unlinked(const Vectors *v, Domain within, MatchList *out)
     bint vectors_link_next(Vectors *v)
-    bint vectors_search_graph(Vectors *v, const char *query, size_t effort, MatchList *out)
     bint vectors_free_some(Vectors *v)
+    bint walk_start(GraphWalk *w, const Vectors *v, const char *query, size_t effort, double reach)
+    bint walk_advance(GraphWalk *w, size_t comparisons)
+    bint walk_list_matches(const GraphWalk *w, MatchList *out)
+    void walk_free(GraphWalk *w)
 
 cdef extern from "generated/constants.h":
     int VALUE_PAGE_BITS
@@ -145,7 +151,7 @@ cdef class NativeMatches:
             matches_sort(&self.items)
 
     def __dealloc__(self):
-        free(self.items.scores)
+        PyMem_RawFree(self.items.scores)
 
     def __len__(self):
         return self.items.count
@@ -191,6 +197,11 @@ cdef class NativeMatches:
     def subtract(self, NativeMatches other not None):
         cdef NativeMatches found = new_matches()
         check_memory(matches_subtract(&self.items, &other.items, &found.items))
+        return found
+
+    def keep_within(self, within):
+        cdef NativeMatches found = new_matches()
+        check_memory(matches_keep_within(&self.items, to_domain(within), &found.items))
         return found
 
     def keep_up_to(self, double score_max):
@@ -519,7 +530,27 @@ cdef class NativeVectorTable:
         check_memory(vectors_link_next(&self.table))
         return True
 
-    def search_graph(self, bytes query, size_t effort):
+    def walk_graph(self, bytes query, size_t effort, double reach):
+        cdef NativeGraphWalk started = NativeGraphWalk.__new__(NativeGraphWalk)
+        started.owner = self
+        check_memory(walk_start(&started.walk, &self.table, self.checked_vector(query), effort, reach))
+        return started
+
+
+@cython.final
+@cython.no_gc
+@cython.auto_pickle(False)
+cdef class NativeGraphWalk:
+    cdef GraphWalk walk
+    cdef NativeVectorTable owner  # keeps the table alive
+
+    def __dealloc__(self):
+        walk_free(&self.walk)
+
+    def advance(self, size_t comparisons):
+        check_memory(walk_advance(&self.walk, comparisons))
+        if not self.walk.is_done:
+            return None
         cdef NativeMatches found = new_matches()
-        check_memory(vectors_search_graph(&self.table, self.checked_vector(query), effort, &found.items))
+        check_memory(walk_list_matches(&self.walk, &found.items))
         return found

@@ -3,7 +3,6 @@
  * A document's record lists its parts in order: a header with the field and weight, then the number of each term. It serves
  * phrases, and removing the document's postings. A record of one tag is stored in place of its address. */
 #include "search/tables.h"
-#include <stdlib.h>
 #include <string.h>
 #include "generated/constants.h"
 #include "store/check.h"
@@ -214,7 +213,7 @@ static bool store_record(Terms *t, uint64_t *cell, Record record) {
     *cell = record.count == 2 && record.items[0] == (HEADER | 1) ? (uint64_t)record.items[1] << 1 | 1 : 0;
     if (*cell || !record.count) return true;
     if (record.count > decoded_capacity) {
-        uint32_t *grown = realloc(decoded, record.count * sizeof *grown);
+        uint32_t *grown = PyMem_RawRealloc(decoded, record.count * sizeof *grown);
         if (!grown) return false;
         decoded = grown;
         decoded_capacity = record.count;
@@ -258,7 +257,7 @@ int terms_put(Terms *t, uint32_t number, PyObject *parts, uint32_t *length, uint
     Record old = open_record(column_get(&t->records, number), space);
     if (count <= 0 && (count < 0 || !old.count)) return (int)count;
     uint64_t *cell = column_reserve(&t->records, number, sizeof *cell, &t->bytes);
-    uint64_t *scratch = cell ? malloc((size_t)count * (2 * sizeof *scratch + sizeof(uint32_t)) + 1) : NULL;
+    uint64_t *scratch = cell ? PyMem_RawMalloc((size_t)count * (2 * sizeof *scratch + sizeof(uint32_t)) + 1) : NULL;
     if (!scratch) return PyErr_NoMemory(), -1;
     uint32_t *items = (uint32_t *)(scratch + 2 * count);
     Record record = {items, 0};
@@ -277,7 +276,7 @@ int terms_put(Terms *t, uint32_t number, PyObject *parts, uint32_t *length, uint
     }
     if (result < 0) drop_unused_terms(t, record);
     CHECK_STRUCTURE(check_terms(t), t->record_count);
-    free(scratch);
+    PyMem_RawFree(scratch);
     return result < 0 ? (PyErr_NoMemory(), -1) : result;
 }
 
@@ -320,12 +319,12 @@ bool terms_match(const TermRow *row, const FieldSet *fields, Domain within, cons
 
 /* Return the number of each of `terms`, or TERM_MASK if it does not exist. Return NULL with an exception set on failure. */
 static uint32_t *find_numbers(const Terms *t, PyObject *terms) {
-    uint32_t *numbers = malloc((size_t)PyList_GET_SIZE(terms) * sizeof *numbers + 1);
+    uint32_t *numbers = PyMem_RawMalloc((size_t)PyList_GET_SIZE(terms) * sizeof *numbers + 1);
     if (!numbers) return PyErr_NoMemory(), NULL;
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(terms); i++) {
         char *data;
         Py_ssize_t size;
-        if (PyBytes_AsStringAndSize(PyList_GET_ITEM(terms, i), &data, &size) < 0) return free(numbers), NULL;
+        if (PyBytes_AsStringAndSize(PyList_GET_ITEM(terms, i), &data, &size) < 0) return PyMem_RawFree(numbers), NULL;
         numbers[i] = (uint32_t)names_find(&t->names, data, (size_t)size) & TERM_MASK;
     }
     return numbers;
@@ -351,7 +350,7 @@ PyObject *terms_list_positions(const Terms *t, uint32_t number, PyObject *terms,
             Py_XDECREF(found);
         }
     }
-    free(wanted);
+    PyMem_RawFree(wanted);
     return positions;
 }
 
@@ -388,7 +387,7 @@ bool terms_keep_phrase(const Terms *t, const MatchList *list, PyObject *words, c
     uint32_t space[2], *wanted = find_numbers(t, words);
     size_t count = (size_t)PyList_GET_SIZE(words);
     if (!wanted) return false;
-    if (!matches_reserve(out, list->count)) return free(wanted), PyErr_NoMemory(), false;
+    if (!matches_reserve(out, list->count)) return PyMem_RawFree(wanted), PyErr_NoMemory(), false;
     for (size_t n = 0; count && n < list->count; n++) {
         const char *ahead = n + 8 < list->count ? (char *)(uintptr_t)column_get(&t->records, list->numbers[n + 8]) : NULL;
         for (int line = 0; ahead && line < 3; line++) __builtin_prefetch(ahead + 64 * line);
@@ -402,7 +401,7 @@ bool terms_keep_phrase(const Terms *t, const MatchList *list, PyObject *words, c
             }
         }
     }
-    free(wanted);
+    PyMem_RawFree(wanted);
     return true;
 }
 

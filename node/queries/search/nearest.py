@@ -8,13 +8,15 @@ from typing import Protocol
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.search.rows import BATCH_SIZE, BestRows
 from hashslot.node.search import plan, syntax
+from hashslot.node.search.graph_search import COMPARISONS_MAX, count_per_step, search_graph
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.kernels import Matches
 from hashslot.node.search.tables import Domain
 
-_GRAPH_COST_MAX = 400_000
-_COMPARISONS_PER_EFFORT = 25
-"""About how many vectors a search of the graph compares for each one that it returns."""
+_COMPARISONS_MIN, _COMPARISONS_PER_EFFORT = 200, 5
+"""A search of the graph compares at least about this many vectors, and this many more for each one that it returns."""
+_SCANNED_PER_CANDIDATE = 25
+"""Up to this many matches for each candidate that the graph would have to yield, an exact scan is preferred."""
 
 
 class NearestFilter(Protocol):
@@ -38,39 +40,51 @@ class NearestFilter(Protocol):
 class NearestSearch:
     """One KNN clause on one shard."""
 
-    def __init__(self, query_filter: NearestFilter, clause: syntax.VectorClause, matching: int, ties_by_key: bool) -> None:
-        """Prepare to search among the matches of `query_filter`, which are estimated to number `matching`."""
-        self._filter, self._clause, self._matching, self._ties_by_key = query_filter, clause, matching, ties_by_key
+    def __init__(
+        self, query_filter: NearestFilter, clause: syntax.VectorClause, root: plan.Operator, ties_by_key: bool
+    ) -> None:
+        """Prepare to search among the matches of `query_filter`, whose number and cost its operator `root` estimates."""
+        self._filter, self._clause, self._root, self._ties_by_key = query_filter, clause, root, ties_by_key
+        self._table, self._cost = query_filter.index.vectors[clause.field], plan.estimate_distance_cost(clause.vector)
+        self._best = BestRows(clause.count)
+        self._seen: set[bytes] = set()
 
     def find_keys(self) -> Steps[list[bytes]]:
         """Return the keys of the matches that are nearest to the vector of the clause."""
-        clause = self._clause
-        documents, table, count = self._filter.index.documents, self._filter.index.vectors[clause.field], clause.count
-        best, cost, by_key = BestRows(count), plan.estimate_distance_cost(clause.vector), self._ties_by_key
+        count = self._clause.count
+        if count and not (yield from self._search_graph()):
+            yield from self._filter.visit(self._keep_nearest, 1 << 30 if count <= BATCH_SIZE else 4 * BATCH_SIZE, self._cost)
+        return [row[2] for row in (yield from self._best.reduce())]
 
-        seen: set[bytes] = set()
+    def _keep_nearest(self, matches: Matches) -> Steps[None]:
+        """Keep the nearest of `matches`. A document that is found again counts once."""
+        documents, clause, by_key, seen = self._filter.index.documents, self._clause, self._ties_by_key, self._seen
+        nearest = documents.select_best(self._table.measure(clause.vector, matches), clause.count, 0, by_key)
+        keys = documents.list_keys(nearest)
+        rows = zip(nearest.list_scores(), keys if by_key else documents.list_sequences(nearest), keys, strict=True)
+        self._best.add([row for row in rows if row[2] not in seen])
+        seen.update(keys)
+        if self._best.is_crowded:
+            yield from self._best.reduce()
 
-        def consume(matches: Matches) -> Steps[None]:
-            """Keep the nearest of `matches`."""
-            nearest = documents.select_best(table.measure(clause.vector, matches), count, 0, by_key)
-            keys = documents.list_keys(nearest)
-            rows = zip(nearest.list_scores(), keys if by_key else documents.list_sequences(nearest), keys, strict=True)
-            best.add([row for row in rows if row[2] not in seen])  # A vector may be linked, and so found again, meanwhile.
-            seen.update(keys)
-            if best.is_crowded:
-                yield from best.reduce()
+    def _keep_matching(self, candidates: Matches) -> Steps[int]:
+        """Keep the nearest of those `candidates` that match, and return how many match."""
+        step, total = count_per_step(self._cost + self._root.cost), 0
+        for start in range(0, len(candidates), step):
+            if start:
+                yield from self._filter.pause()
+            matches = self._filter.evaluate(candidates.slice(start, start + step))
+            total += len(matches)
+            yield from self._keep_nearest(matches)
+        return total
 
-        if count and not (yield from self._search_graph(clause, consume)):
-            best, seen = BestRows(count), set()
-            yield from self._filter.visit(consume, 1 << 30 if count <= BATCH_SIZE else 4 * BATCH_SIZE, cost)
-        return [row[2] for row in (yield from best.reduce())]
+    def _search_graph(self) -> Steps[bool]:
+        """Keep the nearest matches from the HNSW graph, and of those that are not linked yet.
 
-    def _search_graph(self, clause: syntax.VectorClause, consume: Callable[[Matches], Steps[None]]) -> Steps[bool]:
-        """Pass matches from the HNSW graph, and those that are not linked yet, to `consume`. Return False if comparing
-        the vectors of all matches is cheaper, or the graph has not yielded enough.
+        Returns False if comparing the vectors of all matches is cheaper, or the graph has not yielded enough.
         """
-        table, layout = self._filter.index.vectors[clause.field], self._filter.index.schema.fields[clause.field].vector
-        attributes, cost = clause.attributes or {}, plan.estimate_distance_cost(clause.vector)
+        index, table, clause, pause = self._filter.index, self._table, self._clause, self._filter.pause
+        layout, attributes = index.schema.fields[clause.field].vector, clause.attributes or {}
         assert layout is not None
         if (
             not table.linked_count
@@ -78,18 +92,27 @@ class NearestSearch:
             or attributes.get(b"hybrid_policy", b"").upper() == b"ADHOC_BF"
         ):
             return False
-        matching = max(1, min(self._matching, len(table)))
-        effort = max(int(attributes.get(b"ef_runtime", layout.search_effort)), clause.count * len(table) // matching)
-        affordable = min(matching, _GRAPH_COST_MAX // cost) // _COMPARISONS_PER_EFFORT
-        if effort > affordable:
+        matching = max(1, min(self._root.count, len(table)))
+        needed = clause.count * len(table) // matching
+        effort = max(int(attributes.get(b"ef_runtime", layout.search_effort)), needed)
+        if not _prefers_graph(effort, needed, matching):
             return False
-        for window in self._filter.split_windows(table.linkable_count * cost, cost) if table.linkable_count else ():
-            yield from consume(self._filter.evaluate(table.match_unlinked(window)))
-            yield from self._filter.pause()
-        while len(matches := self._filter.evaluate(table.search_graph(clause.vector, effort))) < clause.count:
+        for window in (
+            self._filter.split_windows(table.linkable_count * self._cost, self._cost) if table.linkable_count else ()
+        ):
+            yield from self._keep_matching(table.match_unlinked(window))
+            yield from pause()
+        while (near := (yield from search_graph(index, clause, effort, matching, pause))) is not None:
+            if (yield from self._keep_matching(near)) >= clause.count:
+                return True
+            yield from pause()
             effort *= 3
-            if effort > affordable:
-                return False
-            yield from self._filter.pause()
-        yield from consume(matches)
-        return True
+            if not _prefers_graph(effort, effort, matching):
+                break
+        return False
+
+
+def _prefers_graph(effort: int, needed: int, matching: int) -> bool:
+    """Return whether to search the graph with `effort` for `needed` candidates, rather than scan `matching` vectors."""
+    comparisons = _COMPARISONS_MIN + _COMPARISONS_PER_EFFORT * effort
+    return comparisons <= min(matching, COMPARISONS_MAX) and needed * _SCANNED_PER_CANDIDATE <= matching

@@ -23,6 +23,7 @@ from hashslot.node.queries.search.rows import BATCH_SIZE
 from hashslot.node.queries.tasks import KeyScope, ShardTask, T, TaskPostponed, TaskRestarted
 from hashslot.node.search import plan, scoring, syntax
 from hashslot.node.search.documents import Document, load_all_fields, open_document
+from hashslot.node.search.graph_search import find_ranges
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.indexer import Accepts
 from hashslot.node.search.kernels import KERNEL_COST, Matches, TermTable
@@ -162,7 +163,7 @@ class StatisticsTask(Struct):
 
     def run(self, shard: LocalShard, scope: KeyScope) -> Steps[TermStatistics]:
         """Return the statistics of the documents in `scope`."""
-        selection = yield from Selection.start(shard, self.prepared, scope, is_scored=False)
+        selection = yield from Selection.start(shard, self.prepared, scope, is_scored=False, uses_graph=False)
         return (yield from selection.collect_statistics())
 
 
@@ -206,9 +207,15 @@ class Selection:
 
     @staticmethod
     def start(
-        shard: LocalShard, prepared: PreparedQuery, scope: KeyScope, *, is_scored: bool, accepts: Accepts | None = None
+        shard: LocalShard,
+        prepared: PreparedQuery,
+        scope: KeyScope,
+        *,
+        is_scored: bool,
+        accepts: Accepts | None = None,
+        uses_graph: bool = True,
     ) -> Steps[Selection]:
-        """Wait for the index as `_wait_for_index` does, and plan the query."""
+        """Wait for the index as `_wait_for_index` does, and plan the query. For vector ranges, that `uses_graph`."""
         index, accepts = yield from _wait_for_index(shard, prepared, scope, accepts)
         self, tree = Selection(shard, index, prepared, scope, is_scored, accepts), prepared.get_tree()
         if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
@@ -216,11 +223,21 @@ class Selection:
             self.planner.yielded += [tree] * (self._nearest is not None)
             tree = tree.filter if self._nearest else syntax.Combination("UNION", [])
         self._root = yield from self.planner.plan_query(tree)
+        if uses_graph and index.vectors and prepared.options.params and prepared.options.in_keys is None:
+            yield from self._plan_ranges(tree, shard.core.config.search_max_prefix_expansions)
         if is_scored:
             yield from self._choose_scoring()
         if self._is_behind():
             yield from self._catch_up()
         return self
+
+    def _plan_ranges(self, tree: syntax.Clause, expansions_max: int) -> Steps[None]:
+        """Plan `tree` again if a graph finds any of its vector ranges, because the order of evaluation depends on them."""
+        if found := (yield from find_ranges(self.index, tree, self._root.total_cost, self.pause)):
+            yielded, self.planner = self.planner.yielded, QueryPlanner(self.index, self.prepared.options, expansions_max)
+            self.planner.found_ranges = found
+            self._root = yield from self.planner.plan_query(tree)
+            self.planner.yielded = yielded
 
     def _choose_scoring(self) -> Steps[None]:
         """Give the operators their scoring, from the statistics of the cluster, or else of this index."""
@@ -357,7 +374,7 @@ class Selection:
         if self._nearest is None:
             return (yield from self.visit(lambda matches: consume(MatchBatch(self, matches)), size))
         was_scored, self._is_scored = self._is_scored, False
-        keys = yield from NearestSearch(self, self._nearest, self._root.count, self.prepared.ties_by_key).find_keys()
+        keys = yield from NearestSearch(self, self._nearest, self._root, self.prepared.ties_by_key).find_keys()
         self._is_scored = was_scored
         return (yield from self.visit_keys(keys, consume, min(size, BATCH_SIZE)))
 

@@ -84,6 +84,7 @@ def play(module, seed, size):
         ranked = random.choice((everything, numbers.score_by_value(everything)))
         found = [*lists, united, everything, everything.subtract(united), everything.slice(2, 9), united.keep_up_to(1.5)]
         found += [
+            united.keep_within(choose_domain()),
             numbers.match(low, high, choose_domain()),
             numbers.match(high, low - 1, range(size)),
             documents.keep_slots(united, b"\1\0\1\0"),
@@ -151,7 +152,7 @@ def test_distances_agree_whether_or_not_vectors_are_linked(kind, metric):
     assert found.list_numbers() == expected.list_numbers() and len(native) == len(python)
     assert found.list_scores() == pytest.approx(expected.list_scores(), rel=1e-13, abs=1e-13)
     assert len(native.match_unlinked(range(70))) == native.linkable_count == len(native) - native.linked_count
-    assert set(native.search_graph(query, 200).list_numbers()) <= set(expected.list_numbers())
+    assert set(native.walk_graph(query, 200, -math.inf).advance(9999).list_numbers()) <= set(expected.list_numbers())
 
 
 def test_graph_finds_most_of_the_nearest_vectors_after_deletions():
@@ -166,5 +167,35 @@ def test_graph_finds_most_of_the_nearest_vectors_after_deletions():
         query = struct.pack("8f", *[random.random() for _ in range(8)])
         exact = table.measure(query, range(2000))
         nearest = exact.keep_up_to(sorted(exact.list_scores())[9])
-        found += 10 - len(nearest.subtract(table.search_graph(query, 40)))
+        found += 10 - len(nearest.subtract(table.walk_graph(query, 40, -math.inf).advance(9999)))
     assert found >= 190
+
+
+@pytest.mark.parametrize("metric", range(3))
+@pytest.mark.parametrize("kind", range(6))
+def test_graph_ranks_vectors_by_their_exact_distances(kind, metric):
+    random, table = Random(1), kernels.VectorTable(kind, 75, metric, 32, 50)
+    for number in range(17):  # So few that all are linked to each other.
+        table.put(number, [make_vector(random, kind, 75)])
+        table.link_next()
+    query = make_vector(random, kind, 75)
+    exact = table.measure(query, range(17))
+    for distance in exact.list_scores():
+        expected = exact.keep_up_to(distance).list_numbers()
+        assert table.walk_graph(query, len(expected), -math.inf).advance(999).list_numbers() == expected
+        assert table.walk_graph(query, 1, distance + abs(distance) * 1e-5).advance(999).list_numbers() == expected
+
+
+def test_walks_end_although_the_graph_is_changed_and_freed_between_their_steps():
+    random, table = Random(FUZZ_SEED), kernels.VectorTable(tables.INT8, 4, tables.L2, 3, 20)
+    walks = []
+    for step in range(2010):
+        if step < 2000:
+            table.put(random.randrange(400), [random.randbytes(4) for _ in range(random.randrange(4))])
+            table.link_next(), table.link_next()
+        else:
+            table.free(1)
+        walks.append(table.walk_graph(random.randbytes(4), 9, random.randrange(9000)))
+        walks = [walk for walk in walks if walk.advance(3) is None]
+    del table
+    assert len(walks) < 100 and all(walk.advance(9999) is not None for walk in walks)
