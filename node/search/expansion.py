@@ -33,7 +33,7 @@ def expand(table: TermTable, pattern: Pattern, *, limit: int, is_text: bool, ign
     cursor, found = None, []
     while True:
         cursor, terms = table.scan_terms(prefix, cursor, _TERMS_PER_STEP[kind])
-        found += [term for term in filter(accepts, terms) if term and not (is_text and term.startswith((STEM, SYNONYM)))]
+        found += [term for term in filter(accepts, terms) if not (is_text and term.startswith((STEM, SYNONYM)))]
         if len(found) > limit:
             raise CommandError(
                 f"ERR The query expands to too many terms at `{show(text)}`. Make that more specific, or raise "

@@ -193,6 +193,8 @@ class QueryPlanner:
         terms = yield from expand(
             table, pattern, limit=self._expansions_left, is_text=field is None, ignores_case=ignores_case
         )
+        if self._options.dialect == 1 or (field is None and pattern.kind == "WILDCARD"):
+            terms = list(filter(None, terms))  # As in Redis, these do not match an empty value.
         self._expansions_left -= len(terms)
         operators = []
         for start in range(0, len(terms), 256):

@@ -19,7 +19,7 @@ from hashslot.node.search.text import DEFAULT_STOP_WORDS, fold_case, split_words
 from hashslot.node.text.numbers import parse_double, parse_int
 
 QUERY_BYTES_MAX, NESTING_MAX, OPERANDS_MAX, FUZZY_DISTANCE_MAX = 1 << 17, 64, 2048, 3
-PARAMETER_BYTES_MAX, FIELD_LIST_MAX = 1 << 20, 128
+PARAMETER_BYTES_MAX, PARAMETER_ESCAPES_MAX, FIELD_LIST_MAX = 1 << 20, 1 << 16, 128
 UNITS_M = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 
 
@@ -127,7 +127,8 @@ _DIALECT_1_TOKEN = re.compile(
 )
 _TOKEN = re.compile(
     rb"(?P<wildcard>w'(?:[^'\\]++|\\.)++')|(?P<missing>(?i:ismissing)\s*+\(\s*+@%b\s*+\))|(?P<word>\*?(?:%b|\$?%b)\*?)"
-    rb"|(?P<comparison>@%b\s*+(?:[<>=!]=|[<>]))|(?P<empty>'')|%b" % (_TERM, _NUMBER, _TERM, _TERM, _SHARED_TOKENS),
+    rb"|(?P<comparison>@%b\s*+(?:[<>=!]=|[<>])[-+\s]*+(?:\$%b|(?:[eE][-+]|\.?\w)++))|(?P<empty>'')|%b"
+    % (_TERM, _NUMBER, _TERM, _TERM, _TERM, _SHARED_TOKENS),
     re.DOTALL,
 )
 _FIELD_NAME = re.compile(rb"@(%b)\s*+" % _TERM)
@@ -196,7 +197,7 @@ class _QueryParser:
         self._tokens = (_DIALECT_1_TOKEN if dialect == 1 else _TOKEN).finditer(text)
         self._dialect, self._params, self._stop_words = dialect, params, stop_words
         self._kind, self._token, self._offset, self._near = "", b"", 0, b""
-        self._depth = self._operand_count = self._resolved_bytes = 0
+        self._depth = self._operand_count = self._resolved_bytes = self._resolved_escapes = 0
         self._advance()
 
     def _advance(self) -> bytes:
@@ -237,10 +238,13 @@ class _QueryParser:
         if token[1:] not in self._params:
             raise CommandError(f"No such parameter `{show(token[1:])}`")
         value = self._params[token[1:]]
-        self._resolved_bytes += 0 if is_vector else len(value)
-        if self._resolved_bytes > PARAMETER_BYTES_MAX:
+        if not is_vector:
+            self._resolved_bytes += len(value)
+            self._resolved_escapes += value.count(b"\\", 0, PARAMETER_BYTES_MAX)
+        if self._resolved_bytes > PARAMETER_BYTES_MAX or self._resolved_escapes > PARAMETER_ESCAPES_MAX:
             raise CommandError(
-                f"ERR The parameters that the query uses, other than vectors, exceed {PARAMETER_BYTES_MAX} bytes"
+                f"ERR The parameters that the query uses, other than vectors, exceed {PARAMETER_BYTES_MAX} bytes or "
+                f"{PARAMETER_ESCAPES_MAX} backslashes"
             )
         return value
 
@@ -401,11 +405,9 @@ class _QueryParser:
 
     def _parse_comparison(self) -> Clause:
         """Parse `@field >= 1` and its like."""
-        field, operator = self._take_field_name()
-        sign = b"-" if self._accept(b"-") else b""
-        if self._kind != "word":
-            raise self._fail()
-        value = self._resolve_bound(sign + self._advance())
+        field, rest = self._take_field_name()
+        item = rest.lstrip(b"<>=!")
+        operator, value = rest.removesuffix(item), self._resolve_bound(item)
         bound = value if operator.endswith(b"=") else b"(" + value
         clause = parse_range(field, b"-inf" if b"<" in operator else bound, b"inf" if b">" in operator else bound)
         return Combination("NOT", [clause]) if operator == b"!=" else clause

@@ -28,7 +28,7 @@ from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.indexer import Accepts
 from hashslot.node.search.kernels import KERNEL_COST, Matches, TermTable
 from hashslot.node.search.options import QueryOptions, show
-from hashslot.node.search.planner import QueryPlanner, find_vector_field
+from hashslot.node.search.planner import QueryPlanner, find_vector_field, parse_for_index
 from hashslot.node.search.schema import FieldKind, SchemaField
 from hashslot.node.search.scoring import TermStatistics
 from hashslot.node.search.tables import Domain
@@ -57,20 +57,19 @@ class PreparedQuery(Struct, dict=True):
     fingerprint: bytes = b""
     read_fields: list[bytes] | None = None
 
-    def get_tree(self) -> syntax.Clause:
+    def get_tree(self, index: SearchIndex) -> syntax.Clause:
         """Return the parsed query. It is parsed once on each node."""
         if (tree := self.__dict__.get("tree")) is None:
-            options = self.options
-            tree = self.__dict__["tree"] = syntax.parse_query(options.query, options.dialect, options.params or {})
+            tree = self.__dict__["tree"] = parse_for_index(index, self.options)
         return tree
 
-    def names_any(self, fields: set[bytes]) -> bool:
-        """Return whether the query or its options may name one of `fields`."""
+    def names_any(self, index: SearchIndex, fields: set[bytes]) -> bool:
+        """Return whether the query on `index` or its options may name one of `fields`."""
         if self.read_fields is None:
             return bool(fields)
         options = self.options
         named = [*self.read_fields, *(options.in_fields or ()), *[name for name, _ in options.filters or ()]]
-        return not (fields.isdisjoint(named) and fields.isdisjoint(_iterate_fields(self.get_tree())))
+        return not (fields.isdisjoint(named) and fields.isdisjoint(_iterate_fields(self.get_tree(index))))
 
 
 def _iterate_fields(clause: syntax.Clause) -> Iterator[bytes]:
@@ -100,7 +99,9 @@ def _wait_for_index(
     check_definition(latest, prepared.fingerprint)
     if accepts is None:
         previous = indexer.get_previous(latest)
-        lacks_field = previous is not None and prepared.names_any(latest.schema.fields.keys() - previous.schema.fields)
+        lacks_field = previous is not None and prepared.names_any(
+            latest, latest.schema.fields.keys() - previous.schema.fields
+        )
         accepts = Accepts.LATEST if lacks_field else Accepts.PREVIOUS
     if (index := indexer.find_current(name, accepts)) is None:
         if scope.may_postpone and indexer.has_long_scan(latest) and indexer.choose_served(latest, accepts) is None:
@@ -139,7 +140,7 @@ def prepare_query(
     prepared = PreparedQuery(
         options, needs_scores, shard.core.clustered or shard.core.config.search_ties_by_key, fingerprint=index.fingerprint
     )
-    prepared.read_fields, tree = [*read_fields], prepared.get_tree()
+    prepared.read_fields, tree = [*read_fields], prepared.get_tree(index)
     if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
         prepared.nearest_count = tree.count
     if options.params:
@@ -217,12 +218,12 @@ class Selection:
     ) -> Steps[Selection]:
         """Wait for the index as `_wait_for_index` does, and plan the query. For vector ranges, that `uses_graph`."""
         index, accepts = yield from _wait_for_index(shard, prepared, scope, accepts)
-        self, tree = Selection(shard, index, prepared, scope, is_scored, accepts), prepared.get_tree()
+        self, tree = Selection(shard, index, prepared, scope, is_scored, accepts), prepared.get_tree(index)
         if isinstance(tree, syntax.VectorClause) and tree.filter is not None:
             self._nearest = tree if find_vector_field(index, tree) else None
             self.planner.yielded += [tree] * (self._nearest is not None)
             tree = tree.filter if self._nearest else syntax.Combination("UNION", [])
-        self._root = yield from self.planner.plan_query(tree)
+        self._root = yield from self.planner.plan_query(tree, is_knn_filter=self._nearest is not None)
         if uses_graph and index.vectors and prepared.options.params and prepared.options.in_keys is None:
             yield from self._plan_ranges(tree, shard.core.config.search_max_prefix_expansions)
         if is_scored:
@@ -236,7 +237,7 @@ class Selection:
         if found := (yield from find_ranges(self.index, tree, self._root.total_cost, self.pause)):
             yielded, self.planner = self.planner.yielded, QueryPlanner(self.index, self.prepared.options, expansions_max)
             self.planner.found_ranges = found
-            self._root = yield from self.planner.plan_query(tree)
+            self._root = yield from self.planner.plan_query(tree, is_knn_filter=self._nearest is not None)
             self.planner.yielded = yielded
 
     def _choose_scoring(self) -> Steps[None]:
@@ -500,10 +501,12 @@ class MatchBatch:
         return self._documents
 
     def load(self, name: bytes, *, first_only: bool = False) -> list[bytes | None]:
-        """Return the values of a field of the schema, a hash field or a JSONPath, from the keys.
+        """Return the values of a field of the schema, a hash field, a JSONPath or `__key`, from the keys.
 
         From dialect 3 on, a JSON value is the array of all that the path matches, unless `first_only` is set.
         """
+        if name == b"__key" and name not in self.schema.fields:
+            return [*self.keys]
         path = self.schema.fields[name].path if name in self.schema.fields else name
         as_array = self._selection.prepared.options.dialect >= 3 and not first_only
         values, spend = [], self._selection.budget.spend

@@ -137,3 +137,15 @@ def test_cursor_survives_a_full_sync_of_its_node_but_not_a_flush(cluster):
     cluster.query(B, "FLUSHDB")
     with pytest.raises(CommandError, match="Cursor not found"):
         cluster.query(B, "FT.CURSOR", "READ", "i", cursor)
+
+
+@pytest.mark.parametrize("steps", ["SORTBY 1 @n LIMIT 40 3", "GROUPBY 1 @n", "LIMIT 0 50 GROUPBY 1 @n"])
+def test_json_arrays_of_dialect_3_come_from_the_same_rows_as_on_one_server(cluster, single, steps):
+    definition = ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$[*]", "AS", "n", "NUMERIC")
+    cluster.query(ME, *definition)
+    single.run(*definition)
+    for n in range(60):
+        write(cluster, *(request := ("JSON.SET", f"j{n}", "$", f"[{n % 3},{n}]")))
+        single.run(*request)
+    query = f"FT.AGGREGATE j * {steps} DIALECT 3".split()
+    assert cluster.query(B, *query) == (expected := single.query(*query)) and expected[1][1].startswith(b"[")

@@ -62,6 +62,7 @@ def shop():
         ("@place:[13 52 100 km]", "c"), ("@place:[13 52 1000 km]", "cd"), ("(red shoes)=>{$slop:0}", "d"),
         ("(red shoes)=>{$inorder:true}", "a"), ("@v:[VECTOR_RANGE 1 $v]", "ab"), ("*=>[KNN 2 @v $v]", "ab"),
         ("(-blue)=>[KNN $k @v $v]", "ad"), ("$word @price:[$k 100]", "ab"), ("", ""),
+        ("(the)=>[KNN 2 @v $v]", "ab"), ("@price>.6e2", "b"),
     ],
 )  # fmt: skip
 def test_query_matches(shop, query, keys):
@@ -112,6 +113,15 @@ def test_reply_has_the_distance_and_the_returned_fields_in_both_protocols(shop):
     shop.run("HELLO", 2)
     assert reply[b"total_results"] == 3 and list(reply) == b"attributes total_results format results warning".split()
     assert reply[b"results"][0] == {b"id": b"d", b"extra_attributes": {b"d": b"0.25", b"t": b"shoes red"}, b"values": []}
+
+
+def test_key_can_be_returned_as_a_field(shop):
+    assert shop.query("FT.SEARCH", "i", "tea", "RETURN", 1, "__key") == [1, b"c", [b"__key", b"c"]]
+
+
+def test_stop_word_of_the_index_ends_the_scope_of_a_field_in_dialect_1():
+    redis = create("STOPWORDS 1 und SCHEMA t TEXT u TEXT", a={"t": "x the", "u": "y"})
+    assert (find(redis, "@t:x und y", dialect=1), find(redis, "@t:x the y", dialect=1)) == ("a", "")
 
 
 def test_highlighting_marks_words_by_their_stem(shop):
@@ -188,6 +198,7 @@ def test_explain_shows_the_tree(shop):
         ("FT.SEARCH i * SORTBY x", "Property `x` not loaded nor in schema"),
         ("FT.SEARCH i $x DIALECT 2", "No such parameter `x`"),
         ("FT.SEARCH i " + "(" * 100, "nested more than 64 levels"),
+        ("FT.SEARCH i $x DIALECT 2 PARAMS 2 x " + "\\" * 65537, "65536 backslashes"),
         ("FT.SEARCH i " + "-" * 100, "nested more than 64 levels"),
         ("FT.SEARCH i " + "x," * 3000, "more than 2048 operands"),
         ("FT.SEARCH i " + "a|" * 3000, "more than 2048 operands"),

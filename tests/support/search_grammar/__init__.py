@@ -1,0 +1,1 @@
+"""Generated search queries, and their comparison with Redis Stack."""
