@@ -18,7 +18,7 @@ from hashslot.node.text.numbers import parse_double
 
 COMPARISONS_MAX = 120_000
 """A search of the graph gives up after this many, so that its tables can grow, and its result be sorted, in one step."""
-_STEP_COST, _VISIT_COST = 60_000, 20
+_STEP_COST, _VISIT_COST = 70_000, 60
 _RANGE_EFFORT = 10
 """How many vectors the search for a range keeps on its way there."""
 _RANGE_SCAN_MAX = 512

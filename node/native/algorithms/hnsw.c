@@ -268,10 +268,28 @@ static bool before_relink(const LinkObserver *observer, const Point *p) {
     return !observer || observer->notify(observer->context, p) >= 0;
 }
 
+/* Return how many neighbors of `p` have the same vector as `other`. */
+static size_t count_copies(const Graph *g, const Point *p, uint32_t level, const Point *other) {
+    size_t count = 0;
+    for (uint32_t i = 0; i < links_count(p, level); i++)
+        count += !memcmp(point_vector(p->links[level]->to[i]), point_vector(other), g->size);
+    return count;
+}
+
+/* Return whether either point already has enough links to copies of the other. Without a limit, copies displace all other
+ * links, and form an island. Vector sets, which have no `measure`, have no limit. */
+static bool is_redundant_link(const Graph *g, const Point *p, const Point *other, uint32_t level) {
+    if (!g->measure) return false;
+    bool is_copy = !memcmp(point_vector(p), point_vector(other), g->size);
+    return count_copies(g, p, level, other) >= (is_copy ? 2 : 1)
+           || count_copies(g, other, level, p) >= (is_copy ? g->width : 1);
+}
+
 /* Link `p` to `other` if that has space or can drop its farthest link. Return 1 if linked, 0 if not, or -1 if out of
  * memory. */
 static int try_link(Graph *g, Point *p, Neighbor other, uint32_t level, const LinkObserver *observer) {
     const Links *links = other.point->links[level];
+    if (is_redundant_link(g, p, other.point, level)) return 0;
     if (links && links->count >= max_links(g, level)) {
         Neighbor farthest = find_extreme(g, other.point, links->to, links->count, 0);
         if (farthest.distance <= other.distance || links_count(farthest.point, level) <= g->width / 2) return 0;
