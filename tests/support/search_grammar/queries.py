@@ -160,6 +160,8 @@ class Query:
     def _maybe_parameter(self, value: Piece) -> Piece:
         if not (self._is_modern and self._chance(0.15)):
             return value
+        if _spell(value).lower() == r"e\f":  # In the query itself, it would be two words.
+            return self._add_parameter(value)
         return Respelling(Difference.PARAMETER, self._add_parameter(value), value)
 
     def _allow_verbatim(self, difference: Difference) -> None:
@@ -187,7 +189,9 @@ class Query:
             text = _spell(self._text)
             piece = _replace_if(re.search(r"@[^:]+:[ (~-]*[@(]", text), Difference.NO_FIELD, option, "")
             return _replace_if(re.search('"|slop', text), Difference.PHRASE_FIELD, piece, "")
-        return self._pick((" VERBATIM", " NOSTOPWORDS", " INKEYS 6 1 2 3 5 8 13"))
+        option = self._pick((" VERBATIM", " NOSTOPWORDS", " INKEYS 6 1 2 3 5 8 13"))
+        # INKEYS nests the query in an intersection.
+        return _replace_if("INKEYS" in option and self._has_negation, Difference.NESTED_NEGATION, option, "")
 
     def _make_query(self) -> Piece:
         if self._chance(0.02):  # Slop and order must agree for distinct words without stems, so they cannot be avoided.
