@@ -255,9 +255,9 @@ class Node:
         cleaner = SlotCleaner(core, propagator, replication, self.watches, self.tracking, self.search)
         self.migrations: SlotMigrations = SlotMigrations(
             core, cleaner, paused_slots, propagator, replication, self.aof, self.memory, self.expiry, self.blocking,
-            lambda node_ids: self.catalog_keeper.announce(node_ids),
+            lambda node_ids: self.catalog_keeper.announce(node_ids), self.search.encode_skip_request,
         )  # fmt: skip
-        self.key_transit = KeyMigrator(core, propagator, replication, self.rdb_saver, self.blocking)
+        self.key_transit = KeyMigrator(core, propagator, replication, self.rdb_saver, self.blocking, self.search)
         self.setslot_batch = SetslotBatch(self.cluster, self.io)
 
     def _create_queries(self) -> None:

@@ -110,6 +110,7 @@ class SlotMigrations:
         expiry: ActiveExpiry,
         blocking: BlockedClients,
         announce_catalog: Callable[[list[NodeId]], None],
+        encode_skip_request: Callable[[bytes], bytes],
     ) -> None:
         """Create the manager of the atomic slot migrations of a node, with no jobs.
 
@@ -117,6 +118,7 @@ class SlotMigrations:
         """
         self._core, self._propagator, self._replication, self._aof = core, propagator, replication, aof
         self._memory, self._expiry, self._blocking, self._announce_catalog = memory, expiry, blocking, announce_catalog
+        self.encode_skip_request = encode_skip_request
         self.jobs: list[MigrationJob] = []
         self.paused_slots = paused_slots
         self.slow_path_slots = bytearray(SLOT_COUNT)

@@ -17,6 +17,7 @@ from enum import Enum
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hashslot.cluster.synchronous.sync_queries import is_foreign
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.dataset.rdb_saver import RdbSaver
 from hashslot.node.keyspace.database import Database
@@ -30,6 +31,7 @@ from hashslot.node.protocol.registry import Args, Command, Flag
 from hashslot.node.protocol.resp import OK, Reply, encode_request
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
+from hashslot.node.search.state import SearchState
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.types import VALUE_TYPES
@@ -48,11 +50,12 @@ class MigrateFailure(Enum):
     READING = "IOERR error or timeout reading to target instance"
 
 
-class _SetupCommand(Enum):
-    """The commands that precede RESTORE, for matching the target's replies."""
+class _OtherCommand(Enum):
+    """The commands other than RESTORE, for matching the target's replies."""
 
     AUTH = 1
     SELECT = 2
+    UNINDEXED = 3
 
 
 class MigrateRequest(Struct, frozen=True):
@@ -129,7 +132,7 @@ class MigrateBatch:
         self.version = request.options.version
         """The RDB version that the target is known or assumed to read."""
         self._migrator = migrator
-        self._awaiting_reply: deque[_SentPayload | _SetupCommand] = deque()
+        self._awaiting_reply: deque[_SentPayload | _OtherCommand] = deque()
         self._to_retry: list[_SentPayload] = []
         """Payloads that the target could not read, to be sent again in another RDB version."""
         self._all_sent = False
@@ -151,10 +154,10 @@ class MigrateBatch:
         self._to_retry.clear()
         self._all_sent = False
         if self.request.credentials:
-            self._awaiting_reply.append(_SetupCommand.AUTH)
+            self._awaiting_reply.append(_OtherCommand.AUTH)
             yield encode_request([b"AUTH", *self.request.credentials])
         if selected != self.request.database:
-            self._awaiting_reply.append(_SetupCommand.SELECT)
+            self._awaiting_reply.append(_OtherCommand.SELECT)
             yield encode_request([b"SELECT", b"%d" % self.request.database])
         for key in self.keys:
             yield from self._encode_restore(key, self.version)
@@ -203,6 +206,9 @@ class MigrateBatch:
         tail = b"\r\n$7\r\nREPLACE\r\n" if self.request.replace else b"\r\n"
         parts = [head + b"$%d\r\n%b\r\n$%d\r\n" % (len(ttl), ttl, size), *payload, tail]
         yield from parts if size > _SHORT_PAYLOAD_BYTES else [b"".join(parts)]
+        if request := self._migrator.encode_skip_request(self.slot, key):
+            self._awaiting_reply.append(_OtherCommand.UNINDEXED)
+            yield request
 
     def on_reply(self, line: bytes) -> bool:
         """Record the target's reply `line` (without CRLF) to the oldest unanswered request, as a success or an error.
@@ -219,11 +225,13 @@ class MigrateBatch:
                 self.version = sent.version  # Use the same version for later payloads.
         return self.is_complete
 
-    def _on_error_reply(self, sent: _SentPayload | _SetupCommand | None, text: str) -> None:
+    def _on_error_reply(self, sent: _SentPayload | _OtherCommand | None, text: str) -> None:
         """Record the target's error `text` in reply to the request `sent`, so that MIGRATE fails with the first such error.
 
         If the target could not read a RESTORE payload and another RDB version might work, queue a retry instead.
         """
+        if sent is _OtherCommand.UNINDEXED:  # An earlier release lacks it, and indexes the key.
+            return
         if not isinstance(sent, _SentPayload):
             self._setup_failed = True
         elif text.endswith((WRONG_FOOTER, BAD_DATA)):
@@ -293,11 +301,17 @@ class KeyMigrator:
     """All MIGRATE commands in progress on a node."""
 
     def __init__(
-        self, core: NodeCore, propagator: Propagator, replication: Replication, rdb_saver: RdbSaver, blocking: BlockedClients
+        self,
+        core: NodeCore,
+        propagator: Propagator,
+        replication: Replication,
+        rdb_saver: RdbSaver,
+        blocking: BlockedClients,
+        search: SearchState,
     ) -> None:
         """Create the tracker of the MIGRATE commands in progress on a node, and of the keys that they are sending."""
         self._propagator, self._replication, self._rdb_saver, self._blocking = propagator, replication, rdb_saver, blocking
-        self.core = core
+        self.core, self._search = core, search
         self.cached_sockets = 0
         """Idle connections kept for the next MIGRATE to the same server (INFO migrate_cached_sockets)."""
         self._keys_in_transit: Counter[bytes] = Counter()
@@ -317,6 +331,14 @@ class KeyMigrator:
         self.core.flags.set(SlowPathFlags.MIGRATING_KEYS, True)
         self.core.io.send_migrate_batch(batch)
         return batch.deferred
+
+    def encode_skip_request(self, slot: int, key: bytes) -> bytes:
+        """Return what `SearchState.encode_skip_request` does if `slot` is migrating to a hashslot node, and else b""."""
+        cluster = self.core.cluster
+        if cluster is None or slot not in cluster.slotmap.migrating:
+            return b""
+        target = cluster.members.get(cluster.slotmap.migrating[slot])
+        return b"" if target is None or is_foreign(target) else self._search.encode_skip_request(key)
 
     def is_in_transit(self, key: bytes) -> bool:
         """Return whether a MIGRATE is still sending `key`, which therefore must not change."""

@@ -113,7 +113,10 @@ class ExportSender:
 
     def start_snapshot(self) -> None:
         """Start sending the existing keys of the job's slots to the target, about a millisecond's work at a time."""
-        self._snapshot = SlotSnapshot(self._database, self._job.slots, ValueEncoder(self._target), self._io.free_later)
+        sequel = self._migrations.encode_skip_request if self._target.accepts_unindexed else None
+        self._snapshot = SlotSnapshot(
+            self._database, self._job.slots, ValueEncoder(self._target), self._io.free_later, sequel
+        )
         self._output.append(resp.encode_request([b"SELECT", b"0"]))
         self._io.scheduler.start(self._send_slice)
 

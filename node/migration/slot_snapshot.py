@@ -50,12 +50,18 @@ class SlotSnapshot:
     """
 
     def __init__(
-        self, database: Database, slots: Sequence[int], encoder: ValueEncoder, free: Callable[[list[Any]], None]
+        self,
+        database: Database,
+        slots: Sequence[int],
+        encoder: ValueEncoder,
+        free: Callable[[list[Any]], None],
+        encode_sequel: Callable[[bytes], bytes] | None,
     ) -> None:
         """Start an incremental snapshot that encodes the keys of `slots` as commands, for a slot migration.
 
         The snapshot registers with `database` to be notified before keys change. At the end, `free` is called with the
-        snapshot's leftover bookkeeping, to release it incrementally.
+        snapshot's leftover bookkeeping, to release it incrementally. `encode_sequel` returns the request to send after a
+        key's value, or b"". Small strings have none.
         """
         self.finished = False
         self.paused_slot = -1
@@ -63,7 +69,7 @@ class SlotSnapshot:
         """A sent key whose value the target can accept only if it has the module for its type."""
         self._database = database
         self._encoder = encoder
-        self._free = free
+        self._free, self._encode_sequel = free, encode_sequel
         self._included_slots = bytearray(len(database.slots))
         for slot in slots:
             self._included_slots[slot] = 1
@@ -126,6 +132,13 @@ class SlotSnapshot:
             self._queue.append(_detach(self._encode_value(key, value)))
         elif value is not None:
             self._output += self._encode_value(key, value)
+        if value is not None:
+            self._add_sequel(key)
+
+    def _add_sequel(self, key: bytes) -> None:
+        """Output the request that follows the value of `key`, if there is one. The value has just been output or queued."""
+        if self._encode_sequel is not None and (request := self._encode_sequel(key)):
+            self.add_write(self._cursor.slot, request)
 
     def _encode_value(self, key: bytes, value: Value) -> Iterator[bytes]:
         """Return the requests that recreate `key` with its `value` and expiry time."""
@@ -193,6 +206,7 @@ class SlotSnapshot:
         cursor.mark_written(key)
         self._queue.append(self._encode_value(key, cursor.slots[cursor.slot][key]))
         self._attached_key = key
+        self._add_sequel(key)
 
     def _write_chunk(self) -> int:
         """Move the next request from the queue to the output, and return the work done, in small strings."""
@@ -220,6 +234,7 @@ class SlotSnapshot:
                 self._queue.append(requests)
                 self._attached_key = key
                 break
+        self._add_sequel(key)
         return _COLLECTION_COST + VALUE_TYPES[type(value)].measure(value) + size // _SMALL_BYTES_PER_COST
 
     def _write_small_keys(self, budget: int) -> int:

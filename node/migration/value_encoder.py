@@ -22,6 +22,8 @@ class TargetFeatures(Struct):
     """It and its replicas have RESTORE-CHUNK."""
     has_producers: bool = True
     """It has idempotent stream producers. Assumed unless it denies it, so that their state is not left out in error."""
+    accepts_unindexed: bool = False
+    """It has CLUSTER SYNCSLOTS UNINDEXED."""
 
 
 class ValueEncoder:

@@ -29,7 +29,7 @@ from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
-from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
 from hashslot.node.state.scheduler import BUDGET_NS, Scheduler
@@ -42,7 +42,7 @@ _RECEIVE_BYTES = 32 * 1024
 """The socket receive buffer of an import, which the kernel doubles. It bounds how much is read at once."""
 _APPLIED_BYTES = 4 * 1024
 """An import is applied in pieces of this size."""
-_CHUNKS_OFFER = [b"CLUSTER", b"SYNCSLOTS", b"CAPA", CHUNKS_CAPABILITY]
+_OFFER = [b"CLUSTER", b"SYNCSLOTS", b"CAPA"]
 """A target accepts by repeating it. Valkey and older versions of hashslot do not reply."""
 _DRAIN_ITERATIONS = 64
 """Enough iterations to run every request that can be buffered here or in the kernel, however short the requests are."""
@@ -293,9 +293,10 @@ class _ExportLink(NodeConnection):
             self._query_features()
 
     def _query_features(self) -> None:
-        """Offer RESTORE-CHUNK, and ask whether the target has idempotent producers. ESTABLISH follows that answer."""
+        """Offer the extensions, and ask whether the target has idempotent producers. ESTABLISH follows that answer."""
         self._step(migration.StageReached(Stage.SENDING_ESTABLISH))
-        self.write(b"".join(map(resp.encode_request, (_CHUNKS_OFFER, [b"COMMAND", b"INFO", b"XIDMPRECORD"]))))
+        offer = [*_OFFER, CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY]
+        self.write(b"".join(map(resp.encode_request, (offer, [b"COMMAND", b"INFO", b"XIDMPRECORD"]))))
 
     def _send_establish(self) -> None:
         """Send CLUSTER SYNCSLOTS ESTABLISH with the job's name and slot ranges."""
@@ -332,8 +333,9 @@ class _ExportLink(NodeConnection):
         machine, and an error fails the migration.
         """
         stage = self._job.stage
-        if reply == _CHUNKS_OFFER:
-            self._target.accepts_chunks = True
+        if isinstance(reply, list) and reply[:3] == _OFFER:
+            self._target.accepts_chunks = CHUNKS_CAPABILITY in reply
+            self._target.accepts_unindexed = UNINDEXED_CAPABILITY in reply
         elif stage is Stage.SENDING_ESTABLISH:
             self._target.has_producers = reply != [None]
             self._send_establish()

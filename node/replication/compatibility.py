@@ -30,6 +30,8 @@ HASHSLOT_CAPABILITY = b"hashslot"
 """The REPLCONF capability that identifies a hashslot replica. Redis and Valkey ignore unknown capabilities."""
 CHUNKS_CAPABILITY = b"restore-chunk"
 """The capability of having RESTORE-CHUNK, in REPLCONF and in CLUSTER SYNCSLOTS CAPA."""
+UNINDEXED_CAPABILITY = b"unindexed"
+"""The capability of having CLUSTER SYNCSLOTS UNINDEXED. Replicas need none: they ignore unknown subcommands."""
 SHARD_CAPABILITY_PREFIX = b"shard:"
 """Precedes the ID of the shard that a replica expects its primary in. Unlike an option, it is no error on other servers."""
 

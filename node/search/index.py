@@ -26,6 +26,8 @@ _PAGE_SIZE = 1 << VALUE_PAGE_BITS
 _SHARED_VALUES_MAX, _SHARED_VALUE_BYTES_MAX = 256, 64
 _FINGERPRINTS_MAX = 256
 
+IndexIdentity = tuple[bytes, bytes]
+"""The name and the fingerprint of an index."""
 Store = Callable[[int, list[Any]], object]
 """Replaces the values that a document, given by its number, has in one field."""
 
@@ -109,6 +111,7 @@ class SearchIndex:
         self.definition, self.schema = definition, parse_schema(definition.arguments)
         encoded = msgpack.encode(definition)
         self.fingerprint = b"%x-%x" % (len(encoded), crc32(encoded))
+        self.identity: IndexIdentity = self.name, self.fingerprint
         self.fingerprints.append(self.fingerprint)
         self.only_slot = self.schema.only_slot
         self.has_document_scores = self.schema.score != 1 or b"SCORE_FIELD" in self.schema.special_fields

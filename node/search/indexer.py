@@ -22,7 +22,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.search.definitions import Definitions, IndexDefinition
 from hashslot.node.search.documents import open_document
-from hashslot.node.search.index import SearchIndex
+from hashslot.node.search.index import IndexIdentity, SearchIndex
 from hashslot.node.search.kernels import Matches
 from hashslot.node.state.context import Context
 from hashslot.node.state.node_io import NodeIO
@@ -69,7 +69,7 @@ class Indexer:
     """The indexes of a node, and the work that they are waiting for. It is a `KeyspaceObserver`.
 
     Attributes:
-        prefixes: Those of all indexes.
+        prefixes: Those of all indexes. They cover every key while `skip_key` waits for a definition.
         changed_keys: The keys whose documents may be out of date, in the order of their first change.
         is_scheduled: Whether the scheduler will do the pending work.
     """
@@ -87,6 +87,8 @@ class Indexer:
         self._scans: dict[SearchIndex, _Scan] = {}
         """Those of the indexes that have yet to see all keys."""
         self._replaced: list[SearchIndex] = []
+        self._skipped: dict[IndexIdentity, set[bytes]] = {}
+        """The keys that a running or future scan must leave out. See `skip_key`."""
         self._lapsed_keys: set[bytes] = set()
         """The keys that were left out as expired, and that the database still has. They return if the clock goes back."""
         self._latest_lapse_ms = -1
@@ -120,6 +122,8 @@ class Indexer:
                 if index is not None and name in self.indexes:
                     self._hand_over(old.pop(name), self.indexes[name])
         self._discard(old.values())
+        scanning = {index.identity for index in self._scans}
+        self._skipped = {identity: keys for identity, keys in self._skipped.items() if identity in scanning}
         self.prefixes = tuple({prefix: None for index in self.indexes.values() for prefix in index.schema.prefixes})
 
     def _create(self, name: bytes, definition: IndexDefinition, scans: bool) -> None:
@@ -174,7 +178,7 @@ class Indexer:
         """Replace each index with an empty one, which scans all keys."""
         old, self.indexes, self._latest_lapse_ms = self.indexes, {}, -1
         self.changed_keys.clear()
-        self._lapsed_keys = set()
+        self._lapsed_keys, self._skipped = set(), {}
         self._discard(old.values())
         self.define(self.definitions, skips_scan=False)
 
@@ -206,6 +210,33 @@ class Indexer:
     def find(self, name: bytes) -> SearchIndex | None:
         """Return the index with the name or alias `name`, or None."""
         return self.indexes.get(name if name in self.indexes else self.definitions.aliases.get(name, name))
+
+    # Migration --------------------------------------------------------------------------------------------------------
+
+    def list_skipping_indexes(self, key: bytes) -> list[IndexIdentity]:
+        """Return the indexes with SKIPINITIALSCAN that cover `key`, but will not have it unless it is written."""
+        return [
+            index.identity
+            for index in self.indexes.values()
+            if b"SKIPINITIALSCAN" in index.schema.flags
+            and key.startswith(index.schema.prefixes)
+            and key not in self.changed_keys
+            and index.documents.find(key) < 0
+            and (index not in self._scans or key in self._skipped.get(index.identity, ()))
+        ]
+
+    def skip_key(self, key: bytes, identities: Iterable[IndexIdentity]) -> None:
+        """Leave the imported `key` out of some indexes until it is written. Their definitions may arrive later."""
+        if key in self.changed_keys:
+            self._index_key(key, self.list_maintained(), self._context.expired_until_ms)
+            del self.changed_keys[key]
+        for identity in identities:
+            if (index := self.indexes.get(identity[0])) is None or index in self._scans:
+                self._skipped.setdefault(identity, set()).add(key)
+            if index is None:
+                self.prefixes = (b"",)
+            elif index.identity == identity:
+                index.remove(key)
 
     # Changes ----------------------------------------------------------------------------------------------------------
 
@@ -257,6 +288,8 @@ class Indexer:
             changed.clear()
         else:
             keys = [changed.popitem(last=False)[0] for _ in range(count)]
+        for skipped in self._skipped.values():
+            skipped.difference_update(keys)
         try:
             for key in keys:
                 self._index_key(key, indexes, cutoff_ms)
@@ -297,15 +330,17 @@ class Indexer:
             cursor, keys = database.data.scan(scan.cursor, _KEYS_PER_STEP, only_slot, ())
             scan.cursor, scan.keys = cursor or None, deque(key for key in keys if key.startswith(index.schema.prefixes))
             scan.visited += len(keys)
+        skipped = self._skipped.get(index.identity, ())
         for _ in self._count_step() if scan.keys else ():
-            if scan.keys[0] not in self.changed_keys and index.documents.find(scan.keys[0]) < 0:
-                self._index_key(scan.keys[0], (index,), cutoff_ms)
+            if (key := scan.keys[0]) not in self.changed_keys and key not in skipped and index.documents.find(key) < 0:
+                self._index_key(key, (index,), cutoff_ms)
             scan.keys.popleft()
             if not scan.keys:
                 break
         scan.spent_ns += self._io.ticks_ns() - began_ns
         if scan.cursor is None and not scan.keys:
             del self._scans[index]
+            self._skipped.pop(index.identity, None)
             if scan.previous is not None:
                 self._replaced.append(scan.previous)
                 self._io.call_later(_READERS_LEAVE_MS, self._free_replaced)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.keyspace.database import Database
 from hashslot.node.keyspace.observers import KeyspaceObservers
+from hashslot.node.protocol.resp import encode_request
 from hashslot.node.state.context import Context
 from hashslot.node.state.node_io import NodeIO
 
@@ -41,18 +43,35 @@ class SearchState:
         """
         if catalog.data != self.catalog.data:
             from hashslot.node.search.definitions import decode_definitions, describe_dropped_indexes
-            from hashslot.node.search.indexer import Indexer
 
             definitions = decode_definitions(catalog.data)
-            self.indexer = self.indexer or Indexer(self._context, self._database, self._io)
+            indexer = self._require_indexer()
             if self._loading.progress is None:  # The drops in an AOF were logged when they happened.
-                for command in describe_dropped_indexes(self.indexer.definitions, definitions):
+                for command in describe_dropped_indexes(indexer.definitions, definitions):
                     log.log(NOTICE, "Dropping a search index, which this command would create again: %s", command)
-            self.indexer.define(definitions, skips_scan)
+            indexer.define(definitions, skips_scan)
         self.catalog = catalog
         self._observe()
         if self._on_installed is not None:
             self._on_installed()
+
+    def _require_indexer(self) -> Indexer:
+        """Return the indexer, which is created if necessary."""
+        from hashslot.node.search.indexer import Indexer
+
+        self.indexer = self.indexer or Indexer(self._context, self._database, self._io)
+        return self.indexer
+
+    def encode_skip_request(self, key: bytes) -> bytes:
+        """Return the request that keeps a migrated `key` out of the indexes that have skipped it, or b"" if none has."""
+        if self.indexer is None or not (identities := self.indexer.list_skipping_indexes(key)):
+            return b""
+        return encode_request([b"CLUSTER", b"SYNCSLOTS", b"UNINDEXED", key, *chain.from_iterable(identities)])
+
+    def skip_key(self, key: bytes, identities: Iterable[tuple[bytes, bytes]]) -> None:
+        """Apply the request that `encode_skip_request` has returned on another node."""
+        self._require_indexer().skip_key(key, identities)
+        self._observe()
 
     def rebuild(self) -> None:
         """Index all keys again. Call this after keys were stored without notifying the observers."""
@@ -70,9 +89,9 @@ class SearchState:
             self.indexer.restore_documents(listed)
 
     def _observe(self) -> None:
-        """Observe the keys exactly while there is an index."""
+        """Observe the keys exactly while the indexer covers some."""
         if self.indexer is not None:
-            self._observers.set_observing(self.indexer, bool(self.indexer.indexes))
+            self._observers.set_observing(self.indexer, bool(self.indexer.prefixes))
 
     def note_deleted(self, keys: list[bytes]) -> None:
         """Remove `keys`, which were deleted without notifying the observers, from the indexes."""

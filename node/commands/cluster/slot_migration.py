@@ -17,7 +17,7 @@ from hashslot.node.commands.cluster.commands import require_cluster, subcommand
 from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import Args, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
-from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
@@ -309,7 +309,7 @@ def syncslots(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SYNCSLOTS, the internal command by which the source of an atomic slot migration drives the target.
 
     ESTABLISH starts an import on this node. FINISH is sent by the target to its own replicas, with the import's
-    outcome. CAPA is answered only to accept an offer of RESTORE-CHUNK. The other subcommands advance the import that runs
+    outcome. CAPA is answered only to accept RESTORE-CHUNK or UNINDEXED. The other subcommands advance the import that runs
     on the calling connection, and get no reply.
     """
     cluster = require_cluster(ctx)
@@ -318,14 +318,16 @@ def syncslots(ctx: Context, args: Args) -> Reply:
         return _syncslots_establish(ctx, cluster, args)
     if action == b"finish":
         return _syncslots_finish(ctx, args)
+    if action == b"unindexed":
+        return _syncslots_unindexed(ctx, args)
     migrations = ctx.node.migrations
     job = migrations.get_import(ctx.client)
     if job is None and ctx.client.is_primary:
         return NO_REPLY  # Replicated from our primary, which handles it.
     if action == b"capa":
-        if CHUNKS_CAPABILITY in args[3:] and migrations.accepts_chunks():
-            return [b"CLUSTER", b"SYNCSLOTS", b"CAPA", CHUNKS_CAPABILITY]
-        return NO_REPLY
+        supported = [CHUNKS_CAPABILITY] * migrations.accepts_chunks() + [UNINDEXED_CAPABILITY]
+        accepted = [each for each in supported if each in args[3:]]
+        return [b"CLUSTER", b"SYNCSLOTS", b"CAPA", *accepted] if accepted else NO_REPLY
     verb = _SYNCSLOTS_VERBS.get(action.upper())
     if verb is None:
         raise CommandError(SYNTAX)
@@ -333,6 +335,23 @@ def syncslots(ctx: Context, args: Args) -> Reply:
         raise CommandError(f"ERR CLUSTER SYNCSLOTS {verb} should only be used by slot migration clients")
     migrations.on_source_message(ctx.client, verb)
     return NO_REPLY
+
+
+def _syncslots_unindexed(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SYNCSLOTS UNINDEXED key index fingerprint ..., which follows a key that SKIPINITIALSCAN has left out.
+
+    MIGRATE sends it too. Raises: CommandError unless the key is being imported.
+    """
+    if len(args) < 6 or len(args) % 2:
+        raise CommandError(SYNTAX)
+    node, client, database = ctx.node, ctx.client, ctx.node.databases[0]
+    is_importing = database.get_slot(args[3]) in require_cluster(ctx).slotmap.importing
+    if not client.is_primary and not (is_importing and node.catalog_keeper.can_write):
+        raise CommandError("ERR CLUSTER SYNCSLOTS UNINDEXED should only be used by slot migration clients")
+    node.search.skip_key(args[3], zip(args[4::2], args[5::2], strict=True))
+    if node.catalog_keeper.can_write:
+        node.propagator.propagate_within_shard(database, args)
+    return NO_REPLY if client.is_primary else OK
 
 
 def _parse_named_fields(args: Args, names: tuple[bytes, ...]) -> dict[bytes, bytes]:

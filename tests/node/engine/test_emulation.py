@@ -113,3 +113,8 @@ def test_go_redis_gets_only_the_fields_that_its_release_knows(name: str, release
     replies = b"".join(redis.wire(*request.split()) for request in requests)
     assert tuple(field for field in LATER_FIELDS if field in replies) == LATER_FIELDS[:known]
     assert b"active-time" in replies and b"lib-ver=" in replies
+
+
+@pytest.mark.parametrize(("version", "is_listed"), [("7.4", False), ("8.0", True)])
+def test_internal_search_commands_are_listed_only_with_search(version: str, is_listed: bool) -> None:
+    assert (b"ft._" in emulate(version).wire("COMMAND", "LIST")) == is_listed

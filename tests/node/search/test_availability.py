@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from hashslot.cluster.slots import key_slot
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.search import selection
@@ -13,6 +14,7 @@ from hashslot.node.search import documents, indexer
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.harness import Harness
 from tests.support.simulated.shards import PORTS, E, Shards, ShardsWithoutBus
+from tests.support.simulated.world import IP
 
 SYNONYMS = ("FT.SYNUPDATE", "i", "g", "boy", "child")
 ALTER = ("FT.ALTER", "i", "SCHEMA", "ADD", "n", "AS", "m", "NUMERIC", "u", "TEXT", "SORTABLE", "g", "TAG")
@@ -185,3 +187,39 @@ def test_replica_forwards_changes_of_definitions_except_in_a_script():
         cluster.query(D, "EVAL", "return redis.call('FT.DROPINDEX', 'i')", 0)
     assert cluster.query(D, "FT.DROPINDEX", "i", "DD") == b"OK"
     assert cluster.query(D, "FT._LIST") == [] and cluster.query(ME, "DBSIZE") == 0
+
+
+@pytest.mark.parametrize("is_atomic", [True, False])
+@pytest.mark.parametrize("target", [ME, E])
+def test_skipped_keys_stay_out_of_the_index_when_they_migrate(target, is_atomic):
+    cluster, slot, keys = Shards(), key_slot(b"a"), ("{a}old", "{a}large", "{a}new")
+    cluster.advance(3000)
+    cluster.query(C, "HSET", keys[0], "t", "boy")
+    cluster.query(C, "HSET", keys[1], *range(4000))
+    cluster.query(C, "FT.CREATE", "all", "SCHEMA", "t", "TEXT")
+    cluster.query(C, "FT.CREATE", "i", "SKIPINITIALSCAN", "SCHEMA", "t", "TEXT")
+    cluster.query(C, "HSET", keys[2], "t", "boy")
+    if is_atomic:
+        cluster.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target)
+    else:
+        cluster.query(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", C)
+        cluster.query(C, "CLUSTER", "SETSLOT", slot, "MIGRATING", target)
+        assert cluster.query(C, "MIGRATE", IP, PORTS[target], "", 0, 1000, "KEYS", *keys) == b"OK"
+        cluster.query(target, "CLUSTER", "SETSLOT", slot, "NODE", target)
+    cluster.advance(1000)
+    assert [cluster.query(B, *build_count("*", index)) for index in ("i", "all")] == [[1], [3]]
+    assert cluster.nodes[D if target == ME else E].node.search.indexer.list_keys_now(b"i") == [b"{a}new"]
+    cluster.query(target, "HSET", keys[0], "t", "girl")
+    assert cluster.query(B, *build_count("*")) == [2]
+
+
+def test_skipped_key_is_indexed_if_it_is_written_before_the_definition_arrives():
+    source, target = Harness(), Harness()
+    source.run("FT.CREATE", "i", "SKIPINITIALSCAN", "SCHEMA", "t", "TEXT")
+    for key in (b"skipped", b"written"):
+        target.run("HSET", key, "t", "boy")
+        target.node.search.skip_key(key, [source.node.search.indexer.find(b"i").identity])
+    target.run("HSET", "written", "t", "girl")
+    run_timers(target)
+    target.node.search.install(source.node.search.catalog)
+    assert target.query("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"written"]
