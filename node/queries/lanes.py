@@ -2,6 +2,7 @@
 
 Each request takes a connection, which counts against the other node's `maxclients`. A request that turns out to be slow
 makes room for another, up to `_OVERFLOW` times the width of its lane, so that a few slow queries do not stall the rest.
+If the node refuses another connection, the lane makes do with those that it has.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from msgspec import Struct
 
 from hashslot.gossip.ids import NodeId
 from hashslot.node.keyspace.memory_accounts import AccountGroup, MemoryAccount
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.state.node_io import NodeIO, PeerReply
 
 
@@ -28,7 +30,8 @@ class Lane(Enum):
     """A comparison or an offer of catalogs."""
 
 
-_QUERY_WIDTH, _OTHER_WIDTH, _OVERFLOW, _SLOW_MS = 4, 2, 3, 50
+_QUERY_WIDTH, _OTHER_WIDTH, _OVERFLOW, _SLOW_MS = 4, 2, 3, 200
+_NO_CONNECTION_LEFT = "ERR max number of clients"
 
 
 class _Request(Struct, eq=False):
@@ -37,6 +40,7 @@ class _Request(Struct, eq=False):
     args: list[bytes]
     done: Callable[[PeerReply], None]
     account: MemoryAccount | None
+    was_refused: bool = False
 
 
 class PeerLanes:
@@ -65,6 +69,8 @@ class _Queue:
         self._waiting: OrderedDict[_Request, None] = OrderedDict()
         self._sent: dict[_Request, tuple[int, Callable[[], None]]] = {}
         """When each request in progress was sent, and the function that cancels it."""
+        self._sent_max = _OVERFLOW * width
+        """A refused connection lowers this until the timer next fires."""
         self._has_timer = False
 
     def add(self, request: _Request) -> None:
@@ -82,7 +88,7 @@ class _Queue:
     def _has_room(self, now_ms: int) -> bool:
         """Return whether another request may be sent."""
         recent = sum([now_ms - sent_ms < _SLOW_MS for sent_ms, _ in self._sent.values()])
-        return recent < self._width and len(self._sent) < _OVERFLOW * self._width
+        return recent < self._width and len(self._sent) < self._sent_max
 
     def _send_waiting(self) -> None:
         """Send the requests that there is room for, each on the account of its own query."""
@@ -100,11 +106,16 @@ class _Queue:
 
     def _on_timer(self) -> None:
         """Use the room that slow requests have made."""
-        self._has_timer = False
+        self._has_timer, self._sent_max = False, _OVERFLOW * self._width
         self._send_waiting()
 
     def _on_reply(self, request: _Request, reply: PeerReply) -> None:
-        """End `request`, and send the next."""
+        """End `request`, or queue it again if it may get another request's connection. Then send the next."""
         del self._sent[request]
-        request.done(reply)
+        is_refused = isinstance(reply, CommandError) and reply.text.startswith(_NO_CONNECTION_LEFT)
+        if is_refused and (self._sent or not request.was_refused):
+            self._waiting[request], request.was_refused, self._sent_max = None, True, max(1, len(self._sent))
+            self._waiting.move_to_end(request, last=False)
+        else:
+            request.done(reply)
         self._send_waiting()

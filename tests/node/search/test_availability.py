@@ -136,10 +136,17 @@ def cluster():
 
 
 def test_concurrent_queries_share_a_few_connections(cluster):
-    cluster.nodes[C].run("CONFIG", "SET", "maxclients", 20)
     replies = [cluster.start(ME, *build_count("boy")) for _ in range(60)]
     assert [cluster.finish(reply) for reply in replies] == [[1]] * 60
     assert sum(link.up.remote[1] == PORTS[C] for link in cluster.links) <= 4
+
+
+def test_queries_make_do_with_one_connection_at_maxclients_and_fail_without_any(cluster):
+    cluster.nodes[C].run("CONFIG", "SET", "maxclients", 1)
+    replies = [cluster.start(ME, *build_count("boy")) for _ in range(20)]
+    assert [cluster.finish(reply) for reply in replies] == [[1]] * 20
+    with pytest.raises(CommandError, match="max number of clients"):
+        cluster.query(B, *build_count("boy"))
 
 
 def test_full_lanes_do_not_deadlock(cluster):
