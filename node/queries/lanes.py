@@ -59,6 +59,10 @@ class PeerLanes:
         queue.add(request := _Request(args, done, self._memory.active))
         return partial(queue.cancel, request)
 
+    def count_waiting(self) -> int:
+        """Return how many requests wait for room."""
+        return sum([len(queue.waiting) for queue in self._queues.values()])
+
 
 class _Queue:
     """The requests of one lane to one node."""
@@ -66,7 +70,7 @@ class _Queue:
     def __init__(self, io: NodeIO, memory: AccountGroup, node_id: NodeId, width: int) -> None:
         """Allow `width` requests to `node_id` at a time, apart from slow ones."""
         self._io, self._memory, self._node_id, self._width = io, memory, node_id, width
-        self._waiting: OrderedDict[_Request, None] = OrderedDict()
+        self.waiting: OrderedDict[_Request, None] = OrderedDict()
         self._sent: dict[_Request, tuple[int, Callable[[], None]]] = {}
         """When each request in progress was sent, and the function that cancels it."""
         self._sent_max = _OVERFLOW * width
@@ -75,12 +79,12 @@ class _Queue:
 
     def add(self, request: _Request) -> None:
         """Send `request` after those that are waiting."""
-        self._waiting[request] = None
+        self.waiting[request] = None
         self._send_waiting()
 
     def cancel(self, request: _Request) -> None:
         """Forget `request`, unless it has ended."""
-        self._waiting.pop(request, None)
+        self.waiting.pop(request, None)
         if request in self._sent:
             self._sent.pop(request)[1]()
             self._send_waiting()
@@ -92,15 +96,15 @@ class _Queue:
 
     def _send_waiting(self) -> None:
         """Send the requests that there is room for, each on the account of its own query."""
-        while self._waiting and self._has_room(now_ms := self._io.monotonic_ms()):
-            request = self._waiting.popitem(last=False)[0]
+        while self.waiting and self._has_room(now_ms := self._io.monotonic_ms()):
+            request = self.waiting.popitem(last=False)[0]
             outer = self._memory.activate(request.account)
             try:
                 cancel = self._io.send_to_peer(self._node_id, request.args, partial(self._on_reply, request))
             finally:
                 self._memory.activate(outer)
             self._sent[request] = now_ms, cancel
-        if self._waiting and not self._has_timer:
+        if self.waiting and not self._has_timer:
             self._has_timer = True
             self._io.call_later(_SLOW_MS, self._on_timer)
 
@@ -114,8 +118,8 @@ class _Queue:
         del self._sent[request]
         is_refused = isinstance(reply, CommandError) and reply.text.startswith(_NO_CONNECTION_LEFT)
         if is_refused and (self._sent or not request.was_refused):
-            self._waiting[request], request.was_refused, self._sent_max = None, True, max(1, len(self._sent))
-            self._waiting.move_to_end(request, last=False)
+            self.waiting[request], request.was_refused, self._sent_max = None, True, max(1, len(self._sent))
+            self.waiting.move_to_end(request, last=False)
         else:
             request.done(reply)
         self._send_waiting()

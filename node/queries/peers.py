@@ -22,6 +22,7 @@ from hashslot.node.state.node_io import NodeIO, PeerFailure, PeerReply
 Tag = TypeVar("Tag")
 
 POLL_INTERVAL_MS = 20
+_POLL_INTERVAL_MAX_MS = 500
 _PATIENCE_MARGIN_MS = 5000
 _TRANSIENT_CODES = frozenset(
     ("BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOREPLICAS", "TRYAGAIN", "UNBLOCKED", "UNCOMMITTED")
@@ -78,12 +79,15 @@ class PeerCalls(Generic[Tag]):
         self._wakeup.resolve(None)
 
     def wait(self) -> Steps[None]:
-        """Wait until there is a reply, or at most `POLL_INTERVAL_MS`, so that the caller can check its timeouts."""
+        """Wait until there is a reply, or for `POLL_INTERVAL_MS`, so that the caller can check its timeouts.
+
+        The interval grows with the queued requests, whose polling would otherwise take the time that they wait for.
+        """
         if self._replies:
             return
         if not self._has_timer:
             self._has_timer = True
-            self._io.call_later(POLL_INTERVAL_MS, self._on_timer)
+            self._io.call_later(min(POLL_INTERVAL_MS + self._lanes.count_waiting(), _POLL_INTERVAL_MAX_MS), self._on_timer)
         self._wakeup = Deferred()
         yield self._wakeup
 

@@ -39,8 +39,6 @@ class HashDocument:
 
     __slots__ = ("_expired", "_hash")
 
-    access_bytes = 0
-
     def __init__(self, value: Hash, cutoff_ms: int) -> None:
         """Read `value`, without the fields that expire by `cutoff_ms`."""
         self._hash = value

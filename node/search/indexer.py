@@ -253,11 +253,13 @@ class Indexer:
             self.rebuild()
 
     def relieve_backlog(self) -> None:
-        """If too many keys are waiting, index the surplus of one batch of requests, and more for up to a step's time."""
-        if (surplus := len(self.changed_keys) - BACKLOG_MAX + 1) > 0:
+        """If too many keys are waiting, index as many as a batch of requests has added, and the rest if that is quick."""
+        if (surplus := len(self.changed_keys) - BACKLOG_MAX + 1) >= BACKLOG_MAX:
+            self.index_changed(4 * BACKLOG_MAX)
+        elif surplus > 0:  # Few keys in a batch may be large documents.
             until_ns = self._io.ticks_ns() + STEP_NS
-            self.index_changed(min(surplus, 4 * BACKLOG_MAX))
-            for count in (1, 2, 4, 8, 16):
+            self.index_changed(surplus)
+            for count in (4, BACKLOG_MAX):
                 if self._io.ticks_ns() < until_ns:
                     self.index_changed(count)
 

@@ -8,7 +8,6 @@ suspended are evaluated again if the index has changed.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from typing import Any, ClassVar
 
 from msgspec import Struct
@@ -22,7 +21,7 @@ from hashslot.node.queries.search.nearest import NearestSearch
 from hashslot.node.queries.search.rows import BATCH_SIZE
 from hashslot.node.queries.tasks import KeyScope, ShardTask, T, TaskPostponed, TaskRestarted
 from hashslot.node.search import plan, scoring, syntax
-from hashslot.node.search.documents import Document, load_all_fields, open_document
+from hashslot.node.search.documents import Document, JsonDocument, load_all_fields, open_document
 from hashslot.node.search.graph_search import find_ranges
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.indexer import Accepts
@@ -349,10 +348,12 @@ class Selection:
             count = self.budget.begin_batch(min(size, len(matches) - start))
             part = matches if count == len(matches) else matches.slice(start, start + count)
             part = part if version == self.index.version else self.evaluate(part)
-            with suppress(BatchTooLarge):
+            try:
                 if part and (steps := consume(part)) is not None:
                     yield from steps
                 start, total = start + count, total + len(part)
+            except BatchTooLarge:
+                pass
             if start < len(matches):
                 yield from self.pause()
         return total
@@ -364,10 +365,12 @@ class Selection:
             if not is_first or self._is_behind():
                 yield from self.pause()
             count, is_first = self.budget.begin_batch(min(size, len(keys) - start)), False
-            with suppress(BatchTooLarge):
+            try:
                 if matches := self.evaluate(plan.find_documents(self.index.documents, keys[start : start + count])):
                     consume(MatchBatch(self, matches))
                 start, total = start + count, total + len(matches)
+            except BatchTooLarge:
+                pass
         return total
 
     def visit_batches(self, consume: Callable[[MatchBatch], None], size: int = BATCH_SIZE) -> Steps[int]:
@@ -415,7 +418,7 @@ class Selection:
         documents, spend = [], self.budget.spend
         for found in map(self._indexer.database.data.peek, keys):
             documents.append(fields := load_all_fields(found[0], cutoff_ms, as_array))
-            spend(sum(map(len, fields)))
+            spend(len(b"".join(fields)))  # For ordinary documents, this is faster than adding the lengths.
         return documents
 
     def open_documents(self, keys: list[bytes]) -> list[Document | None]:
@@ -425,7 +428,12 @@ class Selection:
             self.index.schema.on_json,
             self._context.expired_until_ms,
         )
-        return [open_document(peek(key)[0], on_json, cutoff_ms) for key in keys]
+        documents = []
+        for key in keys:  # The native engine copies a JSON document's text, so each counts before the next is opened.
+            documents.append(document := open_document(peek(key)[0], on_json, cutoff_ms))
+            if type(document) is JsonDocument:
+                self.budget.spend(document.access_bytes)
+        return documents
 
 
 class MatchBatch:
@@ -496,8 +504,6 @@ class MatchBatch:
         """Return a reader for each document."""
         if self._documents is None:
             self._documents = self._selection.open_documents(self.keys)
-            if self.schema.on_json:
-                self._selection.budget.spend(sum([each.access_bytes for each in self._documents if each is not None]))
         return self._documents
 
     def load(self, name: bytes, *, first_only: bool = False) -> list[bytes | None]:
