@@ -201,9 +201,10 @@ class Query:
         text = [self._pick(("*", " * "))] if self._chance(0.02) else self._make_expression(_DEPTH, is_text=False)
         if self._chance(0.04):
             symbol = self._pick([*'()[]{|%:;"', "=>", "@a"])
-            text.insert(
-                self._rng.randint(0, len(text)), _replace_if(symbol == "|", Difference.LONG_UNION, f" {symbol} ", " ")
-            )
+            position = self._rng.randint(0, len(text))
+            damage = _replace_if(symbol == "|", Difference.LONG_UNION, f" {symbol} ", " ")
+            is_field_list = symbol == "@a" and re.match(r" ?\| ?@", _spell(text[position:]))  # As in `@a|@b:x`.
+            text.insert(position, _replace_if(is_field_list, Difference.LENIENCE, damage, " "))
         if not (self._is_modern and self._chance(0.08)):
             return text
         count = self._maybe_parameter(self._pick(("0", "1", "3", "10")))
