@@ -362,7 +362,7 @@ def node(arguments: tuple[str, ...]) -> None:
       hashslot node - < redis.conf                      a config file on standard input
       hashslot node --port 7000 --cluster-enabled yes   an empty cluster node, ready for CLUSTER MEET
 
-    FILE uses redis.conf syntax. Every setting of Redis 7.2 and 8.2 and of Valkey 8 and 9 is recognized.
+    FILE uses redis.conf syntax. The settings of Redis up to 8.8 and Valkey up to 9.1 are recognized.
     `hashslot node --help-settings` lists them and marks those that are ignored or rejected.
     """
     from hashslot.node.settings.config_file import ConfigFileError

@@ -223,9 +223,7 @@ def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer
     log.log(NOTICE, "hashslot version=%s, redis commands=%s, pid=%d", HASHSLOT_VERSION, release, os.getpid())
     log.log(NOTICE, "Engine: %s", ENGINE)
     if ineffective := list_ineffective_settings(config):
-        log.log(
-            NOTICE, "Settings without effect in hashslot (see hashslot node --help-settings): %s", ", ".join(ineffective)
-        )
+        log.warning("Settings without effect in hashslot (see hashslot node --help-settings): %s", ", ".join(ineffective))
     set_cpu_affinity(config.server_cpulist)
     _warn_about_unused_aof(config)
     _lock_aof(config)

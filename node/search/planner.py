@@ -14,10 +14,10 @@ from hashslot.node.search.options import QueryOptions, show
 from hashslot.node.search.plan import Operator
 from hashslot.node.search.schema import FieldKind, SchemaField
 from hashslot.node.search.text import STEM, SYNONYM, find_stem, fold_case
+from hashslot.node.settings.config import Config
 from hashslot.node.text.numbers import parse_double
 from hashslot.node.types.geohash import Circle, GeoPoint
 
-_PREFIX_LENGTH_MIN = 2
 _RADIUS_MAX = 1e9
 """A finite radius that covers the Earth in every unit."""
 
@@ -68,9 +68,10 @@ class QueryPlanner:
         found_ranges: Operators to use for vector ranges instead of comparing all vectors, by the `id` of the clause.
     """
 
-    def __init__(self, index: SearchIndex, options: QueryOptions, expansions_max: int) -> None:
-        """Prepare to plan a query on `index`. Its prefixes and patterns may stand for `expansions_max` terms together."""
-        self._index, self._options, self._expansions_left = index, options, expansions_max
+    def __init__(self, index: SearchIndex, options: QueryOptions, config: Config) -> None:
+        """Prepare to plan a query on `index`. `config` has the limits on its prefixes and patterns."""
+        self._index, self._options, self._expansions_left = index, options, config.search_max_prefix_expansions
+        self._prefix_length_min = config.search_min_prefix
         self._stop_words = get_stop_words(index, options)
         self._allowed_fields = None if options.in_fields is None else frozenset(options.in_fields)
         self._field_numbers: dict[tuple[bytes, ...] | None, bytes | None] = {}
@@ -187,7 +188,7 @@ class QueryPlanner:
         self, table: TermTable, field: bytes | None, pattern: syntax.Pattern, fields: bytes, weight: float
     ) -> Steps[list[Operator]]:
         """Return an operator for each term of `table` that matches `pattern`."""
-        if pattern.kind in ("PREFIX", "SUFFIX", "INFIX") and len(pattern.text) < _PREFIX_LENGTH_MIN:
+        if pattern.kind in ("PREFIX", "SUFFIX", "INFIX") and len(pattern.text) < self._prefix_length_min:
             return []
         ignores_case = field is None or b"CASESENSITIVE" not in self._index.schema.fields[field].flags
         terms = yield from expand(

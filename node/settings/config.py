@@ -1,4 +1,4 @@
-"""The configuration of one node: the settings of Redis 7.2 and Valkey 8 and 9, with CONFIG GET and CONFIG SET semantics.
+"""The configuration of one node: the settings of Redis 8.8 and Valkey 9.1, with CONFIG GET and CONFIG SET semantics.
 
 The other modules of this package declare the settings. This one looks them up by name, alias or pattern, changes
 several atomically, and notifies listeners. `config_file.py` reads configuration files.
@@ -14,8 +14,9 @@ from functools import lru_cache
 from typing import Any, TypeVar, overload
 
 from hashslot.node.settings.cluster import ClusterModeSettings, ReplicationSettings
-from hashslot.node.settings.data import FileSettings, MemorySettings, SearchSettings, TlsSettings
+from hashslot.node.settings.data import FileSettings, MemorySettings, TlsSettings
 from hashslot.node.settings.descriptions import NO_EFFECT
+from hashslot.node.settings.modules import TUNING_SETTINGS, FilterSettings, SearchSettings, TimeSeriesSettings
 from hashslot.node.settings.network import CommandSettings, NetworkSettings, ProcessSettings
 from hashslot.node.settings.setting_types import AnySetting, Setting, SettingError, to_bytes, to_text
 from hashslot.node.text.glob import compile_glob
@@ -40,6 +41,8 @@ class Config(
     ReplicationSettings,
     MemorySettings,
     SearchSettings,
+    TimeSeriesSettings,
+    FilterSettings,
     FileSettings,
     TlsSettings,
     HashslotSettings,
@@ -59,6 +62,8 @@ class Config(
         self.module_lines: list[tuple[str, ...]] = []
         self.skipped_settings: dict[str, None] = {}
         """The names of the settings that `include-shared` has skipped."""
+        self.ignored_modules: list[str] = []
+        """The `loadmodule` lines that were skipped, or those of their arguments that are no settings."""
         self.file = ""
         for setting in SETTINGS:
             self.__dict__[setting.attribute] = setting.default
@@ -230,7 +235,7 @@ def _collect_settings() -> list[AnySetting]:
     return [member for table in tables for member in vars(table).values() if isinstance(member, Setting)]
 
 
-SETTINGS: tuple[AnySetting, ...] = tuple(_collect_settings())
+SETTINGS: tuple[AnySetting, ...] = (*_collect_settings(), *TUNING_SETTINGS)
 BY_NAME: dict[str, AnySetting] = {name: setting for setting in SETTINGS for name in (setting.name, *setting.aliases)}
 _VISIBLE: tuple[tuple[bytes, AnySetting], ...] = tuple(
     (name.encode(), setting) for setting in SETTINGS if not setting.hidden for name in (setting.name, *setting.aliases)
@@ -240,6 +245,6 @@ _VISIBLE: tuple[tuple[bytes, AnySetting], ...] = tuple(
 def list_ineffective_settings(config: Config) -> list[str]:
     """Return the sorted names of the settings that have a non-default value but no effect in hashslot.
 
-    `descriptions.NO_EFFECT` gives the reason for each.
+    `descriptions.NO_EFFECT` gives the reason for each. What was ignored of `loadmodule` lines follows them.
     """
-    return sorted(name for name in NO_EFFECT if config.get(name) != BY_NAME[name].default)
+    return sorted(name for name in NO_EFFECT if config.get(name) != BY_NAME[name].default) + config.ignored_modules

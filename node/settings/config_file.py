@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import BinaryIO
 
 from hashslot.node.settings.config import BY_NAME, Config
+from hashslot.node.settings.module_arguments import find_built_in_module, is_bundled_with_stack, translate_arguments
 from hashslot.node.settings.setting_types import SettingError, quote, to_bytes, to_text
 from hashslot.node.settings.unsupported import check_line_supported
 from hashslot.node.text.encodings import explain_invisible_character, normalize_text
@@ -57,6 +58,13 @@ def _split_single_argument(args: list[str]) -> list[str]:
     If they were given as one string, as in `--user 'ann on nopass'`, that string is split.
     """
     return (split_config_line(args[0]) or args) if len(args) == 1 else args
+
+
+def _split_module_line(args: list[str]) -> list[str]:
+    """Return the `args` of a `loadmodule` line, split if they are one string, as in `--loadmodule 'search.so NOGC'`."""
+    if len(args) == 1 and (match := re.fullmatch(r"(.*?\.(?:so|dylib))\s+(.*)", args[0])):
+        return [match[1], *_split_single_argument([match[2]])]
+    return args
 
 
 def format_options_as_config(args: Sequence[str]) -> str:
@@ -125,7 +133,11 @@ class ConfigLoader:
             line = raw.strip(" \t\r\n")
             if not line or line.startswith("#"):
                 continue
-            name = (split_config_line(line) or [""])[0].lower()
+            name, *args = split_config_line(line) or [""]
+            name = name.lower()
+            if self._is_shared and name == "loadmodule" and args and is_bundled_with_stack(args[0]):
+                self.config.ignored_modules.append(f"loadmodule {os.path.basename(args[0])}")
+                continue
             if self._is_shared and name in BY_NAME and BY_NAME[name].name in PER_NODE_SETTINGS:
                 self.config.skipped_settings[BY_NAME[name].name] = None
                 continue
@@ -158,6 +170,8 @@ class ConfigLoader:
         """
         for number, line in self._lines_to_check.values():
             tokens = split_config_line(line) or []
+            if tokens[0].lower() == "loadmodule":
+                tokens[1:] = _split_module_line(tokens[1:])
             if tokens[0].lower() != "user":
                 reason = check_line_supported(self.config, tokens)
             else:
@@ -227,7 +241,7 @@ class ConfigLoader:
         """Apply a line that is not a setting: `include`, `include-shared`, `rename-command`, `user` or `loadmodule`.
 
         `include-shared` is for a file that was written for another server, or that several nodes use. It skips
-        `PER_NODE_SETTINGS`, and finds the files that it names with `_locate_beside`.
+        `PER_NODE_SETTINGS` and RedisGears, and finds the files that it names with `_locate_beside`.
 
         Returns: True if it was applied, False if `name` is unknown or has the wrong number of `args`.
 
@@ -248,12 +262,30 @@ class ConfigLoader:
                 raise SettingError(f"Error in user declaration '{args[0]}': {reason}")
             self.config.user_lines.append(tuple(args))
         elif name == "loadmodule" and args:
-            self.config.module_lines.append(tuple(args))
+            self._load_module(*_split_module_line(args))
         elif name == "sentinel":
             raise SettingError("sentinel directive while not in sentinel mode")
         else:
             return False
         return True
+
+    def _load_module(self, path: str, *args: str) -> None:
+        """Apply the `args` of the module at `path` as settings, if it is built in.
+
+        Raises: SettingError if a value is invalid.
+        """
+        self.config.module_lines.append((path, *args))
+        module, ignored = find_built_in_module(path), []
+        for setting, value in translate_arguments(module, args) if module else ():
+            if setting is None:
+                ignored.append(value)
+                continue
+            try:
+                self._load_setting(setting.name, [value])
+            except SettingError as error:
+                raise SettingError(f"{setting.name}: {error}") from None
+        if ignored:
+            self.config.ignored_modules.append(f"{' '.join(ignored)} of {os.path.basename(path)}")
 
     def _load_rename_command(self, old: str, new: str) -> None:
         """Record in the configuration that the command `old` is renamed to `new`, or disabled if `new` is empty.

@@ -24,6 +24,7 @@ class MemorySettings:
     maxmemory_eviction_tenacity = Int(10, high=100)
     lfu_log_factor = Int(10)
     lfu_decay_time = Int(1)
+    lazyexpire_nested_arbitrary_keys = Bool(True, hidden=True)
     lazyfree_lazy_eviction = Bool(False)
     lazyfree_lazy_expire = Bool(False)
     lazyfree_lazy_server_del = Bool(False)
@@ -86,16 +87,6 @@ class FileSettings:
     aof_timestamp_enabled = Bool(False)
     aof_use_rdb_preamble = Bool(True)
     aof_disable_auto_gc = Bool(False, hidden=True)
-
-
-class SearchSettings:
-    """Settings for search."""
-
-    search_default_dialect = Int(1, low=1, high=4)
-    search_default_scorer = Choice("BM25STD", "BM25STD BM25 TFIDF TFIDF.DOCNORM DISMAX DOCSCORE")
-    search_max_prefix_expansions = Int(2000, low=1)
-    search_ties_by_key = Bool(False)
-    search_timeout = Int(10_000)
 
 
 class TlsSettings:

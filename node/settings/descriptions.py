@@ -3,7 +3,7 @@
 - `SUPPORTED`: it works as in Redis or Valkey.
 - `NO_EFFECT`: hashslot has nothing that it could change. It is accepted and shown by CONFIG GET, and a non-default
   value is logged at startup.
-- `UNSUPPORTED`: it asks for a limit or a statistic that hashslot lacks and that a user may rely on. Any
+- `UNSUPPORTED`: it asks for a limit, a feature or a statistic that hashslot lacks and that a user may rely on. Any
   value but the default stops startup, and CONFIG SET rejects it.
 
 When you implement a setting, move it to `SUPPORTED`. `docs/settings.md` and `--help-settings` are generated from these
@@ -11,6 +11,8 @@ tables.
 """
 
 from __future__ import annotations
+
+from hashslot.node.settings.modules import TUNING_SETTINGS
 
 SUPPORTED = {
     "acl-pubsub-default": "Whether new users may use all pub/sub channels, or none until a rule allows them.",
@@ -36,9 +38,16 @@ SUPPORTED = {
     "auto-aof-rewrite-min-size": "Minimum size of the AOF for an automatic rewrite.",
     "auto-aof-rewrite-percentage": "Rewrite the AOF when it has grown by this percentage since the last rewrite. 0: never.",
     "availability-zone": "This node's availability zone, which INFO and HELLO report.",
+    "bf-error-rate": "Default ERROR of Bloom filters.",
+    "bf-expansion-factor": "Default EXPANSION of Bloom filters.",
+    "bf-initial-size": "Default CAPACITY of Bloom filters.",
     "bind": "Addresses to listen on. An address with a leading `-` is skipped if the machine does not have it.",
     "bind-source-addr": "Source address for connections to other nodes.",
     "busy-reply-threshold": "Milliseconds that a script may run before other clients get BUSY and can kill it.",
+    "cf-bucket-size": "Default BUCKETSIZE of cuckoo filters.",
+    "cf-expansion-factor": "Default EXPANSION of cuckoo filters.",
+    "cf-initial-size": "Default CAPACITY of cuckoo filters.",
+    "cf-max-iterations": "Default MAXITERATIONS of cuckoo filters.",
     "client-gather-us": (
         "Microseconds that the native engine on Linux waits to batch requests when many clients are active. 0: no waiting."
     ),
@@ -133,9 +142,14 @@ SUPPORTED = {
     "hash-max-listpack-entries": "A hash with more fields is stored as a hash table, which is faster but larger.",
     "hash-max-listpack-value": "A hash with a longer field name or value is stored as a hash table.",
     "hll-sparse-max-bytes": "A HyperLogLog whose sparse encoding would be larger is converted to the dense encoding.",
+    "search-cursor-max-idle": "The longest MAXIDLE of a cursor.",
     "search-default-dialect": "The dialect of a search query without DIALECT.",
     "search-default-scorer": "The scorer of a search query without SCORER. Redis Stack 7.4 uses TFIDF.",
+    "search-index-cursor-limit": "The most cursors per index and node.",
+    "search-max-aggregate-results": "The most rows that FT.AGGREGATE returns without a cursor. -1: any.",
     "search-max-prefix-expansions": "The most terms that the prefixes and patterns of a query may stand for on one shard.",
+    "search-max-search-results": "The last result that FT.SEARCH can return, at most a million. -1: a million.",
+    "search-min-prefix": "Shorter prefixes match nothing.",
     "search-ties-by-key": "Order equal search results by key, as a cluster always does, instead of by their last write.",
     "search-timeout": "Milliseconds after which a search query fails. 0 means never.",
     "import-mode": (
@@ -288,6 +302,11 @@ SUPPORTED = {
     "tracking-table-max-keys": (
         "Maximum number of keys that are tracked for client-side caching (CLIENT TRACKING). 0: no limit."
     ),
+    "ts-chunk-size-bytes": "Default CHUNK_SIZE of time series.",
+    "ts-duplicate-policy": "For time series without a DUPLICATE_POLICY.",
+    "ts-ignore-max-time-diff": "Default interval of IGNORE.",
+    "ts-ignore-max-val-diff": "Default difference of IGNORE.",
+    "ts-retention-policy": "Default RETENTION of time series.",
     "unixsocket": "Path of a Unix socket to listen on in addition to TCP.",
     "unixsocketgroup": "Group that owns the Unix socket.",
     "unixsocketperm": "Permissions of the Unix socket. 0: the system's default.",
@@ -297,6 +316,14 @@ SUPPORTED = {
 """Setting name -> what it does."""
 
 _NO_EFFECT_BY_REASON = {
+    "It tunes a part of Redis's module that hashslot does not have.": " ".join(each.name for each in TUNING_SETTINGS),
+    "A query that cannot finish always fails, instead of returning a partial result.": "search-on-oom search-on-timeout",
+    "Atomic migrations use Valkey's protocol and settings.": (
+        "cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-max-archived-tasks "
+        "cluster-slot-migration-sync-buffer-drain-timeout cluster-slot-migration-write-pause-timeout"
+    ),
+    "It only changes when SCAN and RANDOMKEY delete the expired keys that they skip.": "lazyexpire-nested-arbitrary-keys",
+    "It applies only to the series of `ts-compaction-policy`.": "ts-encoding",
     "Cluster mode has only one database.": "cluster-databases",
     "A full sync always uses a single connection.": (
         "dual-channel-replication-enabled repl-rdb-channel replica-full-sync-buffer-limit"
@@ -365,8 +392,16 @@ NO_EFFECT = {name: why for why, names in _NO_EFFECT_BY_REASON.items() for name i
 """Setting name -> why it has no effect."""
 
 UNSUPPORTED = {
+    "cf-max-expansions": "The limit of 32 is fixed; reserve a larger filter",
     "key-memory-histograms": "INFO does not report the memory used by keys; use MEMORY USAGE for single keys",
+    "search-_numeric-compress": "Numbers are never rounded",
+    "search-ext-load": "Search extensions cannot be loaded",
+    "search-max-aggregate-groups": "The limit of a million is fixed",
+    "search-min-stem-len": "The length of 4 is fixed",
+    "search-monitor-expiration": "Queries always skip expired data",
+    "search-multi-text-slop": "The distance of 100 is fixed",
     "slowlog-entry-max-argc": "The limit of 32 arguments per SLOWLOG entry is fixed",
     "slowlog-entry-max-string-len": "The limit of 128 bytes per SLOWLOG argument is fixed",
+    "ts-compaction-policy": "Rules are not created automatically; use TS.CREATERULE",
 }
 """Setting name -> what is unsupported, and any alternative."""

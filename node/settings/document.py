@@ -18,7 +18,7 @@ PAGE = Path(__file__).resolve().parents[2] / "docs" / "settings.md"
 _INTRODUCTION = """# Settings (redis.conf and CONFIG SET)
 
 Give a setting in a configuration file, as an option such as `hashslot up --maxmemory 100mb`, or with CONFIG SET. hashslot
-recognizes every setting of Redis 7.2 and 8.2 and of Valkey 8 and 9, apart from those of their modules.
+recognizes the settings of Redis up to 8.8 and its modules, and of Valkey up to 9.1.
 `hashslot node --help-settings` also prints each one's type and range.
 
 CONFIG SET cannot change a setting that is marked †, and changes one marked ‡ only if `enable-protected-configs` allows it.
@@ -46,8 +46,9 @@ _CLOSING_SECTIONS = """
 - `rename-command NAME OTHER` renames a command for clients, or disables it if `OTHER` is `""`. Replicas and the AOF receive
   the original name. To replicate Redis or Valkey, or to load its AOF, give the node the same lines.
 - `user NAME RULE ...` defines an ACL user ([security.md](security.md)).
-- `loadmodule PATH` is accepted for the JSON, search, time series and Bloom modules, whose commands are built in. Other
-  modules are rejected.
+- `loadmodule PATH ARGUMENT ...` is accepted for the built-in JSON, search, time series and Bloom modules. Its arguments act
+  as settings on that line, and unknown ones are logged. Other modules are rejected, but `hashslot up --include` and the
+  fixtures skip RedisGears.
 - `sentinel` and `--sentinel` are rejected: Sentinel is not supported.
 - The obsolete `list-max-ziplist-entries`, `list-max-ziplist-value` and `lua-replicate-commands` are ignored in files.
 

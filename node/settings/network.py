@@ -129,7 +129,7 @@ class CommandSettings:
     notify_keyspace_events = KeyspaceEvents("")
     hz = Int(10, clamp=(1, 500))
     dynamic_hz = Bool(True)
-    vset_force_single_threaded_execution = Bool(False, hidden=True)
+    vset_force_single_threaded_execution = Bool(False)
     activerehashing = Bool(True)
     active_expire_effort = Int(1, low=1, high=10)
     busy_reply_threshold = Int(5000, "lua-time-limit", high=LONG_MAX)

@@ -12,7 +12,16 @@ from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, overload
 
 from hashslot.node.base.version import EMULATED_RELEASES, choose_release
-from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, ULLONG_MAX, format_memory, parse_int, parse_memory, strtoll
+from hashslot.node.text.numbers import (
+    INT_MAX,
+    LLONG_MAX,
+    ULLONG_MAX,
+    format_memory,
+    parse_double,
+    parse_int,
+    parse_memory,
+    strtoll,
+)
 
 T = TypeVar("T")
 
@@ -227,6 +236,19 @@ class Int(Setting[int]):
     def describe_type(self) -> str:
         """Return the type and the accepted range for the settings reference, such as "integer 0..65535"."""
         return f"{self.type_description} {self.format_bound(self.low)}..{self.format_bound(self.high)}"
+
+
+class Float(Setting[float]):
+    """A finite number that is not negative."""
+
+    type_description = "number"
+
+    def parse_one(self, text: str) -> float:
+        """Return the number in `text`. Raises: SettingError if there is none, or it is negative or infinite."""
+        value = parse_double(to_bytes(text))
+        if value is None or not 0 <= value < float("inf"):
+            raise SettingError("argument must be a number that is not negative")
+        return value
 
 
 class Octal(Int):

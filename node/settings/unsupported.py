@@ -8,14 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from pathlib import PurePath
 
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.settings.config import BY_NAME, Config
 from hashslot.node.settings.descriptions import NO_EFFECT, UNSUPPORTED
+from hashslot.node.settings.module_arguments import find_built_in_module, translate_arguments
 
-_BUILT_IN_MODULES = ("json", "bloom", "search", "timeseries")
-"""`loadmodule` is accepted if the module's file name contains one of these, because its commands are built in."""
 _SYNC_SETTINGS = ("sync-eligible", "target-sync-replicas", "min-sync-replicas")
 
 
@@ -42,13 +40,7 @@ def check_line_supported(config: Config, tokens: Sequence[str]) -> str | None:
     name, *args = tokens
     name = name.lower()
     if name == "loadmodule":
-        built_in = any(part in PurePath(args[0]).name.lower() for part in _BUILT_IN_MODULES)
-        return (
-            None
-            if built_in
-            else "Loadable modules are not supported; JSON, search, time series and the probabilistic types are built in. "
-            "Remove this line."
-        )
+        return _check_module(config, args[0], args[1:])
     setting = BY_NAME.get(name)
     if setting is not None and name in _SYNC_SETTINGS and config.get(name) != setting.default:
         return _check_sync_settings(config)
@@ -57,6 +49,20 @@ def check_line_supported(config: Config, tokens: Sequence[str]) -> str | None:
         if setting is None or setting.name not in UNSUPPORTED
         else _check_unsupported_value(setting.name, config.get(setting.name))
     )
+
+
+def _check_module(config: Config, path: str, args: Sequence[str]) -> str | None:
+    """Return an error message if the module at `path` is not built in, or one of its `args` is unsupported, else None."""
+    module = find_built_in_module(path)
+    if module is None:
+        return (
+            "Loadable modules are not supported; JSON, search, time series and the probabilistic types are built in. "
+            "Remove this line."
+        )
+    for setting, _ in translate_arguments(module, args):
+        if setting is not None and (reason := check_line_supported(config, [setting.name])):
+            return f"{setting.name}: {reason}"
+    return None
 
 
 def _check_sync_settings(config: Config) -> str | None:

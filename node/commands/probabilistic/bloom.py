@@ -8,8 +8,10 @@ from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.probabilistic.common import (
     EXISTS,
     NOT_FOUND,
+    get_filter_settings,
     parse_double_or_raise,
     parse_fraction_or_raise,
+    propagate_creation,
     record_changes,
     require_for_read,
     require_for_write,
@@ -20,9 +22,6 @@ from hashslot.node.protocol.registry import KEY_INSERT, KEY_READ, KEY_UPDATE, Ar
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.types.probabilistic.bloom import (
-    DEFAULT_CAPACITY,
-    DEFAULT_ERROR_RATE,
-    DEFAULT_EXPANSION,
     EXPANSION_MAX,
     BadDump,
     Bloom,
@@ -46,22 +45,25 @@ _BAD_DUMP = "ERR received bad data"
 FilterFactory = Callable[[], Bloom]
 
 
-def _create_filter(capacity: int, error_rate: float, expansion: int) -> Bloom:
-    """Return an empty Bloom filter for `capacity` items at the false-positive rate `error_rate`.
+def _create_filter(ctx: Context, args: Args, capacity: int, error_rate: float, expansion: int) -> Bloom:
+    """Return an empty Bloom filter for `capacity` items at the false-positive rate `error_rate`, for the request `args`.
 
     When full, it adds a sub-filter that is `expansion` times larger; with 0 it never grows.
 
     Raises: CommandError if the filter would be too large.
     """
     try:
-        return Bloom(capacity, error_rate, expansion)
+        bloom = Bloom(capacity, error_rate, expansion)
     except FilterTooLarge:
         raise CommandError(_TOO_LARGE) from None
+    propagate_creation(ctx, args, b"BF.RESERVE", f"{error_rate} {capacity} EXPANSION {expansion}")
+    return bloom
 
 
-def _create_default_filter() -> Bloom:
+def _create_default_filter(ctx: Context, args: Args) -> Bloom:
     """Create the Bloom filter that BF.ADD and BF.MADD use when the key does not exist."""
-    return _create_filter(DEFAULT_CAPACITY, DEFAULT_ERROR_RATE, DEFAULT_EXPANSION)
+    settings = get_filter_settings(ctx)
+    return _create_filter(ctx, args, settings.bf_initial_size, settings.bf_error_rate, settings.bf_expansion_factor)
 
 
 @group.command(
@@ -100,8 +102,8 @@ def bf_reserve(ctx: Context, args: Args) -> Reply:
     key = args[1]
     if ctx.write_as(key, Bloom) is not None:
         raise CommandError(EXISTS)
-    effective_expansion = DEFAULT_EXPANSION if expansion is None else expansion
-    ctx.set(key, _create_filter(capacity, error_rate, effective_expansion if scales else 0))
+    effective_expansion = get_filter_settings(ctx).bf_expansion_factor if expansion is None else expansion
+    ctx.set(key, _create_filter(ctx, args, capacity, error_rate, effective_expansion if scales else 0))
     record_changes(ctx, "bf.reserve", key)
     return OK
 
@@ -148,7 +150,7 @@ def _add_items(ctx: Context, key: bytes, items: list[bytes], create: FilterFacto
 )
 def bf_add(ctx: Context, args: Args) -> Reply:
     """Handle BF.ADD: add an item to a Bloom filter, creating the filter if needed. Reply with whether the item was new."""
-    return unwrap_single_reply(_add_items(ctx, args[1], args[2:], _create_default_filter))
+    return unwrap_single_reply(_add_items(ctx, args[1], args[2:], lambda: _create_default_filter(ctx, args)))
 
 
 @group.command(
@@ -163,7 +165,7 @@ def bf_add(ctx: Context, args: Args) -> Reply:
 )
 def bf_madd(ctx: Context, args: Args) -> Reply:
     """Handle BF.MADD: add items to a Bloom filter, creating the filter if needed. Reply for each whether it was new."""
-    return _add_items(ctx, args[1], args[2:], _create_default_filter)
+    return _add_items(ctx, args[1], args[2:], lambda: _create_default_filter(ctx, args))
 
 
 @group.command(
@@ -181,7 +183,8 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
 
     A missing filter is created unless NOCREATE is given. The sizing options only apply in that case.
     """
-    capacity, error_rate, expansion = DEFAULT_CAPACITY, DEFAULT_ERROR_RATE, DEFAULT_EXPANSION
+    settings = get_filter_settings(ctx)
+    capacity, error_rate, expansion = settings.bf_initial_size, settings.bf_error_rate, settings.bf_expansion_factor
     creates = scales = True
     items: list[bytes] = []
     options = OptionReader(args, 2)
@@ -208,7 +211,7 @@ def bf_insert(ctx: Context, args: Args) -> Reply:
 
     def create() -> Bloom:
         """Return a new Bloom filter with the capacity, error rate and expansion that the BF.INSERT request gave."""
-        return _create_filter(capacity, error_rate, expansion if scales else 0)
+        return _create_filter(ctx, args, capacity, error_rate, expansion if scales else 0)
 
     return _add_items(ctx, args[1], items, create if creates else None)
 

@@ -9,7 +9,9 @@ from typing import TypeVar
 
 from hashslot.node.native.boundary import shared_constant
 from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import Reply
+from hashslot.node.settings.modules import FilterSettings
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_double
 
@@ -20,6 +22,22 @@ EXISTS = "ERR item exists"
 
 SKETCH_DEPTH_MAX = shared_constant("SKETCH_DEPTH_MAX", 2048)
 """The most rows of a new sketch. Every update hashes its item once per row. The smallest probability needs 1,074."""
+
+
+def get_filter_settings(ctx: Context) -> FilterSettings:
+    """Return the default options of a new filter. For a primary's or an AOF's command, these are the built-in ones."""
+    return FilterSettings() if ctx.client.is_primary else ctx.node.config
+
+
+def propagate_creation(ctx: Context, args: Args, reserve: bytes, options: str) -> None:
+    """If settings may have shaped the filter that `args` creates, propagate the command `reserve` with all its `options`.
+
+    A replica or an AOF then gives the same filter under other settings.
+    """
+    if ctx.node.config.has_filter_settings:
+        ctx.propagate(reserve, args[1], *options.encode().split())
+        if args[0].upper() != reserve:
+            ctx.propagate(*args)
 
 
 def require_for_read(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:

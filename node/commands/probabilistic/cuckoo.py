@@ -6,6 +6,8 @@ from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.probabilistic.common import (
     EXISTS,
     NOT_FOUND,
+    get_filter_settings,
+    propagate_creation,
     record_changes,
     require_for_read,
     require_for_write,
@@ -19,9 +21,6 @@ from hashslot.node.types.probabilistic.bloom import BadDump, FilterFull, FilterT
 from hashslot.node.types.probabilistic.cuckoo import (
     BUCKET_SIZE_MAX,
     DEFAULT_BUCKET_SIZE,
-    DEFAULT_CAPACITY,
-    DEFAULT_EXPANSION,
-    DEFAULT_MAX_ITERATIONS,
     EXPANSION_MAX,
     MAX_ITERATIONS_MAX,
     Cuckoo,
@@ -44,22 +43,32 @@ _FULL = "Filter is full"
 _MAX_EXPANSIONS = "Maximum expansions reached"
 
 
-def _create_filter(
-    capacity: int,
-    bucket_size: int = DEFAULT_BUCKET_SIZE,
-    max_iterations: int = DEFAULT_MAX_ITERATIONS,
-    expansion: int = DEFAULT_EXPANSION,
-) -> Cuckoo:
-    """Return an empty cuckoo filter for about `capacity` items. The other arguments are the options of CF.RESERVE.
+def _create_filter(ctx: Context, args: Args, capacity: int, bucket_size: int, max_iterations: int, expansion: int) -> Cuckoo:
+    """Return an empty cuckoo filter for the request `args`. The remaining arguments are those of CF.RESERVE.
 
     Raises: CommandError if `capacity` is less than two buckets or the filter would be too large.
     """
     if capacity < bucket_size * 2:
         raise CommandError(_TOO_SMALL)
     try:
-        return Cuckoo(capacity, bucket_size, max_iterations, expansion)
+        cuckoo = Cuckoo(capacity, bucket_size, max_iterations, expansion)
     except FilterTooLarge:
         raise CommandError(_TOO_LARGE) from None
+    options = f"{capacity} BUCKETSIZE {bucket_size} MAXITERATIONS {max_iterations} EXPANSION {expansion}"
+    propagate_creation(ctx, args, b"CF.RESERVE", options)
+    return cuckoo
+
+
+def _get_default_options(ctx: Context) -> tuple[int, int, int]:
+    """Return the default BUCKETSIZE, MAXITERATIONS and EXPANSION."""
+    settings = get_filter_settings(ctx)
+    return settings.cf_bucket_size, settings.cf_max_iterations, settings.cf_expansion_factor
+
+
+def _get_default_capacity(ctx: Context) -> int:
+    """Return the default CAPACITY, which is at least two buckets."""
+    settings = get_filter_settings(ctx)
+    return max(settings.cf_initial_size, 2 * settings.cf_bucket_size)
 
 
 @group.command(
@@ -76,7 +85,7 @@ def cf_reserve(ctx: Context, args: Args) -> Reply:
     if len(args) % 2 == 0:
         raise arity_error("cf.reserve")
     capacity = parse_integer(args[2], "Bad capacity", 1)
-    bucket_size, max_iterations, expansion = DEFAULT_BUCKET_SIZE, DEFAULT_MAX_ITERATIONS, DEFAULT_EXPANSION
+    bucket_size, max_iterations, expansion = _get_default_options(ctx)
     options = OptionReader(args, 3)
     for option in options:
         if option == b"BUCKETSIZE":
@@ -93,7 +102,7 @@ def cf_reserve(ctx: Context, args: Args) -> Reply:
     key = args[1]
     if ctx.write_as(key, Cuckoo) is not None:
         raise CommandError(EXISTS)
-    ctx.set(key, _create_filter(capacity, bucket_size, max_iterations, expansion))
+    ctx.set(key, _create_filter(ctx, args, capacity, bucket_size, max_iterations, expansion))
     record_changes(ctx, "cf.reserve", key)
     return OK
 
@@ -112,7 +121,7 @@ def _add_items(ctx: Context, args: Args, items: list[bytes], *, unique: bool, ca
     if cuckoo is None:
         if capacity is None:
             raise CommandError(NOT_FOUND)
-        cuckoo = _create_filter(capacity)
+        cuckoo = _create_filter(ctx, args, capacity, *_get_default_options(ctx))
     replies: list[Reply] = []
     added = 0
     for item in items:
@@ -144,7 +153,7 @@ def _add_items(ctx: Context, args: Args, items: list[bytes], *, unique: bool, ca
 )
 def cf_add(ctx: Context, args: Args) -> Reply:
     """Handle CF.ADD: add an item to a cuckoo filter even if it is already present, creating the filter if needed."""
-    return unwrap_single_reply(_add_items(ctx, args, args[2:], unique=False, capacity=DEFAULT_CAPACITY))
+    return unwrap_single_reply(_add_items(ctx, args, args[2:], unique=False, capacity=_get_default_capacity(ctx)))
 
 
 @group.command(
@@ -159,7 +168,7 @@ def cf_add(ctx: Context, args: Args) -> Reply:
 )
 def cf_addnx(ctx: Context, args: Args) -> Reply:
     """Handle CF.ADDNX: add an item to a cuckoo filter unless it seems to be present. Reply with whether it was added."""
-    return unwrap_single_reply(_add_items(ctx, args, args[2:], unique=True, capacity=DEFAULT_CAPACITY))
+    return unwrap_single_reply(_add_items(ctx, args, args[2:], unique=True, capacity=_get_default_capacity(ctx)))
 
 
 def _execute_insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
@@ -167,7 +176,7 @@ def _execute_insert(ctx: Context, args: Args, *, unique: bool) -> Reply:
 
     If `unique` is set (CF.INSERTNX), items that seem to be present already are skipped.
     """
-    capacity, creates = DEFAULT_CAPACITY, True
+    capacity, creates = _get_default_capacity(ctx), True
     items: list[bytes] = []
     options = OptionReader(args, 2)
     for option in options:

@@ -57,6 +57,11 @@ def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: 
     from hashslot.node.queries.search.selection import prepare_query
     from hashslot.node.search.options import show
 
+    limit = node.config.search_max_aggregate_results
+    if not 0 <= limit < ROWS_MAX:
+        limit = ROWS_MAX
+    elif request.largest_limit > limit:
+        raise CommandError(f"LIMIT exceeds maximum of {limit}")
     index = yield from find_index(node, request.options.index, f"{show(request.options.index)}: no such index")
     check_index_access(node, client, index)
     query = yield from prepare_query(node.shard, index, request.options, request.adds_scores)
@@ -64,7 +69,7 @@ def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: 
     query.read_fields = [source.path for source in plan.sources.values()]
     rows = ResultRows(plan, *(yield from run_plan(node.shard, index, query, plan)))
     if request.cursor_count is None or len(rows) <= request.cursor_count:
-        reply = yield from rows.take_reply(ROWS_MAX, protocol, encodes)
+        reply = yield from rows.take_reply(request.cursor_count or limit, protocol, encodes)
         return reply if request.cursor_count is None else [reply, 0]
     cursor = _create_cursor(node, index, rows, request.cursor_count, request.idle_ms)
     return (yield from _read_cursor(node, _choose_cursor_id(node), cursor, protocol, encodes))
@@ -84,11 +89,11 @@ def _create_cursor(node: Node, index: SearchIndex, rows: ResultRows, count: int,
     account = rows.account = node.memory.working.split_active()
     account.estimate(rows)
     try:
-        node.cursors.check_capacity(index.name)
+        node.cursors.check_capacity(index.name, node.config.search_index_cursor_limit)
     except CommandError:
         account.close()
         raise
-    return Cursor(index.name, rows, account, count, idle_ms)
+    return Cursor(index.name, rows, account, count, min(idle_ms, node.config.search_cursor_max_idle))
 
 
 def _choose_cursor_id(node: Node) -> int:

@@ -9,6 +9,8 @@ from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, OrderedSet, Reply
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.settings.config import ConfigError
+from hashslot.node.settings.module_arguments import format_search_option, translate_arguments
+from hashslot.node.settings.setting_types import to_bytes, to_text
 from hashslot.node.state.context import Context
 from hashslot.node.text.glob import match
 
@@ -126,14 +128,11 @@ def ft_syndump(ctx: Context, args: Args) -> Reply:
     return run_query(ctx, report(), node.config.search_timeout)
 
 
-_SETTINGS = {
-    b"DEFAULT_DIALECT": "search-default-dialect",
-    b"DEFAULT_SCORER": "search-default-scorer",
-    b"MAXEXPANSIONS": "search-max-prefix-expansions",
-    b"MAXPREFIXEXPANSIONS": "search-max-prefix-expansions",
-    b"TIMEOUT": "search-timeout",
-}
-"""The settings by their names in FT.CONFIG."""
+_LISTED_OPTIONS = (
+    "CURSOR_MAX_IDLE", "DEFAULT_DIALECT", "DEFAULT_SCORER", "INDEX_CURSOR_LIMIT", "MAXAGGREGATERESULTS", "MAXEXPANSIONS",
+    "MAXPREFIXEXPANSIONS", "MAXSEARCHRESULTS", "MINPREFIX", "TIMEOUT",
+)  # fmt: skip
+"""The options that a pattern of FT.CONFIG GET finds. Those without effect need their exact name."""
 
 
 @group.command(
@@ -147,14 +146,18 @@ _SETTINGS = {
 def ft_config(ctx: Context, args: Args) -> Reply:
     config, action, option = ctx.node.config, args[1].upper(), args[2].upper()
     if action == b"GET":
-        values = {name: str(config.get(setting)).encode() for name, setting in _SETTINGS.items() if match(option, name)}
+        names = [name for name in _LISTED_OPTIONS if match(option, name.encode())] or [to_text(option)]
+        values = {
+            to_bytes(name): to_bytes(text) for name in names if (text := format_search_option(config, name)) is not None
+        }
         return values if ctx.client.resp == 3 else [list(pair) for pair in values.items()]
     if action != b"SET" or len(args) != 4:
         raise CommandError("ERR FT.CONFIG takes GET and an option, or SET, an option and a value")
-    if option not in _SETTINGS:
+    setting, value = next(translate_arguments("search", [to_text(option), to_text(args[3])]))
+    if setting is None:
         raise CommandError("Invalid option")
     try:
-        config.set_args([_SETTINGS[option].encode(), args[3]])
+        config.set_many({setting.name: value})
     except ConfigError as error:
         raise CommandError(str(error)) from None
     return OK

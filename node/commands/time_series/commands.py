@@ -5,6 +5,7 @@ from __future__ import annotations
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.time_series import rules
+from hashslot.node.commands.time_series.defaults import add_default_options, find_default_policy
 from hashslot.node.commands.time_series.options import (
     Options,
     apply_series_options,
@@ -112,7 +113,9 @@ def ts_create(ctx: Context, args: Args) -> Reply:
     """Handle TS.CREATE: create an empty time series. Fails if the key exists."""
     if ctx.peek(args[1]) is not None:
         raise build_error("key already exists")
+    args = add_default_options(ctx, args, 2)
     _create_series(ctx, args[1], Options(args[2:]))
+    ctx.propagate(*args)
     ctx.modified("ts.create", args[1])
     return OK
 
@@ -151,11 +154,17 @@ def ts_add(ctx: Context, args: Args) -> Reply:
     if series is not None and not isinstance(series, TimeSeries):
         raise build_error(_NOT_A_SERIES)
     policy = options.get_policy(b"ON_DUPLICATE")
-    series = series or _create_series(ctx, key, options)
+    if series is None:
+        args = add_default_options(ctx, args, 4)
+        series = _create_series(ctx, key, Options(args[4:]))
+    elif not policy and (policy := find_default_policy(ctx, series, timestamp)):
+        args = [*args[:4], b"ON_DUPLICATE", policy.name.encode()]
     rules.check_rule_keys(ctx, series)
     added = _add_sample(ctx, series, (timestamp, value), policy, "ts.add")
-    if args[2] == b"*" and ctx.dirty:
-        ctx.propagate(b"TS.ADD", key, b"%d" % timestamp, *args[3:])
+    if args[2] == b"*":
+        args = [b"TS.ADD", key, b"%d" % timestamp, *args[3:]]
+    if ctx.dirty:
+        ctx.propagate(*args)
     return added
 
 
@@ -178,19 +187,29 @@ def ts_madd(ctx: Context, args: Args) -> Reply:
         if isinstance(series, TimeSeries):
             rules.check_rule_keys(ctx, series)
     replies: list[int | CommandError] = []
-    added: list[bytes] = []
+    added: list[tuple[list[bytes], DuplicatePolicy]] = []
     for series, timestamp_text, value_text in zip(found, args[2::3], args[3::3], strict=True):
         try:
             value, timestamp = parse_value(value_text), parse_timestamp(timestamp_text, ctx.now_ms)
             if not isinstance(series, TimeSeries):
                 raise build_error(_NOT_A_SERIES)
-            replies.append(_add_sample(ctx, series, (timestamp, value), DuplicatePolicy.UNSET, "ts.add"))
-            added += (series.key, b"%d" % timestamp, value_text)
+            policy = find_default_policy(ctx, series, timestamp)
+            replies.append(_add_sample(ctx, series, (timestamp, value), policy, "ts.add"))
+            added.append(([series.key, b"%d" % timestamp, value_text], policy))
         except CommandError as error:
             replies.append(CommandError(error.text))
-    if ctx.dirty and added != args[1:]:
-        ctx.propagate(b"TS.MADD", *added)
+    if ctx.dirty:
+        _propagate_samples(ctx, args, added)
     return replies
+
+
+def _propagate_samples(ctx: Context, args: Args, added: list[tuple[list[bytes], DuplicatePolicy]]) -> None:
+    """Propagate the samples that TS.MADD `args` has `added`: each a key, timestamp and value, with any default policy."""
+    if any(policy for _, policy in added):
+        for sample, policy in added:
+            ctx.propagate(b"TS.ADD", *sample, *((b"ON_DUPLICATE", policy.name.encode()) if policy else ()))
+    elif (samples := [arg for sample, _ in added for arg in sample]) != args[1:]:
+        ctx.propagate(b"TS.MADD", *samples)
 
 
 def _increment(ctx: Context, args: Args, sign: int, event: str) -> int:
@@ -206,13 +225,17 @@ def _increment(ctx: Context, args: Args, sign: int, event: str) -> int:
     is_given = b"TIMESTAMP" in options.keywords[: options.keywords.index(b"LABELS") if b"LABELS" in options else None]
     text = options.get(b"TIMESTAMP", 1, "invalid timestamp")[0] if is_given else b"*"
     timestamp = parse_timestamp(text, ctx.now_ms)
-    series = series or _create_series(ctx, key, options)
+    if series is None:
+        args = add_default_options(ctx, args, 3)
+        series = _create_series(ctx, key, Options(args[3:]))
     last_timestamp, last_value = series.last or (0, 0.0)
     if timestamp < last_timestamp:
         raise CommandError("TSDB: timestamp must be equal to or higher than the maximum existing timestamp")
     added = _add_sample(ctx, series, (timestamp, last_value + increment), DuplicatePolicy.LAST, event)
-    if text == b"*" and ctx.dirty:  # The first TIMESTAMP is the one that counts.
-        ctx.propagate(event.upper().encode(), key, args[2], b"TIMESTAMP", b"%d" % timestamp, *args[3:])
+    if text == b"*":  # The first TIMESTAMP is the one that counts.
+        args = [event.upper().encode(), key, args[2], b"TIMESTAMP", b"%d" % timestamp, *args[3:]]
+    if ctx.dirty:
+        ctx.propagate(*args)
     return added
 
 

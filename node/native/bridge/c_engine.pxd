@@ -98,7 +98,7 @@ cdef extern from "commands/handler.h":
         int64_t hash_entries, hash_value, set_intset, set_entries, set_value, zset_entries, zset_value, list_size
         int64_t stream_entries, stream_bytes, bulk_max, hll_sparse_max
         int64_t lazy_user_del, lazy_expire, lazy_server_del
-        int64_t rdb_compression, idmp_duration, idmp_maxsize
+        int64_t rdb_compression, idmp_duration, idmp_maxsize, has_filter_settings
     ctypedef struct KeySpec:
         int begin, last, step, limit, count_at, first_at
         char[12] keyword

@@ -17,6 +17,7 @@ cdef int load_limits(Limits *limits, config) except -1:
         limits.bulk_max, limits.hll_sparse_max, limits.lazy_user_del, limits.lazy_expire, limits.lazy_server_del,
         limits.rdb_compression, limits.idmp_duration, limits.idmp_maxsize,
     ) = [getattr(config, name) for name in LIMIT_SETTINGS]
+    limits.has_filter_settings = config.has_filter_settings
     return 0
 
 
@@ -30,7 +31,11 @@ cdef class NativeSettings:
     cdef object config
 
     def __cinit__(self, config):
+        from hashslot.node.settings.modules import FILTER_SETTINGS
+
         self.config = config
+        for setting in FILTER_SETTINGS:
+            config.on_change(setting, self)
         for name in (*LIMIT_SETTINGS, "client_query_buffer_limit", "client_gather_us", "import_mode"):
             config.on_change(name.replace("_", "-"), self)
         self(None)

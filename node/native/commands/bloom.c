@@ -72,7 +72,8 @@ typedef struct {
 static const Creation DEFAULTS = {BLOOM_DEFAULT_CAPACITY, BLOOM_DEFAULT_EXPANSION, 0.01, true};
 
 /* Give a key an empty filter like the constructors of `Bloom` and `BloomLayer`. Return it, or NULL to decline. */
-static PyObject *stage_filter(KeyRef *key, const Creation *new) {
+static PyObject *stage_filter(const Call *call, KeyRef *key, const Creation *new) {
+    if (call->limits->has_filter_settings) return NULL;
     double error_rate = fmax(fmin(new->error_rate, 0.25) * (new->expansion ? 0.5 : 1), DBL_MIN);
     double bits_per_item = -(log(error_rate) / 0.480453013918201), bits = (double)new->capacity * bits_per_item;
     if (bits > CREATED_BYTES_MAX * 8) return NULL;
@@ -111,7 +112,7 @@ static int add_items(Call *call, Request *r, int first, const Creation *creation
     PyObject *filter;
     int64_t added = 0;
     if (!open_filter(call, r, 1, &key, &filter)) return DECLINED;
-    if (!filter && (!creation->is_allowed || !(filter = stage_filter(&key, creation)))) return DECLINED;
+    if (!filter && (!creation->is_allowed || !(filter = stage_filter(call, &key, creation)))) return DECLINED;
     for (int i = first; i < r->argc; i++) {
         BitPositions positions = hash_item(&r->argv[i]);
         bool is_new = !has_item(filter, positions);
@@ -156,7 +157,7 @@ static int bf_reserve_command(Call *call, Request *r) {
         || !parse_int_within(r, 3, 1, INT64_MAX, &creation.capacity) || !open_filter(call, r, 1, &key, &filter) || filter)
         return DECLINED;
     key_modified(call, key.name, "bf.reserve");
-    return journal_end(stage_filter(&key, &creation) && reply_ok(call));
+    return journal_end(stage_filter(call, &key, &creation) && reply_ok(call));
 }
 
 static int bf_card_command(Call *call, Request *r) {

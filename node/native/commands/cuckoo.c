@@ -23,9 +23,9 @@ static bool open_filter(Call *call, Request *r, int writes, Filter *f) {
 }
 
 /* Give the key an empty filter with the default options. Return false if the handler must decline. */
-static bool stage_filter(Filter *f, int64_t capacity) {
+static bool stage_filter(const Call *call, Filter *f, int64_t capacity) {
     size_t buckets = 1;
-    if (capacity > CREATED_BYTES_MAX) return false;
+    if (call->limits->has_filter_settings || capacity > CREATED_BYTES_MAX) return false;
     while (buckets < (size_t)capacity / CUCKOO_DEFAULT_BUCKET_SIZE) buckets *= 2;
     PyObject *attrs[] = {
         [CUCKOO_BUCKET_SIZE] = PyLong_FromLong(CUCKOO_DEFAULT_BUCKET_SIZE),
@@ -96,7 +96,7 @@ static bool stage_item(Filter *f, uint64_t item_hash) {
 static int add_items(Call *call, Request *r, int first, bool is_unique, int64_t capacity) {
     Filter f;
     int64_t added = 0;
-    if (!open_filter(call, r, 1, &f) || (!f.object && (!capacity || !stage_filter(&f, capacity)))) return DECLINED;
+    if (!open_filter(call, r, 1, &f) || (!f.object && (!capacity || !stage_filter(call, &f, capacity)))) return DECLINED;
     for (int i = first; i < r->argc; i++) {
         uint64_t hash = hash_item(&r->argv[i]);
         bool adds = !is_unique || !find_item(&f, hash);
@@ -142,7 +142,7 @@ static int cf_reserve_command(Call *call, Request *r) {
     int64_t capacity;
     if (r->argc != 3 || !parse_capacity(r, 2, &capacity) || !open_filter(call, r, 1, &f) || f.object) return DECLINED;
     key_modified(call, f.key.name, "cf.reserve");
-    return journal_end(stage_filter(&f, capacity) && reply_ok(call));
+    return journal_end(stage_filter(call, &f, capacity) && reply_ok(call));
 }
 
 static int cf_del_command(Call *call, Request *r) {

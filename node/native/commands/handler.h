@@ -78,7 +78,7 @@ typedef struct {
     int64_t hash_entries, hash_value, set_intset, set_entries, set_value, zset_entries, zset_value, list_size;
     int64_t stream_entries, stream_bytes, bulk_max, hll_sparse_max;
     int64_t lazy_user_del, lazy_expire, lazy_server_del;
-    int64_t rdb_compression, idmp_duration, idmp_maxsize;
+    int64_t rdb_compression, idmp_duration, idmp_maxsize, has_filter_settings;
 } Limits;
 
 typedef struct Command Command;

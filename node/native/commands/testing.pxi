@@ -7,7 +7,7 @@ DEFAULT_LIMITS = {
     "hash_entries": 128, "hash_value": 64, "set_intset": 512, "set_entries": 128, "set_value": 64, "zset_entries": 128,
     "zset_value": 64, "list_size": -2, "stream_entries": 100, "stream_bytes": 4096, "bulk_max": 512 << 20,
     "hll_sparse_max": 3000, "lazy_user_del": 0, "lazy_expire": 0, "lazy_server_del": 0,
-    "rdb_compression": 1, "idmp_duration": 100, "idmp_maxsize": 100,
+    "rdb_compression": 1, "idmp_duration": 100, "idmp_maxsize": 100, "has_filter_settings": 0,
 }
 
 

@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from hashslot.node.queries.aggregation.replies import ResultRows
     from hashslot.node.state.node_io import NodeIO
 
-CURSORS_PER_INDEX_MAX = 128
-IDLE_MS_MAX = 300_000
 READ_COUNT_DEFAULT = 1000
 
 _SWEEP_INTERVAL_MS = 1000
@@ -49,10 +47,10 @@ class CursorTable:
     def __contains__(self, cursor_id: int) -> bool:
         return cursor_id in self._cursors
 
-    def check_capacity(self, index_name: bytes) -> None:
-        """Raise CommandError if the index cannot have another cursor, or there is no memory for it."""
+    def check_capacity(self, index_name: bytes, limit: int) -> None:
+        """Raise CommandError if the index has `limit` cursors, or there is no memory for another."""
         self._delete_idle()
-        if sum(cursor.index_name == index_name for cursor in self._cursors.values()) >= CURSORS_PER_INDEX_MAX:
+        if sum(cursor.index_name == index_name for cursor in self._cursors.values()) >= limit:
             raise CommandError("Too many cursors allocated for index")
         self._memory.check_limit()
 

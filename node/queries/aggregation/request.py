@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from hashslot.node.protocol.errors import CommandError
-from hashslot.node.queries.aggregation.cursors import IDLE_MS_MAX, READ_COUNT_DEFAULT
+from hashslot.node.queries.aggregation.cursors import READ_COUNT_DEFAULT
 from hashslot.node.queries.aggregation.plan import ALL_FIELDS, Apply, Arrange, Filter, Group, Reduction, SortKey
 from hashslot.node.queries.aggregation.reducers import REDUCERS
 from hashslot.node.search.options import ArgumentReader, QueryOptions, read_query_option
@@ -37,7 +37,8 @@ class AggregateRequest(Struct):
     steps: list[Load | Apply | Filter | Arrange | Group] = []
     adds_scores: bool = False
     cursor_count: int | None = None
-    idle_ms: int = IDLE_MS_MAX
+    idle_ms: int = _COUNT_MAX
+    largest_limit: int = 0
 
 
 def parse_request(args: list[bytes], options: QueryOptions) -> AggregateRequest:
@@ -135,6 +136,7 @@ def _read_limit(reader: ArgumentReader, request: AggregateRequest) -> None:
         raise CommandError("LIMIT needs two numeric arguments")
     arrange = _find_arrange(request)
     arrange.offset, arrange.count = min(offset, _COUNT_MAX), min(count, _COUNT_MAX)
+    request.largest_limit = max(request.largest_limit, count)
 
 
 def _read_cursor_options(reader: ArgumentReader, request: AggregateRequest) -> None:
@@ -144,7 +146,7 @@ def _read_cursor_options(reader: ArgumentReader, request: AggregateRequest) -> N
         if next(reader) == b"COUNT":
             request.cursor_count = reader.take_integer(low=1)
         else:
-            request.idle_ms = min(reader.take_integer(low=1), IDLE_MS_MAX)
+            request.idle_ms = reader.take_integer(low=1)
 
 
 def _read_group(reader: ArgumentReader) -> Group:

@@ -67,14 +67,13 @@ class SearchRequest(Struct, omit_defaults=True):
 def parse_search_request(config: Config, args: Args) -> tuple[QueryOptions, SearchRequest]:
     """Return the query and the other options of FT.SEARCH. Raises: CommandError if an option is invalid."""
     options, request, reader = create_query_options(config, args), SearchRequest(), ArgumentReader(args, 3)
+    limit = config.search_max_search_results if 0 <= config.search_max_search_results < RESULTS_MAX else RESULTS_MAX
     for option in reader:
         if option == b"LIMIT":
             error = "LIMIT needs two numeric arguments"
             request.offset, request.count = reader.take_integer(error), reader.take_integer(error)
-            if request.count > RESULTS_MAX or request.offset > RESULTS_MAX:
-                raise CommandError(
-                    f"{'LIMIT' if request.count > RESULTS_MAX else 'OFFSET'} exceeds maximum of {RESULTS_MAX}"
-                )
+            if request.count > limit or request.offset > limit:
+                raise CommandError(f"{'LIMIT' if request.count > limit else 'OFFSET'} exceeds maximum of {limit}")
         elif option == b"RETURN":
             request.returned = _parse_returned([*(request.returned or ())], reader.take_list())
         elif option == b"SORTBY":
@@ -103,6 +102,7 @@ def parse_search_request(config: Config, args: Args) -> tuple[QueryOptions, Sear
     if len(options.in_keys or ()) > IN_KEYS_MAX or len(options.filters or ()) > syntax.OPERANDS_MAX:
         raise CommandError(f"ERR A query takes at most {IN_KEYS_MAX} INKEYS and {syntax.OPERANDS_MAX} filters")
     request.has_content &= request.returned != []
+    request.count = min(request.count, limit - request.offset)
     return options, request
 
 

@@ -197,7 +197,7 @@ class Selection:
         self._indexer, self._context, self._scope, self._is_scored = indexer, shard.core.context, scope, is_scored
         self.index, self.prepared, self._memory = index, prepared, shard.memory
         self._accepts, self.budget = accepts, LoadingBudget()
-        self.planner = QueryPlanner(index, prepared.options, shard.core.config.search_max_prefix_expansions)
+        self.planner = QueryPlanner(index, prepared.options, shard.core.config)
         self._root: plan.Operator
         self._nearest: syntax.VectorClause | None = None
         self._spread_groups: list[list[bytes]] = []

@@ -19,8 +19,6 @@ from struct import Struct, error
 from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.probabilistic.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
-DEFAULT_ERROR_RATE = 0.01
-DEFAULT_CAPACITY = shared_constant("BLOOM_DEFAULT_CAPACITY", 100)
 DEFAULT_EXPANSION = shared_constant("BLOOM_DEFAULT_EXPANSION", 2)
 EXPANSION_MAX = shared_constant("BLOOM_EXPANSION_MAX", 32768)
 ERROR_RATE_MAX = 0.25

@@ -15,7 +15,6 @@ from hashslot.node.native.boundary import shared_constant, shared_slots
 from hashslot.node.types.probabilistic.bloom import CHUNK_BYTES, BadDump, FilterFull, FilterTooLarge
 from hashslot.node.types.probabilistic.murmur import VALUE_BYTES_MAX, compute_legacy_hashes, murmur64
 
-DEFAULT_CAPACITY = shared_constant("CUCKOO_DEFAULT_CAPACITY", 1024)
 DEFAULT_BUCKET_SIZE = shared_constant("CUCKOO_DEFAULT_BUCKET_SIZE", 2)
 DEFAULT_MAX_ITERATIONS = shared_constant("CUCKOO_DEFAULT_MAX_ITERATIONS", 20)
 DEFAULT_EXPANSION = shared_constant("CUCKOO_DEFAULT_EXPANSION", 1)

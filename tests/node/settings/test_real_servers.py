@@ -6,9 +6,11 @@ import pytest
 import redis
 
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config, ConfigError
+from hashslot.node.settings.descriptions import NO_EFFECT
 from hashslot.node.settings.setting_types import Choice, Int, MemorySize, MultiChoice, Text
 from hashslot.node.text.numbers import INT_MAX, LLONG_MAX, UINT_MAX
 from tests.support.processes.reference_clients import Client
+from tests.support.processes.servers import start
 
 # Settings that would affect the real server's process or our connection to it.
 TOUCHES_PROCESS = {"port", "bind", "tls-port", "oom-score-adj", "requirepass", "watchdog-period", "appendonly", "dir"}
@@ -299,3 +301,12 @@ def test_text_settings_accept_any_bytes(redis70: Client) -> None:
 def test_names_are_unique() -> None:
     every = [name for setting in SETTINGS for name in (setting.name, *setting.aliases)]
     assert len(every) == len(set(every)) == len(BY_NAME)
+
+
+def test_every_name_of_redis_8_is_known_and_its_migration_settings_take_the_same_values(tmp_path) -> None:
+    with start("redis8", tmp_path) as server:
+        assert {name.decode() for name in server.client.execute_command("CONFIG", "GET", "*")} <= BY_NAME.keys()
+        config = Config()
+        for name in (name for name in NO_EFFECT if name.startswith(("cluster-slot-migration", "lazyexpire"))):
+            for value in COMMON:
+                assert set_and_get_on_config(config, name, value) == set_and_get_on_server(server.client, name, value)

@@ -14,7 +14,6 @@ import pytest
 
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.aggregation import grouping, ordering
-from hashslot.node.queries.aggregation.cursors import CURSORS_PER_INDEX_MAX
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.harness import Harness
 from tests.support.simulated.shards import E, ShardsWithoutBus
@@ -162,7 +161,7 @@ def test_idle_cursor_is_deleted_without_another_request(redis):
 
 
 def test_cursors_of_an_index_are_limited(redis):
-    for _ in range(CURSORS_PER_INDEX_MAX):
+    for _ in range(128):
         aggregate(redis, "i * WITHCURSOR COUNT 1")
     with pytest.raises(CommandError, match="Too many cursors"):
         aggregate(redis, "i * WITHCURSOR COUNT 1")

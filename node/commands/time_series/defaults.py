@@ -1,0 +1,38 @@
+"""The options that the `ts-*` settings add to a request.
+
+They are propagated as part of the command, so that a replica or an AOF gives the same series under other settings.
+"""
+
+from __future__ import annotations
+
+from hashslot.node.commands.time_series.options import Options
+from hashslot.node.protocol.registry import Args
+from hashslot.node.settings.modules import TimeSeriesSettings
+from hashslot.node.state.context import Context
+from hashslot.node.types.series.time_series import DuplicatePolicy, TimeSeries
+
+
+def add_default_options(ctx: Context, args: Args, first: int) -> Args:
+    """Return the request `args`, which creates a series, with the configured options that it lacks from index `first` on."""
+    if ctx.client.is_primary:
+        return args
+    config, options, added = ctx.node.config, Options(args[first:]), list[bytes]()
+    if config.ts_retention_policy and b"RETENTION" not in options:
+        added += b"RETENTION", b"%d" % config.ts_retention_policy
+    if config.ts_chunk_size_bytes != TimeSeriesSettings.ts_chunk_size_bytes.default and b"CHUNK_SIZE" not in options:
+        added += b"CHUNK_SIZE", b"%d" % config.ts_chunk_size_bytes
+    if (config.ts_ignore_max_time_diff or config.ts_ignore_max_val_diff) and b"IGNORE" not in options:
+        added += b"IGNORE", b"%d" % config.ts_ignore_max_time_diff, b"%r" % config.ts_ignore_max_val_diff
+    return [*args[:first], *added, *args[first:]]
+
+
+def find_default_policy(ctx: Context, series: TimeSeries, timestamp: int) -> DuplicatePolicy:
+    """Return `ts-duplicate-policy` if it applies to a sample of `series` at `timestamp` and is not BLOCK, or else UNSET.
+
+    Redis Stack propagates a duplicate without the policy, so a replica applies its own. It never ignores a new sample.
+    """
+    name = ctx.node.config.ts_duplicate_policy
+    if name == "block" or series.duplicate_policy or (last := series.last) is None:
+        return DuplicatePolicy.UNSET
+    reach_ms = 0 if ctx.client.is_primary else series.ignored_interval_ms
+    return DuplicatePolicy[name.upper()] if timestamp <= last[0] + reach_ms else DuplicatePolicy.UNSET

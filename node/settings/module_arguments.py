@@ -1,0 +1,70 @@
+"""Translate `loadmodule` lines and the options of FT.CONFIG to settings. No I/O.
+
+Before Redis 8, a module took its settings as arguments, under names such as MINPREFIX for `search-min-prefix`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import cache
+from pathlib import PurePath
+
+from hashslot.node.settings.config import SETTINGS, Config
+from hashslot.node.settings.setting_types import AnySetting, Bool
+
+_PREFIXES = {"search": ("search-",), "timeseries": ("ts-",), "bloom": ("bf-", "cf-"), "json": (), "rediscompat": ()}
+"""For a part of the file name of each module that is built in or adds no command, the prefixes of its settings."""
+_RENAMED = {"maxexpansions": "maxprefixexpansions", "chunktype": "encoding"}
+_WITHOUT_VALUE = ("search-no-gc", "search-no-mem-pools")
+_BOOLEANS = {"true": "yes", "1": "yes", "false": "no", "0": "no"}
+
+
+def find_built_in_module(path: str) -> str | None:
+    """Return the name of the built-in module that the file at `path` stands for, if any."""
+    return next((module for module in _PREFIXES if module in PurePath(path).name.lower()), None)
+
+
+def is_bundled_with_stack(path: str) -> bool:
+    """Return whether `path` is RedisGears, which is in Redis Stack's files whether or not the application uses it."""
+    return "redisgears" in PurePath(path).name.lower()
+
+
+def _normalize(name: str) -> str:
+    """Return `name` without what differs between the spellings of an argument and of its setting."""
+    name = name.lower().replace("-", "").replace("_", "")
+    return _RENAMED.get(name, name)
+
+
+@cache
+def _index_settings(module: str) -> dict[str, AnySetting]:
+    """Return the settings of `module` by their normalized names, with and without its first prefix."""
+    prefixes = _PREFIXES[module]
+    own = [setting for setting in SETTINGS if setting.name.startswith(prefixes)]
+    return {_normalize(name): each for each in own for name in (each.name, each.name.removeprefix(prefixes[0]))}
+
+
+def translate_arguments(module: str, args: Sequence[str]) -> Iterator[tuple[AnySetting | None, str]]:
+    """Yield each setting that the `args` of `module` name, with its value.
+
+    An argument that belongs to no setting is yielded with None, unless it is a password.
+    """
+    remaining = iter(args)
+    for arg in remaining:
+        setting = _index_settings(module).get(_normalize(arg))
+        if setting is None:
+            yield None, arg
+            if "password" in arg.lower():
+                next(remaining, None)
+        else:
+            value = "yes" if setting.name in _WITHOUT_VALUE else next(remaining, "")
+            yield setting, _BOOLEANS.get(value.lower(), value) if isinstance(setting, Bool) else value
+
+
+def format_search_option(config: Config, name: str) -> str | None:
+    """Return the value of the option `name` as FT.CONFIG GET prints it, or None if there is no such option."""
+    setting = _index_settings("search").get(_normalize(name))
+    if setting is None:
+        return None
+    value = config.get(setting.name)
+    is_unlimited = setting.name.endswith("-results") and not 0 <= value < 1 << 31
+    return "unlimited" if is_unlimited else str(value).lower() if isinstance(value, bool) else str(value)
