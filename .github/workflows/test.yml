@@ -19,7 +19,7 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
           init-shell: none
@@ -52,5 +52,20 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
+      - run: python -m pip install --constraint .ci/constraints.txt '.[pytest]'
+      - run: .ci/test_installed check_any_system.py
+
+  musl:
+    name: Python 3.14 on Alpine
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    container: python:3.14-alpine
+    env:
+      HASHSLOT_NATIVE: "1"
+    steps:
+      - run: apk add bash build-base git openssl
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
       - run: python -m pip install --constraint .ci/constraints.txt '.[pytest]'
       - run: .ci/test_installed check_any_system.py
