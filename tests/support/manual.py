@@ -34,7 +34,8 @@ RUN_ELSEWHERE = {
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},
     "docs/simulation.md": {"plot": "tests/hashslot/simulation/test_documentation.py"},
-    "docs/testing.md": dict.fromkeys(("install", "options", "detach"), "tests/hashslot/testing/test_documented_examples.py"),
+    "docs/test-without-pytest.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},
+    "docs/testing.md": dict.fromkeys(("install", "options"), "tests/hashslot/testing/test_documented_examples.py"),
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""
 

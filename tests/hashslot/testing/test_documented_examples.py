@@ -1,4 +1,4 @@
-"""Runs the commands and examples of docs/testing.md unchanged."""
+"""Runs the commands and examples of the pages on testing unchanged."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ from tests.support.tools import ROOT, require_library, require_tool
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]
 
-PAGE = (ROOT / "docs" / "testing.md").read_text(encoding="utf-8")
+PAGE = "\n".join(
+    path.read_text(encoding="utf-8") for path in (ROOT / "docs/testing.md", *sorted(ROOT.glob("docs/test-*.md")))
+)
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 TESTS = [one for one in EXAMPLES if "\ndef test_" in "\n" + one]
 PROGRAMS = [one for one in EXAMPLES if one not in TESTS]
