@@ -31,6 +31,7 @@ from hashslot.node.search.planner import QueryPlanner, find_vector_field, parse_
 from hashslot.node.search.schema import FieldKind, SchemaField
 from hashslot.node.search.scoring import TermStatistics
 from hashslot.node.search.tables import Domain
+from hashslot.node.settings.config import Config
 
 _WINDOW_COST = 100_000
 _NEGLIGIBLE_BYTES = 64
@@ -224,17 +225,17 @@ class Selection:
             tree = tree.filter if self._nearest else syntax.Combination("UNION", [])
         self._root = yield from self.planner.plan_query(tree, is_knn_filter=self._nearest is not None)
         if uses_graph and index.vectors and prepared.options.params and prepared.options.in_keys is None:
-            yield from self._plan_ranges(tree, shard.core.config.search_max_prefix_expansions)
+            yield from self._plan_ranges(tree, shard.core.config)
         if is_scored:
             yield from self._choose_scoring()
         if self._is_behind():
             yield from self._catch_up()
         return self
 
-    def _plan_ranges(self, tree: syntax.Clause, expansions_max: int) -> Steps[None]:
+    def _plan_ranges(self, tree: syntax.Clause, config: Config) -> Steps[None]:
         """Plan `tree` again if a graph finds any of its vector ranges, because the order of evaluation depends on them."""
         if found := (yield from find_ranges(self.index, tree, self._root.total_cost, self.pause)):
-            yielded, self.planner = self.planner.yielded, QueryPlanner(self.index, self.prepared.options, expansions_max)
+            yielded, self.planner = self.planner.yielded, QueryPlanner(self.index, self.prepared.options, config)
             self.planner.found_ranges = found
             self._root = yield from self.planner.plan_query(tree, is_knn_filter=self._nearest is not None)
             self.planner.yielded = yielded
