@@ -275,7 +275,7 @@ def restore_asking(ctx: Context, args: Args) -> Reply:
     "RESTORE-CHUNK key offset data [LAST unix-time-milliseconds]",
     arity=-4,
     flags=Flag.WRITE | Flag.DENYOOM | Flag.ADMIN | Flag.NOSCRIPT,
-    since="0.2.0",
+    since="0.3.0",
     redis_since=NOT_IN_REDIS,
     is_always_accepted=True,
     summary="Internal: receives part of the DUMP payload of a key whose slot is being imported.",
