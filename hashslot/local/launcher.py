@@ -61,7 +61,7 @@ from hashslot.node.net.server import preload_engine
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME as REHEARSE_DIR
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
-from hashslot.node.settings.config import Config
+from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
 
 READY_TIMEOUT_S = 30.0
@@ -189,6 +189,8 @@ class Launcher(NodeSupervisor):
             notices.append(
                 f"Skipping these included settings, which `hashslot up` chooses for each node: {', '.join(skipped)}."
             )
+        if warning := describe_ineffective_settings(self.settings):
+            notices.append(warning)
         return notices
 
     def _count_requested_nodes(self, stored: ClusterManifest | None) -> int | None:

@@ -43,7 +43,7 @@ from hashslot.node.net.server import NodeServer, new_event_loop
 from hashslot.node.net.sockets import RESERVED_FDS, ListenError, raise_open_files_limit
 from hashslot.node.net.supervision import detect_supervisor
 from hashslot.node.net.transports import get_bus_port
-from hashslot.node.settings.config import Config, list_ineffective_settings
+from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError, ConfigLoader, load_command_line
 from hashslot.node.settings.process import ProcessIdentity
 from hashslot.node.text.encodings import normalize_text
@@ -222,8 +222,8 @@ def _create_server(config: Config, arguments: Sequence[str]) -> tuple[NodeServer
     release = config.redis_version or REDIS_VERSION
     log.log(NOTICE, "hashslot version=%s, redis commands=%s, pid=%d", HASHSLOT_VERSION, release, os.getpid())
     log.log(NOTICE, "Engine: %s", ENGINE)
-    if ineffective := list_ineffective_settings(config):
-        log.warning("Settings without effect in hashslot (see hashslot node --help-settings): %s", ", ".join(ineffective))
+    if warning := describe_ineffective_settings(config):
+        log.warning("%s", warning)
     set_cpu_affinity(config.server_cpulist)
     _warn_about_unused_aof(config)
     _lock_aof(config)

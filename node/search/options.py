@@ -98,6 +98,7 @@ class QueryOptions(Struct, omit_defaults=True):
         index: The name or alias of the index.
         slop: How many other words may stand between those of an intersection; -1 for any number.
         filters: The arguments of each FILTER and GEOFILTER option, as (field, the other arguments).
+        prefix_length_min: The `search-min-prefix` of the node that received the query, so that all shards use the same.
     """
 
     index: bytes
@@ -114,12 +115,20 @@ class QueryOptions(Struct, omit_defaults=True):
     in_fields: list[bytes] | None = None
     in_keys: list[bytes] | None = None
     filters: list[tuple[bytes, list[bytes]]] | None = None
+    prefix_length_min: int = 2
 
 
 def create_query_options(config: Config, args: Args) -> QueryOptions:
     """Return the default options for the request `args`, whose first two arguments are an index and a query."""
     scorer = config.search_default_scorer.upper()
-    return QueryOptions(args[1], args[2], config.search_default_dialect, config.search_timeout, scorer)
+    return QueryOptions(
+        args[1],
+        args[2],
+        config.search_default_dialect,
+        config.search_timeout,
+        scorer,
+        prefix_length_min=config.search_min_prefix,
+    )
 
 
 def read_query_option(option: bytes, reader: ArgumentReader, options: QueryOptions) -> bool:

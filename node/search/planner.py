@@ -69,9 +69,8 @@ class QueryPlanner:
     """
 
     def __init__(self, index: SearchIndex, options: QueryOptions, config: Config) -> None:
-        """Prepare to plan a query on `index`. `config` has the limits on its prefixes and patterns."""
+        """Prepare to plan a query on `index`. `config` limits the expansion of its prefixes and patterns."""
         self._index, self._options, self._expansions_left = index, options, config.search_max_prefix_expansions
-        self._prefix_length_min = config.search_min_prefix
         self._stop_words = get_stop_words(index, options)
         self._allowed_fields = None if options.in_fields is None else frozenset(options.in_fields)
         self._field_numbers: dict[tuple[bytes, ...] | None, bytes | None] = {}
@@ -188,7 +187,7 @@ class QueryPlanner:
         self, table: TermTable, field: bytes | None, pattern: syntax.Pattern, fields: bytes, weight: float
     ) -> Steps[list[Operator]]:
         """Return an operator for each term of `table` that matches `pattern`."""
-        if pattern.kind in ("PREFIX", "SUFFIX", "INFIX") and len(pattern.text) < self._prefix_length_min:
+        if pattern.kind in ("PREFIX", "SUFFIX", "INFIX") and len(pattern.text) < self._options.prefix_length_min:
             return []
         ignores_case = field is None or b"CASESENSITIVE" not in self._index.schema.fields[field].flags
         terms = yield from expand(

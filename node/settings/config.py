@@ -248,3 +248,9 @@ def list_ineffective_settings(config: Config) -> list[str]:
     `descriptions.NO_EFFECT` gives the reason for each. What was ignored of `loadmodule` lines follows them.
     """
     return sorted(name for name in NO_EFFECT if config.get(name) != BY_NAME[name].default) + config.ignored_modules
+
+
+def describe_ineffective_settings(config: Config) -> str | None:
+    """Return the warning that names the settings of `config` without effect, or None if there are none."""
+    names = ", ".join(list_ineffective_settings(config))
+    return f"Settings without effect in hashslot (see hashslot node --help-settings): {names}" if names else None

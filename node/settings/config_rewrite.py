@@ -13,6 +13,7 @@ from pathlib import Path
 from hashslot.node.base.files import write_atomically
 from hashslot.node.settings.config import BY_NAME, SETTINGS, Config
 from hashslot.node.settings.config_file import split_config_line
+from hashslot.node.settings.module_arguments import list_argument_settings
 from hashslot.node.settings.setting_types import quote, to_bytes, to_text
 from hashslot.node.text.encodings import normalize_text
 
@@ -27,9 +28,16 @@ def rewrite_config_text(
 
     `user_lines` are the ACL users' lines without the leading `user`; they replace the existing ones, which None leaves
     unchanged. Other directives are preserved, and unrecognized lines are commented out with `# ???`. With
-    `force_all`, settings at their defaults get a line too.
+    `force_all`, settings at their defaults get a line too. A setting that is also an argument of `loadmodule` always gets
+    one, below that directive, so that it overrides the argument.
     """
     lines, positions, has_signature = _index_lines(text)
+    in_arguments = list_argument_settings(config)
+    last_directive = max([-1, *positions.get("loadmodule", ()), *positions.get("include", ())])
+    for name in in_arguments:
+        own = positions.setdefault(name, [])
+        while own and own[0] < last_directive:
+            lines[own.pop(0)] = ""
     entries: list[tuple[str, list[tuple[str, bool]]]] = []
     for setting in SETTINGS:
         if not setting.hidden or setting.name in positions or config.get(setting.name) != setting.default:
@@ -42,7 +50,7 @@ def rewrite_config_text(
             line = f"{name} {body}"
             if unused_positions:
                 lines[unused_positions.pop(0)] = line
-            elif differs or force_all:
+            elif differs or force_all or name in in_arguments:
                 if not has_signature:
                     lines.append(SIGNATURE)
                     has_signature = True

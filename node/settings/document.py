@@ -29,8 +29,8 @@ CONFIG SET cannot change a setting that is marked â€ , and changes one marked â€
 _NO_EFFECT_SECTION = """
 ## Settings without effect
 
-These are accepted, but control nothing. CONFIG GET shows them, some only by their exact name. The log lists those that you
-have changed, and `--help-settings` gives the reasons. `rdma-bind` and `rdma-port` accept only their defaults.
+These are accepted, but control nothing. CONFIG GET shows them, some only by their exact name. Startup lists those that you
+changed, and `--help-settings` gives the reasons. `rdma-bind` and `rdma-port` accept only their defaults.
 """
 
 _UNSUPPORTED_SECTION = """

@@ -43,10 +43,13 @@ def _index_settings(module: str) -> dict[str, AnySetting]:
     return {_normalize(name): each for each in own for name in (each.name, each.name.removeprefix(prefixes[0]))}
 
 
-def translate_arguments(module: str, args: Sequence[str]) -> Iterator[tuple[AnySetting | None, str]]:
+def translate_arguments(
+    module: str, args: Sequence[str], *, has_flags: bool = True
+) -> Iterator[tuple[AnySetting | None, str]]:
     """Yield each setting that the `args` of `module` name, with its value.
 
-    An argument that belongs to no setting is yielded with None, unless it is a password.
+    An argument that belongs to no setting is yielded with None, unless it is a password. With `has_flags`, options such as
+    NOGC take no value.
     """
     remaining = iter(args)
     for arg in remaining:
@@ -56,8 +59,19 @@ def translate_arguments(module: str, args: Sequence[str]) -> Iterator[tuple[AnyS
             if "password" in arg.lower():
                 next(remaining, None)
         else:
-            value = "yes" if setting.name in _WITHOUT_VALUE else next(remaining, "")
+            value = "yes" if has_flags and setting.name in _WITHOUT_VALUE else next(remaining, "")
             yield setting, _BOOLEANS.get(value.lower(), value) if isinstance(setting, Bool) else value
+
+
+def list_argument_settings(config: Config) -> set[str]:
+    """Return the names of the settings that the arguments of the `loadmodule` lines in `config` have set."""
+    return {
+        setting.name
+        for path, *args in config.module_lines
+        if (module := find_built_in_module(path))
+        for setting, _ in translate_arguments(module, args)
+        if setting is not None
+    }
 
 
 def format_search_option(config: Config, name: str) -> str | None:

@@ -14,7 +14,7 @@ class SearchSettings:
     search_default_scorer = Choice("BM25STD", "BM25STD BM25 TFIDF TFIDF.DOCNORM DISMAX DOCSCORE")
     search_max_prefix_expansions = Int(2000, low=1, high=LLONG_MAX)
     search_ties_by_key = Bool(False)
-    search_timeout = Int(10_000)
+    search_timeout = Int(10_000, high=LLONG_MAX)
     search_cursor_max_idle = Int(300_000, low=1, high=LLONG_MAX)
     search_index_cursor_limit = Int(128, high=LLONG_MAX)
     search_max_aggregate_results = Int(1 << 31, low=-1, high=LLONG_MAX)
@@ -68,7 +68,7 @@ _TUNING_DEFAULTS: dict[str, int | str] = {
     # Threads and connections
     "search-workers": 0, "search-min-operation-workers": 4, "search-workers-priority-bias-threshold": 1,
     "search-threads": 20, "search-io-threads": 1, "search-conn-per-shard": 0, "search-cursor-reply-threshold": 1,
-    "search-topology-validation-timeout": 30_000, "search-_free-resource-on-thread": True,
+    "search-topology-validation-timeout": 30_000, "search-connect-timeout": 10_000, "search-_free-resource-on-thread": True,
     "search-_fallback-to-main-thread-when-block-client-unavailable": True, "search-_max-foreground-timeout-limit": 60_000,
     "ts-num-threads": 3, "ts-libmr-protocol": "INTERNAL", "ts-topology-events": True,
     # Background work

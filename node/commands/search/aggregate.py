@@ -51,17 +51,13 @@ def ft_aggregate(ctx: Context, args: Args) -> Reply:
 def _aggregate(node: Node, client: Client, request: AggregateRequest, protocol: int, encodes: bool) -> Steps[Reply]:
     """Return the reply to `request`. See `ResultRows.take_reply` for `protocol` and `encodes`."""
     from hashslot.node.queries.aggregation.phases import run_plan
-    from hashslot.node.queries.aggregation.plan import ROWS_MAX
     from hashslot.node.queries.aggregation.planner import build_plan
     from hashslot.node.queries.aggregation.replies import ResultRows
+    from hashslot.node.queries.aggregation.request import apply_result_limits
     from hashslot.node.queries.search.selection import prepare_query
     from hashslot.node.search.options import show
 
-    limit = node.config.search_max_aggregate_results
-    if not 0 <= limit < ROWS_MAX:
-        limit = ROWS_MAX
-    elif request.largest_limit > limit:
-        raise CommandError(f"LIMIT exceeds maximum of {limit}")
+    limit = apply_result_limits(request, node.config)
     index = yield from find_index(node, request.options.index, f"{show(request.options.index)}: no such index")
     check_index_access(node, client, index)
     query = yield from prepare_query(node.shard, index, request.options, request.adds_scores)

@@ -153,7 +153,7 @@ def ft_config(ctx: Context, args: Args) -> Reply:
         return values if ctx.client.resp == 3 else [list(pair) for pair in values.items()]
     if action != b"SET" or len(args) != 4:
         raise CommandError("ERR FT.CONFIG takes GET and an option, or SET, an option and a value")
-    setting, value = next(translate_arguments("search", [to_text(option), to_text(args[3])]))
+    setting, value = next(translate_arguments("search", [to_text(option), to_text(args[3])], has_flags=False))
     if setting is None:
         raise CommandError("Invalid option")
     try:

@@ -6,10 +6,11 @@ from msgspec import Struct
 
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.aggregation.cursors import READ_COUNT_DEFAULT
-from hashslot.node.queries.aggregation.plan import ALL_FIELDS, Apply, Arrange, Filter, Group, Reduction, SortKey
+from hashslot.node.queries.aggregation.plan import ALL_FIELDS, ROWS_MAX, Apply, Arrange, Filter, Group, Reduction, SortKey
 from hashslot.node.queries.aggregation.reducers import REDUCERS
 from hashslot.node.search.options import ArgumentReader, QueryOptions, read_query_option
 from hashslot.node.search.values import describe
+from hashslot.node.settings.config import Config
 from hashslot.node.text.numbers import parse_double, parse_int
 
 STEPS_MAX = 128
@@ -39,6 +40,7 @@ class AggregateRequest(Struct):
     cursor_count: int | None = None
     idle_ms: int = _COUNT_MAX
     largest_limit: int = 0
+    largest_offset: int = 0
 
 
 def parse_request(args: list[bytes], options: QueryOptions) -> AggregateRequest:
@@ -70,6 +72,25 @@ def parse_request(args: list[bytes], options: QueryOptions) -> AggregateRequest:
         if len(request.steps) > STEPS_MAX:
             raise CommandError(f"FT.AGGREGATE is limited to {STEPS_MAX} steps")
     return request
+
+
+def apply_result_limits(request: AggregateRequest, config: Config) -> int:
+    """Shorten the sorts of `request` to `search-max-aggregate-results`, and return the most rows without a cursor.
+
+    Raises: CommandError if a LIMIT exceeds a lowered setting. As in Redis, `search-max-search-results` limits the offset.
+    """
+    rows_max, offset_max = config.search_max_aggregate_results, config.search_max_search_results
+    is_lowered = 0 <= rows_max < ROWS_MAX
+    if is_lowered and request.largest_limit > rows_max:
+        raise CommandError(f"LIMIT exceeds maximum of {rows_max}")
+    if 0 <= offset_max < min(request.largest_offset, ROWS_MAX):
+        raise CommandError(f"OFFSET exceeds maximum of {offset_max}")
+    if not is_lowered:
+        return ROWS_MAX
+    for step in request.steps:
+        if isinstance(step, Arrange) and step.keys and step.count:
+            step.count = min(step.count, max(0, rows_max - step.offset))
+    return rows_max
 
 
 def _read_alias(reader: ArgumentReader, default: bytes) -> bytes:
@@ -137,6 +158,7 @@ def _read_limit(reader: ArgumentReader, request: AggregateRequest) -> None:
     arrange = _find_arrange(request)
     arrange.offset, arrange.count = min(offset, _COUNT_MAX), min(count, _COUNT_MAX)
     request.largest_limit = max(request.largest_limit, count)
+    request.largest_offset = max(request.largest_offset, offset)
 
 
 def _read_cursor_options(reader: ArgumentReader, request: AggregateRequest) -> None:

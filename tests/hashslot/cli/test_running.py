@@ -68,11 +68,11 @@ def test_detached_cluster_is_listed_recognized_and_reached_by_its_url(tmp_path, 
 @pytest.mark.real
 @pytest.mark.filterwarnings("ignore:subprocess .* is still running")
 def test_second_up_fails_if_an_included_file_has_changed(tmp_path):
-    (config := tmp_path / "redis.conf").write_text("requirepass one\n")
+    (config := tmp_path / "redis.conf").write_text("requirepass one\nsearch-workers 4\n")
     command = ["up", "--detach", "--standalone", "--port", free_port(), "--include", config]
-    run(*command)
+    assert "--help-settings): search-workers" in run(*command)
     assert "with these options" in run(*command)
-    config.write_text("requirepass two\n")
+    config.write_text("requirepass two\nsearch-workers 4\n")
     assert "hashslot down" in run(*command, status=2)
 
 

@@ -1,12 +1,18 @@
 """The settings of Redis's modules, also as arguments of `loadmodule`. The expected replies are Redis Stack 7.4's."""
 
+from contextlib import suppress
+
 import pytest
 
+from hashslot.node.protocol.errors import CommandError
 from hashslot.node.runtime.process import read_config
 from hashslot.node.settings.config import list_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError
+from hashslot.node.settings.config_rewrite import rewrite_config_file
+from tests.support.fakes.machines import ME, B, C
 from tests.support.harness import Harness
 from tests.support.processes.servers import start
+from tests.support.simulated.shards import ShardsWithoutBus
 from tests.support.simulated.world import World, follow
 
 DEFAULTS = {
@@ -99,6 +105,8 @@ def test_search_limits_apply_to_queries():
     assert redis.query("FT.SEARCH", "i", "h*", "NOCONTENT", "LIMIT", 3, 4) == [12, b"k3", b"k4"]
     assert redis.error("FT.SEARCH", "i", "*", "LIMIT", 6, 1) == "OFFSET exceeds maximum of 5"
     assert redis.error("FT.AGGREGATE", "i", "*", "LIMIT", 0, 5) == "LIMIT exceeds maximum of 4"
+    assert redis.error("FT.AGGREGATE", "i", "*", "LIMIT", 6, 1) == "OFFSET exceeds maximum of 5"
+    assert len(redis.query("FT.AGGREGATE", "i", "*", "SORTBY", 1, "@t", "LIMIT", 2, 4)[1:]) == 2
     assert len(redis.query("FT.AGGREGATE", "i", "*")[1:]) == 4
     assert len(redis.query("FT.AGGREGATE", "i", "*", "WITHCURSOR")[0][1:]) == 12
     with_cursor = "FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 1
@@ -107,3 +115,35 @@ def test_search_limits_apply_to_queries():
     assert "Too many cursors" in redis.error(*with_cursor)
     redis.advance(51)
     assert redis.query(*with_cursor)[1]
+
+
+@pytest.mark.parametrize(("option", "value"), [("NOGC", b"false"), ("CONNECT_TIMEOUT", b"5"), ("TIMEOUT", b"9999999999")])
+def test_search_option_keeps_its_value(option, value):
+    redis = Harness()
+    redis.run("FT.CONFIG", "SET", option, value)
+    assert redis.run("FT.CONFIG", "GET", option) == [[option.encode(), value]]
+
+
+def test_all_shards_use_the_shortest_prefix_of_the_node_that_is_asked():
+    cluster, single = ShardsWithoutBus(), Harness()
+    single.run("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+    for member in cluster.nodes.values():
+        member.node.search.install(single.node.search.catalog)
+    for number in range(12):
+        for node_id in (ME, B, C):
+            with suppress(CommandError):  # MOVED
+                cluster.query(node_id, "HSET", f"k{number}", "t", "hello")
+    cluster.query(ME, "FT.CONFIG", "SET", "MINPREFIX", 1)
+    assert [cluster.query(node_id, "FT.SEARCH", "i", "h*", "LIMIT", 0, 0) for node_id in (ME, B)] == [[12], [0]]
+
+
+def test_rewritten_settings_override_the_arguments_of_modules(tmp_path):
+    path = tmp_path / "redis.conf"
+    path.write_text("search-min-prefix 5\nloadmodule redisearch.so DEFAULT_DIALECT 2 MINPREFIX 3 NOGC\n")
+    config = read_config([str(path)])
+    config.set_many({"search-default-dialect": "1", "search-min-prefix": "4", "search-no-gc": "no"})
+    rewrite_config_file(str(path), config)
+    text, config = path.read_text(), read_config([str(path)])
+    assert (config.search_default_dialect, config.search_min_prefix, config.get("search-no-gc")) == (1, 4, False)
+    rewrite_config_file(str(path), config)
+    assert path.read_text().split() == text.split()
