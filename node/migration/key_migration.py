@@ -135,6 +135,8 @@ class MigrateBatch:
         self._awaiting_reply: deque[_SentPayload | _OtherCommand] = deque()
         self._to_retry: list[_SentPayload] = []
         """Payloads that the target could not read, to be sent again in another RDB version."""
+        self._skip_requests: list[bytes] = []
+        """The unsent UNINDEXED requests of confirmed keys. After a refused RESTORE, one would hide the target's own key."""
         self._all_sent = False
         self._confirmed_keys: list[bytes] = []
         self._setup_failed = False
@@ -165,13 +167,16 @@ class MigrateBatch:
 
     @property
     def has_retries(self) -> bool:
-        """Whether all replies have arrived and values that the target rejected must be resent in another RDB version."""
-        return bool(self._to_retry) and self._all_sent and not self._awaiting_reply
+        """Whether all replies have arrived and call for the further requests of `encode_retries`."""
+        return bool(self._to_retry or self._skip_requests) and self._all_sent and not self._awaiting_reply
 
     def encode_retries(self) -> Iterator[bytes]:
-        """Yield, in chunks, RESTORE requests in a fallback RDB version for the payloads that the target rejected."""
+        """Yield, in chunks, the unsent UNINDEXED requests, and RESTORE in a fallback RDB version for rejected payloads."""
         rejected, self._to_retry = self._to_retry, []
         self._all_sent = False
+        while self._skip_requests:
+            self._awaiting_reply.append(_OtherCommand.UNINDEXED)
+            yield self._skip_requests.pop()
         for sent in rejected:
             yield from self._encode_restore(sent.key, sent.fallback_version, sent.refusal)
         self._all_sent = True
@@ -206,9 +211,6 @@ class MigrateBatch:
         tail = b"\r\n$7\r\nREPLACE\r\n" if self.request.replace else b"\r\n"
         parts = [head + b"$%d\r\n%b\r\n$%d\r\n" % (len(ttl), ttl, size), *payload, tail]
         yield from parts if size > _SHORT_PAYLOAD_BYTES else [b"".join(parts)]
-        if request := self._migrator.encode_skip_request(self.slot, key):
-            self._awaiting_reply.append(_OtherCommand.UNINDEXED)
-            yield request
 
     def on_reply(self, line: bytes) -> bool:
         """Record the target's reply `line` (without CRLF) to the oldest unanswered request, as a success or an error.
@@ -221,6 +223,8 @@ class MigrateBatch:
             self._on_error_reply(sent, line[1:].decode("utf-8", "surrogateescape"))
         elif isinstance(sent, _SentPayload) and not self._setup_failed:
             self._confirmed_keys.append(sent.key)
+            if request := self._migrator.encode_skip_request(self.slot, sent.key):
+                self._skip_requests.append(request)
             if sent.refusal:
                 self.version = sent.version  # Use the same version for later payloads.
         return self.is_complete
@@ -244,7 +248,7 @@ class MigrateBatch:
     @property
     def is_complete(self) -> bool:
         """Whether every request has been sent and answered."""
-        return self._all_sent and not self._awaiting_reply and not self._to_retry
+        return self._all_sent and not self._awaiting_reply and not self.has_retries
 
     @property
     def is_awaiting_replies(self) -> bool:

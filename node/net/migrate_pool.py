@@ -133,6 +133,9 @@ class _MigrateConnection(NodeConnection):
         self._progress_s = began_s
         if parts:
             transport.write(self._memory.exempt_output(b"".join(parts)))
+        if not more and batch.has_retries:  # The last reply has arrived before this slice.
+            self._chunks = self._memory.exempt_chunks(batch.encode_retries())
+            return 0
         if not more and batch.is_complete:
             self._complete_batch()  # All keys had expired, or all replies have already arrived.
         return 0 if more else None

@@ -31,7 +31,7 @@ HASHSLOT_CAPABILITY = b"hashslot"
 CHUNKS_CAPABILITY = b"restore-chunk"
 """The capability of having RESTORE-CHUNK, in REPLCONF and in CLUSTER SYNCSLOTS CAPA."""
 UNINDEXED_CAPABILITY = b"unindexed"
-"""The capability of having CLUSTER SYNCSLOTS UNINDEXED. Replicas need none: they ignore unknown subcommands."""
+"""The capability of having CLUSTER SYNCSLOTS UNINDEXED. Older hashslot replicas need none: they ignore it."""
 SHARD_CAPABILITY_PREFIX = b"shard:"
 """Precedes the ID of the shard that a replica expects its primary in. Unlike an option, it is no error on other servers."""
 

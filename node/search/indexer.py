@@ -27,6 +27,8 @@ from hashslot.node.search.kernels import Matches
 from hashslot.node.state.context import Context
 from hashslot.node.state.node_io import NodeIO
 from hashslot.node.state.scheduler import STEP_NS
+from hashslot.node.types.documents.json import Json
+from hashslot.node.types.hash import Hash
 
 BACKLOG_MAX = shared_constant("INDEXING_BACKLOG_MAX", 32)
 _DELAY_MS = 20
@@ -222,6 +224,7 @@ class Indexer:
             and key.startswith(index.schema.prefixes)
             and key not in self.changed_keys
             and index.documents.find(key) < 0
+            and type(self.database.data.peek(key)[0]) is (Json if index.schema.on_json else Hash)
             and (index not in self._scans or key in self._skipped.get(index.identity, ()))
         ]
 

@@ -17,7 +17,7 @@ from hashslot.node.commands.cluster.commands import require_cluster, subcommand
 from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import Args, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
-from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY
+from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY, FeatureLevel
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
@@ -312,14 +312,14 @@ def syncslots(ctx: Context, args: Args) -> Reply:
     outcome. CAPA is answered only to accept RESTORE-CHUNK or UNINDEXED. The other subcommands advance the import that runs
     on the calling connection, and get no reply.
     """
-    cluster = require_cluster(ctx)
     action = args[2].lower()
+    if action == b"unindexed":  # A standalone replica applies it too.
+        return _syncslots_unindexed(ctx, args)
+    cluster = require_cluster(ctx)
     if action == b"establish":
         return _syncslots_establish(ctx, cluster, args)
     if action == b"finish":
         return _syncslots_finish(ctx, args)
-    if action == b"unindexed":
-        return _syncslots_unindexed(ctx, args)
     migrations = ctx.node.migrations
     job = migrations.get_import(ctx.client)
     if job is None and ctx.client.is_primary:
@@ -345,11 +345,12 @@ def _syncslots_unindexed(ctx: Context, args: Args) -> Reply:
     if len(args) < 6 or len(args) % 2:
         raise CommandError(SYNTAX)
     node, client, database = ctx.node, ctx.client, ctx.node.databases[0]
-    is_importing = database.get_slot(args[3]) in require_cluster(ctx).slotmap.importing
+    is_importing = node.cluster is not None and database.get_slot(args[3]) in node.cluster.slotmap.importing
     if not client.is_primary and not (is_importing and node.catalog_keeper.can_write):
         raise CommandError("ERR CLUSTER SYNCSLOTS UNINDEXED should only be used by slot migration clients")
     node.search.skip_key(args[3], zip(args[4::2], args[5::2], strict=True))
-    if node.catalog_keeper.can_write:
+    # Redis would log a critical error for each key, or exit under `propagation-error-behavior panic`.
+    if node.catalog_keeper.can_write and node.replication.primary_side.all_support(FeatureLevel.HASHSLOT_ONLY):
         node.propagator.propagate_within_shard(database, args)
     return NO_REPLY if client.is_primary else OK
 

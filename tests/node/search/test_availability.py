@@ -230,3 +230,53 @@ def test_skipped_key_is_indexed_if_it_is_written_before_the_definition_arrives()
     run_timers(target)
     target.node.search.install(source.node.search.catalog)
     assert target.query("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"written"]
+
+
+def test_only_documents_count_as_skipped():
+    redis = Harness()
+    redis.run("SET", "string", "x")
+    redis.run("JSON.SET", "json", "$", "{}")
+    redis.run("HSET", "hash", "t", "boy")
+    redis.run("FT.CREATE", "i", "SKIPINITIALSCAN", "SCHEMA", "t", "TEXT")
+    assert list(filter(redis.node.search.encode_skip_request, (b"string", b"json", b"hash"))) == [b"hash"]
+
+
+def test_standalone_replica_leaves_out_a_skipped_key(redis):
+    redis.client.is_primary = True
+    redis.wire("CLUSTER", "SYNCSLOTS", "UNINDEXED", "d1", *redis.node.search.indexer.find(b"i").identity)
+    assert len(redis.node.search.indexer.list_keys_now(b"i")) == 599
+
+
+@pytest.fixture
+def migrating():
+    """A cluster in which the slot of the skipped key `a` is migrating from C to ME."""
+    cluster = Shards()
+    cluster.advance(3000)
+    cluster.query(C, "HSET", "a", "t", "boy")
+    cluster.query(C, "FT.CREATE", "i", "SKIPINITIALSCAN", "SCHEMA", "t", "TEXT")
+    cluster.query(ME, "CLUSTER", "SETSLOT", key_slot(b"a"), "IMPORTING", C)
+    cluster.query(C, "CLUSTER", "SETSLOT", key_slot(b"a"), "MIGRATING", ME)
+    return cluster
+
+
+def test_target_keeps_its_own_document_if_it_refuses_a_skipped_key(migrating):
+    migrating.query(ME, "RESTORE-ASKING", "a", 0, migrating.query(C, "DUMP", "a"))
+    with pytest.raises(CommandError, match="BUSYKEY"):
+        migrating.query(C, "MIGRATE", IP, PORTS[ME], "a", 0, 1000)
+    assert migrating.nodes[ME].node.search.indexer.list_keys_now(b"i") == [b"a"]
+
+
+def test_skipped_key_is_not_announced_to_a_redis_replica(migrating):
+    [replica] = migrating.nodes[ME].node.replication.primary_side.replicas.values()
+    replica.capabilities.is_hashslot = replica.capabilities.value_chunks = False
+    assert migrating.query(C, "MIGRATE", IP, PORTS[ME], "a", 0, 1000) == b"OK"
+    migrating.advance(100)
+    assert [migrating.nodes[each].node.search.indexer.list_keys_now(b"i") for each in (ME, D)] == [[], [b"a"]]
+
+
+def test_migrate_continues_if_all_replies_arrive_before_its_last_slice(migrating, monkeypatch):
+    scheduler = migrating.nodes[C].io.scheduler
+    monkeypatch.setattr("hashslot.node.net.migrate_pool._WRITE_BYTES", 1)
+    monkeypatch.setattr(scheduler, "start_now", lambda job: scheduler.start(lambda: None if job() is None else 50))
+    assert migrating.query(C, "MIGRATE", IP, PORTS[ME], "a", 0, 1000) == b"OK"
+    assert migrating.nodes[ME].node.search.indexer.list_keys_now(b"i") == []
