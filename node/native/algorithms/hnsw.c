@@ -272,15 +272,15 @@ static bool before_relink(const LinkObserver *observer, const Point *p) {
 static size_t count_copies(const Graph *g, const Point *p, uint32_t level, const Point *other) {
     size_t count = 0;
     for (uint32_t i = 0; i < links_count(p, level); i++)
-        count += !memcmp(point_vector(p->links[level]->to[i]), point_vector(other), g->size);
+        count += !memcmp(point_vector(p->links[level]->to[i]), point_vector(other), g->compared_size);
     return count;
 }
 
 /* Return whether either point already has enough links to copies of the other. Without a limit, copies displace all other
- * links, and form an island. Vector sets, which have no `measure`, have no limit. */
+ * links, and form an island. Vector sets have no limit. */
 static bool is_redundant_link(const Graph *g, const Point *p, const Point *other, uint32_t level) {
-    if (!g->measure) return false;
-    bool is_copy = !memcmp(point_vector(p), point_vector(other), g->size);
+    if (!g->compared_size) return false;
+    bool is_copy = !memcmp(point_vector(p), point_vector(other), g->compared_size);
     return count_copies(g, p, level, other) >= (is_copy ? 2 : 1)
            || count_copies(g, other, level, p) >= (is_copy ? g->width : 1);
 }

@@ -175,6 +175,7 @@ void vectors_init(Vectors *v, int type, size_t dimensions, int metric, size_t li
     *v = (Vectors){.type = type, .metric = metric, .size = size, .build_effort = build_effort};
     v->graph.dimensions = dimensions;
     v->graph.size = (size + 7) / 8 * 8 + sizeof(Trailer);
+    v->graph.compared_size = size;
     v->graph.width = links;
     v->graph.candidates = build_effort;
     v->graph.upper_effort = Py_MIN(UPPER_EFFORT, build_effort);

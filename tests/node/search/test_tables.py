@@ -201,12 +201,14 @@ def test_walks_end_although_the_graph_is_changed_and_freed_between_their_steps()
     assert len(walks) < 100 and all(walk.advance(9999) is not None for walk in walks)
 
 
-def test_copies_of_a_vector_do_not_form_an_island_in_the_graph():
+@pytest.mark.parametrize("others", [0, 1])
+def test_copies_of_a_vector_do_not_form_an_island_in_the_graph(others):
     random, table = Random(1), kernels.VectorTable(tables.INT8, 16, tables.L2, 8, 50)
     vectors = [random.randbytes(16) for _ in range(20)]
     for number in range(800):
-        table.put(number, [random.choice(vectors)])
-        table.link_next()
+        table.put(number, [random.choice(vectors), *[random.randbytes(16) for _ in range(others)]])
+        while table.link_next():
+            pass
     for vector in vectors:
         assert len(table.walk_graph(vector, 1, math.inf).advance(9999)) == 800
         assert not table.measure(vector, range(800)).keep_up_to(0).subtract(table.walk_graph(vector, 50, 0).advance(9999))
