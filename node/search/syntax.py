@@ -419,6 +419,8 @@ class _QueryParser:
             self._count_operands()
             words = [self._parse_word()]
             while self._kind in ("word", "phrase") and type(words[-1]) is Word:
+                if self._token.startswith((b"-", b"+")) and self._token.endswith(b"*"):
+                    raise self._fail()  # `{covid-19*}` lacks an escape, and would silently match nothing.
                 self._count_operands()
                 words.append(self._parse_word())
             words[-1].text = b" ".join([word.text for word in words])

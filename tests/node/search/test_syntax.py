@@ -1,5 +1,9 @@
 """Generated queries of all dialects, against the recorded replies of Redis Stack 7.4."""
 
+import pytest
+
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.search.syntax import parse_query
 from tests.support.search_grammar import comparison
 from tests.support.search_grammar.queries import Difference
 from tests.support.tools import ROOT
@@ -19,3 +23,11 @@ def test_generated_queries_match_the_recording_apart_from_the_listed_differences
 def test_manual_lists_every_accepted_difference():
     section = (ROOT / "docs/search.md").read_text(encoding="utf-8").partition("## Differences")[2].partition("\n## ")[0]
     assert [each for each in Difference if each.value not in " ".join(section.split())] == []
+
+
+@pytest.mark.parametrize("dialect", [1, 2])
+@pytest.mark.parametrize("query", [b"@g:{covid-19*}", b"@g:{2024-01-05*}"])
+def test_tag_prefix_is_refused_unless_its_hyphens_are_escaped(query, dialect):
+    with pytest.raises(CommandError, match="Syntax error"):
+        parse_query(query, dialect, {})
+    assert parse_query(query.replace(b"-", rb"\-"), dialect, {}).tags[0].text == query[4:-2]
