@@ -343,7 +343,6 @@ cdef void count_error(Engine *engine, const Command *command, const char *text, 
     """Count the encoded error reply `text` of `command` in INFO."""
     (<object>command.python).failed += 1
     code = text[1 : size - 2].partition(b" ")[0].decode("utf-8", "surrogateescape")
-    (<Dispatcher>engine.dispatcher).redirects.flush_to_python()  # Codes are recorded in the order of their first use.
     (<Dispatcher>engine.dispatcher).node.stats.record_error(code)
 
 

@@ -69,18 +69,22 @@ cdef class NativeRedirects:
         else:
             self.append_redirect(engine, b"-MOVED ", slot, owner)
             code = "MOVED"
-        if command is not self.last_command or code is not self.last_code:
+        if command is self.last_command and code is self.last_code:
+            self.uncounted += 1
+        else:
             self.flush_to_python()
             self.last_command, self.last_code = command, code
-        self.uncounted += 1
+            command.rejected += 1
+            self.stats.record_error(code)
         return True
 
     cdef int flush_to_python(self) except -1:
-        """Add the latest run of equal errors to the statistics."""
+        """End the latest run of equal errors, and count all but its first, which is counted already."""
         if self.uncounted:
             self.last_command.rejected += self.uncounted
             self.stats.record_error(self.last_code, self.uncounted)
             self.uncounted = 0
+        self.last_code = None
         return 0
 
     cdef int append_redirect(self, Engine *engine, bytes prefix, Py_ssize_t slot, node_id) except -1:
