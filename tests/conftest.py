@@ -1,6 +1,8 @@
 """Shared by all test directories: common fixtures, parallel runs, and checks of which engine is being tested."""
 
 import gc
+import sys
+import time
 from functools import cache
 from pathlib import Path
 
@@ -45,6 +47,16 @@ def _freeze_earlier_objects() -> None:
     """Hide what earlier test files have left alive from the garbage collector, whose passes would take longer and longer."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture
+def no_thread_switches():
+    """Let other threads run only while the test blocks. A failed allocation in xdist's thread would end the whole run."""
+    interval_s = sys.getswitchinterval()
+    sys.setswitchinterval(1000)
+    time.sleep(2 * interval_s)  # A thread that is already waiting uses the old interval.
+    yield
+    sys.setswitchinterval(interval_s)
 
 
 def pytest_runtest_setup() -> None:

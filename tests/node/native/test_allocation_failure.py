@@ -61,6 +61,7 @@ def _serve_with_failed_allocation(engines: OrderedValueComparison, request: list
 
 
 @pytest.mark.parametrize("kind", _SETUPS)
+@pytest.mark.usefixtures("no_thread_switches")
 def test_request_is_all_or_nothing_when_an_allocation_fails(kind: str) -> None:
     engines, key, seen = OrderedValueComparison(seeded_random(kind)), b"k", Counter[bool]()
     # The first request in a process loads the command table. No allocation may fail during that.

@@ -62,6 +62,7 @@ def _prepare(setup: str) -> StrictComparison:
 
 
 @pytest.mark.parametrize("case", _CASES.strip().splitlines(), ids=repr)
+@pytest.mark.usefixtures("no_thread_switches")
 def test_nothing_changes_whichever_python_allocation_fails(case: str) -> None:
     failing = pytest.importorskip("_testcapi", reason="this Python cannot simulate allocation failures")
     setup, _, line = case.partition("->")

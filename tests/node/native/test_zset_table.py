@@ -200,6 +200,7 @@ def test_python_zadd_that_runs_out_of_memory_changes_nothing(monkeypatch: pytest
         "ZADD new 1 a 2 " + "b" * 65,
     ],
 )
+@pytest.mark.usefixtures("no_thread_switches")
 def test_request_is_all_or_nothing_when_a_python_allocation_fails(line: str) -> None:
     failing = pytest.importorskip("_testcapi", reason="this Python cannot simulate allocation failures")
     engines, request, outcomes = OrderedValueComparison(seeded_random(line)), line.encode().split(), []

@@ -112,16 +112,19 @@ def use_graph(call, size):
     return len(call(walk)) / len(expected)
 
 
+@pytest.mark.usefixtures("no_thread_switches")
 def test_documents_terms_and_numbers_are_right_after_failures(call):
     assert use_tables(kernels, call, 600) == use_tables(tables, call_directly, 600)
     assert call.failures["put"] > 3000 and call.failures["unite"] > 4
 
 
+@pytest.mark.usefixtures("no_thread_switches")
 def test_graph_stays_connected_after_failures(call):
     assert use_graph(call, 500) > 0.99
     assert call.failures["link_next"] > 3000 and call.failures["walk"] > 8
 
 
+@pytest.mark.usefixtures("no_thread_switches")
 def test_failures_leak_no_memory(call):
     sizes = []
     tracemalloc.start()
