@@ -36,11 +36,6 @@ _OUTPUTS = (
     (r"^\d+:[MSCX] \d\d \w{3} \d{4} [\d:.]+ [-.*#] ", "a server's own log, which has no requests", _RECORD),
     (r'\A1\) "\d+"\n2\) +1\) "', "one SCAN call, which has only some keys", _LIST),
     (
-        r"\A\d+(?:\n(?!\d+$).+){2,}\Z",
-        "one SCAN call, if its first line is a cursor",
-        f"{_LIST} If that line is a key, add a first line that says: key",
-    ),
-    (
         r'\A(?:\["|(?!"key")"[^"\n]*","(?!\d+"))[^\n]*"\]?\Z',
         "`redis-cli --csv` or `--json`, which has all keys on one line",
         _LIST,
@@ -49,11 +44,13 @@ _OUTPUTS = (
     (r"\A\(empty (?:array|list or set)\)$", "a command that found nothing", _LIST),
 )
 """A regular expression for each output, its name, and how to get a usable file."""
+_CURSOR_AND_KEYS = re.compile(r"\d+(?:\n(?!\d+$).+){2,}", re.MULTILINE)
+"""The raw output of SCAN, but also a complete list whose first key is a number."""
 _SAMPLE_BYTES = 32_768
 
 
-def refuse_other_output(start: bytes) -> None:
-    """Check the `start` of a text file. The header `key` marks any text as keys.
+def refuse_other_output(start: bytes, notes: list[str]) -> None:
+    """Check the `start` of a text file, and add any doubt to `notes`. The header `key` marks any text as keys.
 
     Raises: PlanError, which names the tool, if it is one of `_OUTPUTS`.
     """
@@ -61,3 +58,5 @@ def refuse_other_output(start: bytes) -> None:
     for pattern, name, remedy in () if text.lower().startswith("key\n") else _OUTPUTS:
         if re.search(pattern, text, re.MULTILINE):
             raise PlanError(f"it is the output of {name}. {remedy}")
+    if _CURSOR_AND_KEYS.fullmatch(text):
+        notes.append("its first line was read as a key; if it is the cursor of one SCAN call, use `redis-cli --scan`")

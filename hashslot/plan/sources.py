@@ -152,7 +152,7 @@ class WorkloadSource:
         text = convert_to_utf8(blocks)
         first = next(text, b"")
         text = chain([first], text)
-        refuse_other_output(first)
+        refuse_other_output(first, self.notes)
         if _JSON_START.match(first):
             self.format = "slot statistics"
             return iter([parse_slot_statistics(_join_blocks(text))])

@@ -74,7 +74,7 @@ def test_other_output_of_the_command_line_client_is_refused_by_name(kind: str, t
     names |= {flag: flag for flag in ("--bigkeys", "--memkeys", "--hotkeys")}
     names |= {command: command for command in ("INFO", "CLIENT LIST", "MEMORY STATS")}
     names |= {"info commandstats": "INFO", "config get *": "CONFIG GET", "--no-raw scan 0": "SCAN"}
-    names |= {"scan 0": "SCAN", "--csv keys *": "--csv", "--json keys *": "--json", "latency histogram": "LATENCY"}
+    names |= {"--csv keys *": "--csv", "--json keys *": "--json", "latency histogram": "LATENCY"}
     with start(kind, tmp_path, "--slowlog-log-slower-than", "0", "--maxmemory-policy", "allkeys-lfu") as server:
         server.client.mset({"a": 1, "b": 2})
         client = [program(kind)[0].replace("-server", "-cli"), "-p", str(server.port)]
@@ -82,6 +82,8 @@ def test_other_output_of_the_command_line_client_is_refused_by_name(kind: str, t
             (tmp_path / "output").write_bytes(subprocess.check_output([*client, *arguments.split()]))
             with pytest.raises(plan.PlanError, match=f"it is the output of .*{name}.* with `redis-cli"):
                 plan.run(tmp_path / "output")
+        (tmp_path / "output").write_bytes(subprocess.check_output([*client, "scan", "0"]))
+        assert "SCAN" in plan.run(tmp_path / "output").text()  # It may also be a list of three keys.
 
 
 def test_memory_of_the_keys_in_an_rdb_file_is_that_of_a_node(tmp_path: Path) -> None:

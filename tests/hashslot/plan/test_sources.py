@@ -172,3 +172,7 @@ def test_missing_file_and_password_in_an_address(tmp_path: Path) -> None:
     with pytest.raises(PlanError, match="not an AOF"):
         list(WorkloadSource(tmp_path).read())
     assert WorkloadSource("redis://me:secret@127.0.0.1:7000/0").name == "127.0.0.1:7000"
+
+
+def test_key_list_is_read_if_only_its_first_key_is_a_number(read: Read) -> None:
+    assert read("42\nuser:1\nuser:2\n") == [KeyCount(key, 1) for key in (b"42", b"user:1", b"user:2")]
