@@ -42,6 +42,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, now_m
     _record_release(core, sender, header)
     if core.slotmap.postponed_claimants and header.config_epoch >= sender.config_epoch:
         core.slotmap.postponed_claimants.discard(sender.id)
+    postponed = core.slotmap.postponed_handovers.pop(sender.id, 0)
     shard_primary = sender if sender.is_primary else sender.primary
     if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
         claimed = int.from_bytes(header.slots, "little")
@@ -51,7 +52,11 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, now_m
                 # Our primary has given these imported slots away again.
                 core.slotmap.forget_imports(previous_claim & ~claimed & ~_slots_returned_since_ping(core, sender))
             current = _postpone_stale_claim(core, sender, claimed, now_ms)
-            apply_claim(core, sender, header.config_epoch, current, current & ~previous_claim)
+            newly_claimed = claimed & (postponed | ~previous_claim)
+            apply_claim(core, sender, header.config_epoch, current, current & newly_claimed)
+            if handovers := newly_claimed & ~current & _slots_migrating_to(core, sender):
+                core.slotmap.postponed_handovers[sender.id] = handovers
+                claimed &= ~handovers  # The claim may be valid, and an UPDATE would make a Redis target delete the keys.
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
         epochs.resolve_collision(core, sender)
@@ -224,21 +229,23 @@ def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId)
 
 
 def _postpone_stale_claim(core: ClusterCore, claimant: Member, claimed: int, now_ms: int) -> int:
-    """Return the bitmask `claimed` without the slots that this primary may have imported after the claim was made.
+    """Return the bitmask `claimed` without the slots that this shard may have imported after the claim was made.
 
     A slot can move twice while a message is in flight, so `claimant` may be an earlier owner than the import's source.
     It is pinged at once, and its answer decides. If none comes for a node timeout, other nodes' UPDATEs count again.
-    The source's own claim is postponed only for slots that are migrating onward, because the others are defended.
+    The source's own claim is postponed only for slots that are migrating onward or back, because the others are
+    defended. The ping must be later than the start of that migration, when the source had released them.
+    A replica postpones only claims to migrating slots, because its primary's next ping would not restore their marks.
     """
     slotmap = core.slotmap
-    if not slotmap.recent_imports or not core.myself.is_primary or core.get_shard_name(claimant) == core.shard_name:
+    if not slotmap.recent_imports or core.get_shard_name(claimant) == core.shard_name:
         return claimed
     known_ms, doubtful = max(claimant.acked_ping_ms, now_ms - core.settings.node_timeout_ms), 0
     for recent in slotmap.recent_imports.values():
-        if known_ms <= recent.imported_ms:
+        if known_ms <= max(recent.imported_ms, recent.reopened_ms):
             doubtful |= recent.bits & claimed
     if doubtful:
-        doubtful &= ~slotmap.migrating_to(claimant.id) & ~_slots_imported_from(core, claimant)
+        doubtful &= ~_slots_imported_from(core, claimant) if core.myself.is_primary else slots_to_bits(slotmap.migrating)
     if doubtful:
         slotmap.postponed_claimants.add(claimant.id)
         verification.request_verification(core.gossip, claimant, now_ms)

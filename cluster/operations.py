@@ -346,9 +346,10 @@ class ClusterOperations:
             slotmap.close_slot(request.slot)
         elif request.action is SlotAction.NODE:
             self._set_slot_owner(request.slot, member, has_keys_in_slot, now_ms)
+        elif request.action is SlotAction.MIGRATING:
+            slotmap.mark_migrating(request.slot, member.id, now_ms)
         else:
-            open_slots = slotmap.migrating if request.action is SlotAction.MIGRATING else slotmap.importing
-            open_slots[request.slot] = member.id
+            slotmap.importing[request.slot] = member.id
         slotmap.version += 1
         self._core.outbox.mark_changed(durable=request.action in (SlotAction.MIGRATING, SlotAction.IMPORTING))
         return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self.finish_setslot_batch(now_ms)

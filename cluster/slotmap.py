@@ -75,6 +75,8 @@ class RecentImport(Struct):
     """When the source last released a slot."""
     imported_ms: int = 0
     """When the last slot was imported."""
+    reopened_ms: int = 0
+    """When one of the slots last began to migrate away again."""
     given_up: int = 0
     """The slots, as bits, that the source itself has provably stopped claiming, at least for a time."""
     outbids: list[int] = field(default_factory=list)
@@ -125,6 +127,8 @@ class SlotMap:
         """Target -> slots given away by SETSLOT NODE, as bits. See `unowned_slots.py`."""
         self.postponed_claimants: set[NodeId] = set()
         """The nodes whose config epoch is recorded, but whose claim in it to a recent import has yet to be applied."""
+        self.postponed_handovers: dict[NodeId, int] = {}
+        """Target -> the migrating slots, as bits, whose first claim was postponed. Its next claim counts as the first."""
         self.news = SlotNews()
         self.unclaimed = 0
         """The slots, as bits, that their owner has stopped claiming. They stay assigned to it until another node claims
@@ -243,6 +247,13 @@ class SlotMap:
         recent.unreleased |= bits
         recent.imported_ms = now_ms
 
+    def mark_migrating(self, slot: int, target: NodeId, now_ms: int) -> None:
+        """Mark `slot` as migrating to `target`, and record the time if the slot was recently imported."""
+        self.migrating[slot] = target
+        for recent in self.recent_imports.values():
+            if recent.bits >> slot & 1:
+                recent.reopened_ms = now_ms
+
     def record_export(self, bits: int, target: NodeId) -> None:
         """Record that the slots in the bitmask `bits` were given to `target` with SETSLOT NODE.
 
@@ -287,6 +298,7 @@ class SlotMap:
         self.recent_imports.pop(node, None)
         self.recent_exports.pop(node, None)
         self.postponed_claimants.discard(node)
+        self.postponed_handovers.pop(node, None)
         for open_slots in (self.migrating, self.importing):
             for slot in [slot for slot, peer in open_slots.items() if peer == node]:
                 del open_slots[slot]

@@ -212,8 +212,26 @@ def test_slot_migrating_back_is_not_defended_against_its_source() -> None:
     cluster = after_import()
     send_claim(OutboundPeer(cluster, B), B, 2, gives=THEIRS)
     set_slot_migrating(cluster.operations, THEIRS, B, NOW)
-    send_claim(OutboundPeer(cluster, B), B, 2)
+    peer = OutboundPeer(cluster, B)
+    peer.now_ms = NOW + 1
+    effects = send_claim(peer, B, 2)
+    assert cluster.slotmap.owner_of(THEIRS) == ME, "the claim may be older than the migration"
+    assert not any(isinstance(effect, SendMessage) and isinstance(effect.message, Update) for effect in effects)
+    send_claim(peer, B, 2)
     assert cluster.slotmap.owner_of(THEIRS) == B
+
+
+@pytest.mark.parametrize("target", [B, C], ids=["back", "onward"])
+def test_answer_to_a_ping_from_between_the_import_and_the_next_migration_does_not_take_the_slot(target: NodeId) -> None:
+    """The source answered before it received SETSLOT NODE."""
+    cluster = after_import()
+    peer = OutboundPeer(cluster, B)
+    cluster.gossip.send_ping(cluster.gossip.links[peer.link], MessageType.PING, NOW + 1)
+    set_slot_migrating(cluster.operations, THEIRS, target, NOW + 2)
+    peer.now_ms = NOW + 3
+    while cluster.members[B].acked_ping_ms <= NOW:
+        send_claim(peer, B, 50)
+    assert cluster.slotmap.owner_of(THEIRS) == ME
 
 
 def test_setslot_node_bumps_the_epoch_even_without_an_importing_mark() -> None:

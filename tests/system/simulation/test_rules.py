@@ -126,7 +126,7 @@ DISABLED = {
     "test_target_keeps_slots_that_move_at_random_within_milliseconds": [
         without(claims, "_postpone_stale_claim", "claimed & ~doubtful", "claimed")
     ],
-    "test_promoted_replica_keeps_a_slot_that_left_its_shard_and_returned_within_milliseconds": [
+    "test_replica_defends_a_returned_slot_that_a_ping_in_flight_from_its_primary_lacks": [
         returning(claims, "_slots_returned_since_ping", 0)
     ],
     # Synchronous replication

@@ -430,6 +430,34 @@ def test_ping_in_flight_from_the_source_does_not_take_back_a_slot_that_is_migrat
     assert not second.lost_slots and {owner_names(world, node, 7) for node in nodes} == {second.name}
 
 
+@pytest.mark.parametrize("route", [(0, 1), (0, 2, 1)], ids=["from the target", "through a third node"])
+def test_ping_in_flight_from_the_target_does_not_take_a_slot_that_is_migrating_back(route: tuple[int, ...]) -> None:
+    world = CheckedWorld(6, checks_owners=False)
+    nodes = first, second, *_ = world.start_planned_cluster(6, 1)
+    world.run(3000)
+    shard = [*replicas_of(nodes, second), second]
+
+    def set_slot(action: SlotAction, peer: SimNode, receivers: list[SimNode]) -> None:
+        request = SetSlotRequest(7, action, peer.id)
+        for node in receivers:
+            is_replica = node.cluster.myself.is_replica
+            node.apply_effects(node.cluster.operations.set_slot(request, False, world.now_ms, from_primary=is_replica))
+
+    first.cluster.raise_current_epoch(100)
+    first.apply_effects(first.cluster.operations.bump_epoch(world.now_ms)[2])
+    for node in shard:
+        first.cluster.gossip.push_state(first.cluster.members[node.id], world.now_ms)
+    first.apply_effects(first.cluster.outbox.finish())
+    for index in route[1:]:
+        set_slot(SlotAction.NODE, nodes[index], nodes)
+    set_slot(SlotAction.IMPORTING, second, [first])
+    set_slot(SlotAction.MIGRATING, first, shard)
+    world.run(1000)
+    assert not second.lost_slots and all(node.cluster.slotmap.migrating == {7: first.id} for node in shard)
+    take_slot(world, first)
+    assert {owner_names(world, node, 7) for node in nodes} == {first.name}
+
+
 @pytest.mark.parametrize("seed", [0, 1, 2, 9, 39, 194])
 def test_promoted_replica_keeps_a_slot_that_left_its_shard_and_returned_within_milliseconds(seed: int) -> None:
     world, random = CheckedWorld(seed, checks_owners=False), Random(seed)
@@ -459,3 +487,17 @@ def test_promoted_replica_keeps_a_slot_that_left_its_shard_and_returned_within_m
     for slot, owner in owners.items():
         expected = successor if owner is target else owner
         assert {owner_names(world, node, slot) for node in world.list_running_nodes()} == {expected.name}
+
+
+def test_replica_defends_a_returned_slot_that_a_ping_in_flight_from_its_primary_lacks() -> None:
+    world = CheckedWorld(6, checks_owners=False)
+    nodes = first, second, *_ = world.start_planned_cluster(6, 1)
+    world.run(3000)
+    (replica,) = replicas_of(nodes, first)
+    for target in (second, first):
+        first.cluster.gossip.push_state(first.cluster.members[replica.id], world.now_ms)
+        request = SetSlotRequest(7, SlotAction.NODE, target.id)
+        for node in (replica, first, second):
+            node.apply_effects(node.cluster.operations.set_slot(request, False, world.now_ms, from_primary=node is replica))
+    world.run(100)
+    assert replica.cluster.slotmap.recent_import_bits() == 1 << 7
