@@ -363,5 +363,8 @@ def _check_stray_keys(observed: ObservedCluster, keys: KeyCounts) -> Iterator[Pr
         if slots:
             count = sum(counts[slot] for slot in slots)
             text = f"{observed.display_name(node)} holds {count:,} keys of {format_slots(slots)}, owned by other nodes"
-            advice = "run `fix --search-multiple-owners` to move them to their owner"
+            advice = (
+                "run `fix --search-multiple-owners` to move them to their owner, "
+                "or delete them with TRIMSLOTS if they are left over from a completed migration"
+            )
             yield Problem("stray-keys", text, advice, slots=tuple(slots_to_ranges(slots)), nodes=(node,))

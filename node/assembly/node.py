@@ -229,6 +229,7 @@ class Node:
             execute=lambda client, args: self.executor.execute(client, args),
             on_following=lambda: disconnect_blocked_clients(core, self.blocking, self.reply_gate),
             on_keys_replaced=lambda: self.tracking.invalidate_all(),
+            on_partial_resync=lambda: self.migrations.on_partial_resync(),
             on_full_sync_started=lambda: self.migrations.propagate_active_imports(),
             on_full_sync_loaded=lambda: self.migrations.on_full_sync(),
             start_import=lambda client, job: self.migrations.start_import(client, job.name, None, job.ranges),

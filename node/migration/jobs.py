@@ -344,17 +344,36 @@ class SlotMigrations:
         core = self._core
         if core.cluster is None or core.flags.mask & SlowPathFlags.REPLICA:
             return
-        if all(replica.capabilities.setslot for replica in self._replication.primary_side.replicas.values()):
-            slotmap = core.cluster.slotmap
-            for state, peers in ((b"MIGRATING", slotmap.migrating), (b"IMPORTING", slotmap.importing)):
-                for slot, peer in peers.items():
-                    self._propagator.propagate(
-                        core.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, state, peer.encode()]
-                    )
+        self._propagate_open_slots()
         for job in reversed(self.active_jobs(ImportJob)):
             slots = [b"%d" % slot for slot_range in job.ranges for slot in slot_range]
             args = [b"SOURCE", job.source.encode(), b"NAME", job.name.encode(), b"SLOTSRANGE", *slots]
             self._propagator.propagate(core.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
+
+    def _propagate_open_slots(self) -> None:
+        """Send the replicas SETSLOT for each migrating or importing slot, if all of them support that."""
+        core = self._core
+        assert core.cluster is not None
+        if all(replica.capabilities.setslot for replica in self._replication.primary_side.replicas.values()):
+            slotmap = core.cluster.slotmap
+            for state, peers in ((b"MIGRATING", slotmap.migrating), (b"IMPORTING", slotmap.importing)):
+                for slot, peer in peers.items():
+                    self._propagator.propagate_within_shard(
+                        core.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, state, peer.encode()]
+                    )
+
+    def on_partial_resync(self) -> None:
+        """Make up for the SETSLOTs that the backlog lacks, because a primary propagates none while no replica is online.
+
+        A primary announces its open slots again, unless it must keep its offset. A replica cannot rely on that, so it
+        forgets the slots that its shard has lost: they may be returning.
+        """
+        flags = self._core.flags
+        must_keep_offset = flags.is_exiting or flags.mask & (SlowPathFlags.PAUSED | SlowPathFlags.OFFSET_FROZEN)
+        if flags.mask & SlowPathFlags.REPLICA:
+            self.cleaner.forget_lost_slots()
+        elif self._core.cluster is not None and not must_keep_offset:
+            self._propagate_open_slots()
 
     def on_full_sync(self) -> None:
         """After a full sync, mark as failed the jobs with which this replica mirrored its primary's slot imports.

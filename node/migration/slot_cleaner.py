@@ -6,7 +6,9 @@ any client can see them.
 
 A replica remembers the slots that it has seen its shard lose, and finishes their deletion if it is promoted. It leaves
 the keys of other foreign slots alone: it may have missed that its primary took them, and then has the only copy.
-For that reason a restart makes it forget the lost slots, and `hashslot cluster check` must find what is left of them.
+For that reason a restart or a partial resync makes it forget the lost slots. After a promotion, what is left of them
+shows in DBSIZE and KEYS, and is served again if the slot returns key by key. An atomic import, a restart or TRIMSLOTS
+deletes it, and `hashslot cluster check --search-multiple-owners` reports it.
 """
 
 from __future__ import annotations
@@ -101,6 +103,10 @@ class SlotCleaner:
             if not self._core.flags.mask & SlowPathFlags.LOADING:  # Loading ends with a cleanup of its own.
                 others = {each.id for each in cluster.members.values() if cluster.get_shard_name(each) != cluster.shard_name}
                 self.clean_slots(slot for slot in slots if cluster.slotmap.owner_of(slot) in others)
+
+    def forget_lost_slots(self) -> None:
+        """Forget all slots that this replica's shard has lost, so that a promotion leaves their keys alone."""
+        self._left_to_primary.clear()
 
     def forget_settled_slots(self) -> None:
         """Forget the lost slots that this replica's primary has emptied, is importing, or owns again."""

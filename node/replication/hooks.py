@@ -18,6 +18,7 @@ class ReplicationHooks(Struct, frozen=True, kw_only=True):
     Attributes:
         on_following: Called when the node starts to follow a new primary.
         on_keys_replaced: Called when a full sync has replaced or discarded all keys.
+        on_partial_resync: Called on the primary after it has sent the backlog, and on the replica before it applies that.
         on_full_sync_started: Called on the primary.
         on_full_sync_loaded: Called on the replica, before it adopts its primary's history.
         start_import: Mirrors a slot import of the primary, which is connected as the given client.
@@ -28,6 +29,7 @@ class ReplicationHooks(Struct, frozen=True, kw_only=True):
     execute: Callable[[Client, Args], Reply]
     on_following: Callable[[], None]
     on_keys_replaced: Callable[[], None]
+    on_partial_resync: Callable[[], None]
     on_full_sync_started: Callable[[], None]
     on_full_sync_loaded: Callable[[], None]
     start_import: Callable[[Client, SlotImport], object]

@@ -302,6 +302,8 @@ class PrimarySide:
         replid_suffix = b" " + self._replication.id.encode() if replica.capabilities.psync2 else b""
         replica.client.send(b"+CONTINUE%b\r\n%b" % (replid_suffix, missed))
         log.log(NOTICE, "Partial resynchronization with replica %s:%d: %d bytes.", *replica.address, len(missed))
+        self._replication.hooks.on_partial_resync()
+        self._replication.flush()  # The next replica's sync must start with nothing pending.
         return True
 
     def _start_full_sync(self, replicas: list[ConnectedReplica], keys: bool) -> None:

@@ -376,6 +376,7 @@ class ReplicaSide:
                 self._replication.switch_replid(replid or self._replication.id)
                 self._replication.set_offset_meaningful(True)
                 self._replication.open_backlog()
+                self._replication.hooks.on_partial_resync()
                 self._start_streaming()
             case sync_session.SyncFailed(reason, refused):
                 if refused:

@@ -76,3 +76,46 @@ def test_replica_that_was_down_when_an_import_began_keeps_its_keys_when_promoted
     take_over(world, D)
     world.advance(1000)
     assert world.query(D, "KEYS", "*") == [b"{b}new"]
+
+
+@pytest.mark.parametrize("is_paused", [False, True], ids=["running", "paused"])
+def test_replica_that_was_disconnected_when_an_import_began_keeps_its_keys_when_promoted(
+    world: Shards, is_paused: bool
+) -> None:
+    world.make_unreachable(ME)
+    world.until(lambda: not world.nodes[ME].info("connected_slaves"))
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", B)
+    world.nodes[ME].run("ASKING")
+    world.nodes[ME].run("SET", "{b}new", 1)
+    if is_paused:  # The primary must keep its offset, so it cannot repeat the SETSLOT.
+        world.query(ME, "CLIENT", "PAUSE", 2500, "WRITE")
+    world.network.unreachable.clear()
+    world.advance(2000)
+    take_over(world, D)
+    world.advance(1000)
+    assert world.query(D, "KEYS", "*") == [b"{b}new"]
+    assert world.nodes[D].node.cluster.slotmap.importing == ({} if is_paused else {SLOT: B})
+
+
+def test_keys_left_on_a_restarted_replica_are_not_searched_or_revived_by_an_atomic_migration(
+    world: Shards, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.query(ME, "FT.CREATE", "index", "SCHEMA", "n", "NUMERIC")
+    world.query(ME, "HSET", "{f}deleted", "n", 1)
+    monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 0)
+    slot = key_slot(b"f")
+    world.query(ME, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", B)
+    world.advance(500)
+    assert world.query(B, "FT.SEARCH", "index", "*", "NOCONTENT") == [1, b"{f}deleted"]
+    world.query(B, "DEL", "{f}deleted")
+    world.query(D, "SAVE")
+    world.nodes[D].loop.close()
+    world.nodes[D] = world.node(PORTS[D], **world.nodes[D].settings)
+    world.advance(500)
+    take_over(world, D)
+    world.advance(500)
+    assert world.query(D, "CLUSTER", "COUNTKEYSINSLOT", slot) == 1
+    assert [world.query(node_id, "FT.SEARCH", "index", "*", "NOCONTENT") for node_id in (B, D)] == [[0], [0]]
+    world.query(B, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", D)
+    world.advance(500)
+    assert world.query(D, "EXISTS", "{f}deleted") == 0
