@@ -183,7 +183,7 @@ def main(
         if "UP" in wanted:
             results.start = cluster.measure(max(round_count, 3), show_status)
     if page:
-        write_page(REPORT, _format_markdown(results.tables(), results.caption()))
+        write_page(REPORT, _format_markdown(results.build_page_tables(), results.caption()))
     _print_results(form, results.as_json(), results.tables(), results.caption())
 
 

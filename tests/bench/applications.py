@@ -21,7 +21,7 @@ from tests.bench import (
     value_sizes,
     whole_cluster,
 )
-from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison
+from tests.bench.comparison import BenchPlan, Comparison
 from tests.bench.servers import describe_machine, read_version
 from tests.bench.tables import REPORT, ResultTable, write_page
 
@@ -56,8 +56,6 @@ WORKLOADS = (
 """The names that --only accepts, besides `COMMANDS`."""
 COMMANDS = {name for text in command_rows.ROWS for name in re.findall(r"^\S+", text) + re.findall(r"^\w+\.", text)}
 """The first word of each row of the command table, and prefixes such as `JSON.`."""
-_NOTICEABLE = 1.05
-"""A ratio above this is listed as slower."""
 _RARE = 0.005
 """Slow-path calls per job or step below which a command is not reported."""
 
@@ -81,23 +79,6 @@ def build_slow_path_table(results: Comparison) -> list[ResultTable]:
         if commands := [f"{name.upper().replace('|', ' ')} {rate:.2g}" for name, rate in ranked if rate >= _RARE]:
             table.rows.append([workload, ", ".join(commands)])
     return [table] if table.rows else []
-
-
-def build_slower_table(results: Results) -> ResultTable:
-    """Return a table of all measurements in which another server is noticeably better."""
-    title = f"Results that are more than {_NOTICEABLE - 1:.0%} worse than the best other server's"
-    table = ResultTable(title, ["table", "rows"], text_columns=2)
-    for part, comparison in results.items():
-        if part in ("cluster", "commands", "features", "search", "series"):  # Their own tables show the slower rows.
-            continue
-        rows = []
-        for workload, metrics in comparison.samples.items():
-            ratios = {metric: ratio for metric in metrics if (ratio := comparison.compute_ratio(workload, metric))}
-            worse = [name for name, ratio in ratios.items() if (1 / ratio if name == THROUGHPUT else ratio) > _NOTICEABLE]
-            if worse:
-                rows.append(workload if len(worse) == len(ratios) else f"{workload} ({' and '.join(worse)})")
-        table.rows.append([part, "; ".join(rows) or "none"])
-    return table
 
 
 def draw_libraries_chart(results: Comparison) -> str:
@@ -136,7 +117,6 @@ def update_page() -> None:
         sections["libraries"].insert(
             0, f"![A bar chart of the table below]({CHART.relative_to(REPORT.parent).as_posix()})\n"
         )
-    sections["slower"] = [build_slower_table(results).to_markdown()]
     parts_by_caption: dict[str, list[str]] = {}
     for part, comparison in results.items():
         parts_by_caption.setdefault(comparison.caption, []).append(part)
