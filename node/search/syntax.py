@@ -195,7 +195,7 @@ class _QueryParser:
     def __init__(self, text: bytes, dialect: int, params: Mapping[bytes, bytes], stop_words: frozenset[bytes]) -> None:
         """Prepare to parse `text`."""
         self._tokens = (_DIALECT_1_TOKEN if dialect == 1 else _TOKEN).finditer(text)
-        self._dialect, self._params, self._stop_words = dialect, params, stop_words
+        self._text, self._dialect, self._params, self._stop_words = text, dialect, params, stop_words
         self._kind, self._token, self._offset, self._near = "", b"", 0, b""
         self._depth = self._operand_count = self._resolved_bytes = self._resolved_escapes = 0
         self._advance()
@@ -417,7 +417,7 @@ class _QueryParser:
         tags: list[Word | Pattern] = []
         while not tags or self._accept(b"|"):
             self._count_operands()
-            words = [self._parse_word()]
+            words = [self._accept_tag_wildcard() or self._parse_word()]
             while self._kind in ("word", "phrase") and type(words[-1]) is Word:
                 if self._token.startswith((b"-", b"+")) and self._token.endswith(b"*"):
                     raise self._fail()  # `{covid-19*}` lacks an escape, and would silently match nothing.
@@ -427,6 +427,17 @@ class _QueryParser:
             tags.append(words[-1])
         self._expect(b"}")
         return tags
+
+    def _accept_tag_wildcard(self) -> Pattern | None:
+        """Consume `w'...'` if it is next in dialect 1, which has no such token. As several words, it would match nothing."""
+        match = _TOKEN.match(self._text, self._offset) if self._dialect == 1 and self._token == b"w" else None
+        if match is None or match.lastgroup != "wildcard":
+            return None
+        if match[0].startswith(b"w'$"):
+            raise self._fail()
+        self._tokens = _DIALECT_1_TOKEN.finditer(self._text, match.end())
+        self._advance()
+        return Pattern("WILDCARD", match[0][2:-1])
 
     def _resolve_bound(self, item: bytes) -> bytes:
         """Return a number, or the bound of a range, with the value of its parameter in place."""

@@ -31,3 +31,8 @@ def test_tag_prefix_is_refused_unless_its_hyphens_are_escaped(query, dialect):
     with pytest.raises(CommandError, match="Syntax error"):
         parse_query(query, dialect, {})
     assert parse_query(query.replace(b"-", rb"\-"), dialect, {}).tags[0].text == query[4:-2]
+
+
+@pytest.mark.parametrize("query", [b"@g:{w're*'}", b"@g:{w | w'a?\"b' | w x} @n:[1 2]"])
+def test_wildcard_in_tags_also_works_in_dialect_1(query):
+    assert parse_query(query, 1, {}) == parse_query(query, 2, {})
