@@ -38,6 +38,8 @@ class Features(Struct, frozen=True):
     small_thresholds: bool = False
     """Whether small values count as large (`thresholds.py`)."""
     keyspace_events: bool = False
+    module_defaults: bool = False
+    """Whether the nodes and the oracle start with `ts-*`, `bf-*` and `cf-*` settings that are not the built-in ones."""
 
 
 class Step(Struct, frozen=True):
@@ -81,7 +83,7 @@ class Result(Struct, frozen=True):
 
 _OPTIONAL_FEATURES = (
     "tls", "acl", "maxmemory_policy", "hostnames", "small_encodings", "small_thresholds", "resp3", "sync", "rehearse",
-    "native",
+    "module_defaults", "native",
 )  # fmt: skip
 LISTENERS = ("subscribe", "subscribe_to_shard", "track_keys", "block_on_keys", "read_slowly")
 SEARCHERS = ("query_time_series", "search_documents")
@@ -149,6 +151,9 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
     if "add_used_primary" in names and "search_documents" not in names and not upgrade_from:
         client_steps += to_steps(["search_documents"])
     client_steps += to_steps(["process_stream"] * (features.small_thresholds or flip(0.2)))
+    if flip(0.3) and not upgrade_from:
+        features = replace(features, module_defaults=flip(0.7))
+        client_steps += to_steps(["write_under_other_defaults"])
     return Plan(seed, features, client_steps, steps)
 
 

@@ -7,7 +7,7 @@ from random import Random
 from hashslot.cluster.slots import key_slot
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
-from tests.system.generated import clients, keyspace_events, searches, subscribers
+from tests.system.generated import clients, keyspace_events, module_defaults, searches, subscribers
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import PATIENCE_S
 from tests.system.generated.operations import Operations
@@ -37,7 +37,7 @@ class SequentialRun:
         operations.create_cluster()
         initial_memory = world.read_info(world.hosts[0], "memory")
         self._clients = [Client(world, Random(step.seed)) for step in plan.clients]
-        by_name = {**vars(clients), **vars(keyspace_events), **vars(searches), **vars(subscribers)}
+        by_name = {**vars(clients), **vars(keyspace_events), **vars(module_defaults), **vars(searches), **vars(subscribers)}
         working = [actors.spawn(by_name[step.name], each) for step, each in zip(plan.clients, self._clients, strict=True)]
         actors.sleep(1.5)
         for step in plan.operations:

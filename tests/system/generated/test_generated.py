@@ -100,6 +100,12 @@ def test_node_joins_an_only_member_that_has_changed_its_address(runner: Runner) 
     assert require_success(runner, replace(plan, operations=steps)).counts["add_used_primary"]
 
 
+def test_keys_keep_their_options_when_an_aof_is_loaded_under_other_defaults(runner: Runner) -> None:
+    features = Features(native=NATIVE, shards=2, replicas=0, appendfsync="everysec", module_defaults=True)
+    clients = tuple(Step("write_under_other_defaults", seed) for seed in range(8))
+    require_success(runner, Plan(1, features, clients, (Step("migrate_atomically", 1), Step("restart_all_nodes", 1))))
+
+
 def test_plan_replays_exactly(runner: Runner) -> None:
     plan = generate_plan(1, native=NATIVE)
     plan = replace(plan, operations=(Step("fail_over", 1), Step("restart_all_nodes", 1)))
@@ -125,7 +131,7 @@ def test_write_command_without_a_generator_is_refused_in_a_cluster(line: str) ->
 def test_fixed_seeds_include_every_client_operation_and_feature() -> None:
     plans = [generate_plan(seed) for seed in SEEDS]
     steps = {step.name for plan in plans for step in (*plan.clients, *plan.operations)}
-    assert steps >= {*SEARCHERS, *OCCASIONAL_OPERATIONS, "watch_keyspace", "process_stream"}
+    assert steps >= {*SEARCHERS, *OCCASIONAL_OPERATIONS, "watch_keyspace", "process_stream", "write_under_other_defaults"}
     assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses", "delay_input"} - steps == set()
     features = plans[0].features.__struct_fields__
     constant = [name for name in features if len({getattr(plan.features, name) for plan in plans}) == 1]

@@ -29,6 +29,11 @@ _SMALL_ENCODINGS = {
     "hash-max-listpack-entries": "3", "set-max-intset-entries": "4", "set-max-listpack-entries": "3",
     "zset-max-listpack-entries": "3", "list-max-listpack-size": "2", "stream-node-max-entries": "3",
 }  # fmt: skip
+MODULE_DEFAULTS = {
+    "ts-chunk-size-bytes": "64", "ts-duplicate-policy": "sum", "ts-ignore-max-time-diff": "2", "ts-ignore-max-val-diff": "9",
+    "ts-retention-policy": "500", "bf-error-rate": "0.05", "bf-expansion-factor": "3", "bf-initial-size": "5",
+    "cf-bucket-size": "4", "cf-expansion-factor": "2", "cf-initial-size": "16", "cf-max-iterations": "5",
+}  # fmt: skip
 _CLOCK_LAG_MS = 150
 """If the wall clock is this far behind, new requests wait a little for it to move."""
 
@@ -121,6 +126,8 @@ class World:
 
     def _build_options(self, host: Host) -> list[str]:
         options = ["--bind", host.ip, "--dir", str(host.directory), "--enable-debug-command", "yes"]
+        if self.features.module_defaults:
+            options += [arg for name, value in MODULE_DEFAULTS.items() for arg in (f"--{name}", value)]
         if host is self.oracle:
             return [*options, "--port", str(host.port), "--save", "", "--notify-keyspace-events", "KA"]
         options += [word for name, value in self.settings.items() for word in (f"--{name}", *value.split())]
