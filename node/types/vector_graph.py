@@ -329,6 +329,22 @@ class HnswGraph:
             before_relink(candidates[0][1])
             self._add_link(vector_id, candidates[0][1], level)
 
+    def _count_copies(self, vector_id: int, level: int, other: int) -> int:
+        """Return how many neighbours of `vector_id` in layer `level` have the same vector as `other`."""
+        vectors = self._vectors
+        return [vectors[neighbour] for neighbour in self._links[vector_id][level]].count(vectors[other])
+
+    def _is_redundant_link(self, vector_id: int, other: int, level: int) -> bool:
+        """Return whether either vector already has enough links to copies of the other.
+
+        Without a limit, copies displace all other links, and form an island.
+        """
+        own_limit, other_limit = (2, self._max_links) if self._vectors[vector_id] == self._vectors[other] else (1, 1)
+        return (
+            self._count_copies(vector_id, level, other) >= own_limit
+            or self._count_copies(other, level, vector_id) >= other_limit
+        )
+
     def _try_link(self, vector_id: int, other: int, distance: float, level: int, before_relink: LinkObserver) -> bool:
         """Try to link the vectors `vector_id` and `other`, which are `distance` apart, in layer `level`.
 
@@ -337,6 +353,8 @@ class HnswGraph:
         If `other` already has its maximum number of links, the new link replaces its longest one. That is refused if
         the new link is not shorter, or if the dropped neighbour would be left with too few links.
         """
+        if self._is_redundant_link(vector_id, other, level):
+            return False
         links = self._links[other][level]
         if len(links) >= self._get_link_capacity(level):
             farthest_distance, farthest = max(zip(self.distances(self._vectors[other], links), links, strict=True))

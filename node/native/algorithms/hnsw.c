@@ -277,9 +277,8 @@ static size_t count_copies(const Graph *g, const Point *p, uint32_t level, const
 }
 
 /* Return whether either point already has enough links to copies of the other. Without a limit, copies displace all other
- * links, and form an island. Vector sets have no limit. */
+ * links, and form an island. */
 static bool is_redundant_link(const Graph *g, const Point *p, const Point *other, uint32_t level) {
-    if (!g->compared_size) return false;
     bool is_copy = !memcmp(point_vector(p), point_vector(other), g->compared_size);
     return count_copies(g, p, level, other) >= (is_copy ? 2 : 1)
            || count_copies(g, other, level, p) >= (is_copy ? g->width : 1);

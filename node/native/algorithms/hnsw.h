@@ -44,7 +44,7 @@ typedef struct Graph {
     /* A new point chooses its links among `candidates` near ones, and a search keeps `upper_effort` points in the upper
      * layers. More of either help in clustered data. 0 selects what vector sets use. */
     size_t candidates, upper_effort;
-    size_t compared_size; /* vectors are copies if this many leading bytes are equal; 0 if copies are not limited */
+    size_t compared_size; /* vectors are copies if this many leading bytes are equal */
     Point **points;
     size_t count, capacity;
     Point *entry;

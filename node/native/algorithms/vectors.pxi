@@ -23,7 +23,7 @@ cdef extern from "algorithms/hnsw.h":
         size_t count, capacity
     ctypedef struct CGraph "Graph":
         int kind
-        size_t dimensions, size, width, count, capacity, bytes
+        size_t dimensions, size, compared_size, width, count, capacity, bytes
         Point **points
         Point *entry
     ctypedef int (*PointFilter)(void *context, const Point *point) noexcept
@@ -105,7 +105,7 @@ cdef class NativeVectorGraph:
         from hashslot.node.types.vector_graph import compute_vector_size
         cdef CGraph *graph = &self.graph
         graph.kind, graph.dimensions, graph.width = kind, dimensions, width
-        graph.size = compute_vector_size(kind, dimensions)
+        graph.size = graph.compared_size = compute_vector_size(kind, dimensions)
         self.pages = {}
 
     def __dealloc__(self):

@@ -197,3 +197,16 @@ def test_exception_in_a_filter_ends_the_search() -> None:
     with pytest.raises(KeyError):
         graph.vector(2)
     assert graph.free(10) is None
+
+
+@pytest.mark.parametrize("kind", [BYTES, FLOATS, BITS])
+def test_copies_of_a_vector_do_not_form_an_island(monkeypatch: pytest.MonkeyPatch, kind: int) -> None:
+    monkeypatch.setattr(vector_set, "_EXACT_SEARCH_BYTES", 0)
+    rng, found, twin = random.Random(1), VectorSet(kind, _DIMENSIONS, 8), VectorSet(kind, _DIMENSIONS, 8)
+    twin.graph = HnswGraph(kind, _DIMENSIONS, 8)
+    vectors = [_make_random_vector(rng) for _ in range(8)]
+    for at, vector in enumerate(rng.choices(vectors, k=240)):
+        found.add(b"%d" % at, vector, 30)
+        twin.add(b"%d" % at, vector, 30)
+    assert [len(found.search(found.quantize(vector)[0], 240, 240)) for vector in vectors] == [240] * 8
+    assert kind == FLOATS or _get_links(found.graph, found.by_id) == _get_links(twin.graph, twin.by_id)
