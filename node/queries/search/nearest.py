@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Protocol
 
 from hashslot.node.protocol.steps import Steps
-from hashslot.node.queries.search.rows import BATCH_SIZE, BestRows
+from hashslot.node.queries.search.rows import BATCH_SIZE, BestRows, Row
 from hashslot.node.search import plan, syntax
 from hashslot.node.search.graph_search import COMPARISONS_MAX, count_per_step, search_graph
 from hashslot.node.search.index import SearchIndex
@@ -17,6 +17,7 @@ _COMPARISONS_MIN, _COMPARISONS_PER_EFFORT = 200, 5
 """A search of the graph compares at least about this many vectors, and this many more for each one that it returns."""
 _SCANNED_PER_CANDIDATE = 25
 """Up to this many matches for each candidate that the graph would have to yield, an exact scan is preferred."""
+_ATTEMPTS = 3
 
 
 class NearestFilter(Protocol):
@@ -50,11 +51,33 @@ class NearestSearch:
         self._seen: set[bytes] = set()
 
     def find_keys(self) -> Steps[list[bytes]]:
-        """Return the keys of the matches that are nearest to the vector of the clause."""
+        """Return the keys of the matches that are nearest to the vector of the clause.
+
+        If one of up to `BATCH_SIZE` results has changed meanwhile, the search is repeated, at most `_ATTEMPTS` times in all.
+        """
+        index = self._filter.index
+        for _ in range(_ATTEMPTS):
+            version = index.version
+            rows = yield from self._find_rows()
+            if version == index.version or len(rows) > BATCH_SIZE:
+                break
+            yield from self._filter.pause()
+            if self._are_current(rows):
+                break
+            self._best, self._seen = BestRows(self._clause.count), set()
+        return [row[2] for row in rows]
+
+    def _are_current(self, rows: list[Row]) -> bool:
+        """Return whether the documents of `rows` still match, at the same distances."""
+        matches = self._filter.evaluate(plan.find_documents(self._filter.index.documents, [row[2] for row in rows]))
+        return sorted(self._table.measure(self._clause.vector, matches).list_scores()) == [row[0] for row in rows]
+
+    def _find_rows(self) -> Steps[list[Row]]:
+        """Return the distance, rank and key of each of the nearest matches, nearest first."""
         count = self._clause.count
         if count and not (yield from self._search_graph()):
             yield from self._filter.visit(self._keep_nearest, 1 << 30 if count <= BATCH_SIZE else 4 * BATCH_SIZE, self._cost)
-        return [row[2] for row in (yield from self._best.reduce())]
+        return (yield from self._best.reduce())
 
     def _keep_nearest(self, matches: Matches) -> Steps[None]:
         """Keep the nearest of `matches`. A document that is found again counts once."""

@@ -149,3 +149,16 @@ def test_json_arrays_of_dialect_3_come_from_the_same_rows_as_on_one_server(clust
         single.run(*request)
     query = f"FT.AGGREGATE j * {steps} DIALECT 3".split()
     assert cluster.query(B, *query) == (expected := single.query(*query)) and expected[1][1].startswith(b"[")
+
+
+@pytest.mark.parametrize("command", ["FT.SEARCH", "FT.AGGREGATE"])
+@pytest.mark.parametrize("change", [("DEL",), ("HSET", "t", "new"), ("HDEL", "v"), ("HSET", "v", struct.pack("<f", 99))])
+def test_knn_replaces_a_winner_that_changes_while_it_is_suspended(single, monkeypatch, command, change):
+    monkeypatch.setattr("hashslot.node.queries.search.selection._WINDOW_COST", 5)
+    monkeypatch.setattr("hashslot.node.commands.query_runner.STEP_NS", 1)
+    query = command, "i", "shoe=>[KNN 3 @v $v AS d]", *NEAREST[1:]
+    before, reply = single.query(*query), single.run(*query)
+    for _ in range(3):
+        single.io.timers.pop(0)()
+    single.run(change[0], "d0", *change[1:])
+    assert single.finish(reply) == single.query(*query) != before
