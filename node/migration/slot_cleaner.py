@@ -6,9 +6,10 @@ any client can see them.
 
 A replica remembers the slots that it has seen its shard lose, and finishes their deletion if it is promoted. It leaves
 the keys of other foreign slots alone: it may have missed that its primary took them, and then has the only copy.
-For that reason a restart or a partial resync makes it forget the lost slots. After a promotion, what is left of them
-shows in DBSIZE and KEYS, and is served again if the slot returns key by key. An atomic import, a restart or TRIMSLOTS
-deletes it, and `hashslot cluster check --search-multiple-owners` reports it.
+So a loss counts only if the primary has claimed the slot since the replica's last sync, and only in a shard of hashslot
+nodes, where every later SETSLOT IMPORTING is propagated. After a promotion, what is left of other slots shows in DBSIZE
+and KEYS, and is served again if the slot returns key by key. An atomic import, a restart or TRIMSLOTS deletes it, and
+`hashslot cluster check --search-multiple-owners` reports it.
 """
 
 from __future__ import annotations
@@ -51,6 +52,10 @@ class SlotCleaner:
         self._callbacks: list[tuple[set[int], Callable[[], None]]] = []
         self._shard_bits = 0
         """The bitmask of the shard's slots at the last call of `on_slots_changed`."""
+        self._synced_ms: int | None = None
+        """When this replica last synced, until its primary has answered a later ping."""
+        self._watched_bits = 0
+        """The shard's slots that its primary has claimed since that sync. A replica remembers the loss of no others."""
         self._left_to_primary: set[int] = set()
         """On a replica, the lost slots whose keys its primary has yet to delete."""
 
@@ -94,19 +99,40 @@ class SlotCleaner:
         """Note the slots that a replica's shard has lost, or empty them after a promotion. It now owns `shard_bits`."""
         cluster = self._core.cluster
         assert cluster is not None
-        lost_bits, self._shard_bits = self._shard_bits & ~shard_bits, shard_bits
+        lost_bits, self._shard_bits = self._watched_bits & ~shard_bits, shard_bits
+        self._watched_bits &= shard_bits
+        self._watch_claimed_slots()
         if cluster.myself.is_replica:
             self._left_to_primary.update(bits_to_slots(lost_bits))
         self.forget_settled_slots()
         if cluster.myself.is_primary and self._left_to_primary:
             slots, self._left_to_primary = sorted(self._left_to_primary), set()
-            if not self._core.flags.mask & SlowPathFlags.LOADING:  # Loading ends with a cleanup of its own.
-                others = {each.id for each in cluster.members.values() if cluster.get_shard_name(each) != cluster.shard_name}
+            others = {each.id for each in cluster.members.values() if cluster.get_shard_name(each) != cluster.shard_name}
+            peers = [each for each in cluster.members.values() if each.id not in others and each is not cluster.myself]
+            is_loading = self._core.flags.mask & SlowPathFlags.LOADING  # Loading ends with a cleanup of its own.
+            if not is_loading and all(peer.is_hashslot for peer in peers):
                 self.clean_slots(slot for slot in slots if cluster.slotmap.owner_of(slot) in others)
 
-    def forget_lost_slots(self) -> None:
-        """Forget all slots that this replica's shard has lost, so that a promotion leaves their keys alone."""
+    def on_synced(self) -> None:
+        """Forget the slots that this replica's shard has lost, even those of which it has yet to learn."""
         self._left_to_primary.clear()
+        self._watched_bits, self._synced_ms = 0, self._core.io.monotonic_ms()
+
+    def tick(self) -> None:
+        """Update what a replica knows of its primary's slots."""
+        if self._synced_ms is not None:
+            self._watch_claimed_slots()
+        self.forget_settled_slots()
+
+    def _watch_claimed_slots(self) -> None:
+        """Add the slots of the shard's primary to `_watched_bits`, unless its claim is older than the last sync."""
+        cluster = self._core.cluster
+        if cluster is None:
+            return
+        primary = cluster.shard_primary(cluster.myself)
+        if self._synced_ms is None or primary.acked_ping_ms > self._synced_ms:
+            self._watched_bits |= cluster.slotmap.claimed_bits(primary.id)
+            self._synced_ms = None
 
     def forget_settled_slots(self) -> None:
         """Forget the lost slots that this replica's primary has emptied, is importing, or owns again."""

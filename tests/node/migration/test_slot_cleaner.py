@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster.slots import key_slot
-from hashslot.gossip.ids import NodeId
+from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
+from hashslot.gossip.members import Member
 from hashslot.node.migration import slot_cleaner
 from tests.support.fakes.machines import ME, B, D
 from tests.support.simulated.shards import PORTS, Shards
@@ -119,3 +120,47 @@ def test_keys_left_on_a_restarted_replica_are_not_searched_or_revived_by_an_atom
     world.query(B, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", D)
     world.advance(500)
     assert world.query(D, "EXISTS", "{f}deleted") == 0
+
+
+@pytest.mark.parametrize("is_saved", [False, True], ids=["full sync", "partial resync"])
+def test_replica_that_learns_of_an_export_during_the_slots_return_keeps_its_keys_when_promoted(is_saved: bool) -> None:
+    world = Shards()
+    world.advance(3000)
+    world.query(ME, "SET", "{f}other", 1)
+    world.advance(100)
+    if is_saved:
+        world.query(D, "SAVE")
+    world.nodes[D].loop.close()
+    world.advance(5000)
+    world.query(ME, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", B)
+    world.advance(500)
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", B)
+    world.nodes[ME].run("ASKING")
+    world.nodes[ME].run("SET", "{b}new", 1)
+    world.network.unreachable.update(port + BUS_PORT_OFFSET for port in PORTS.values())
+    world.nodes[D] = world.node(PORTS[D], **world.nodes[D].settings)
+    world.until(lambda: count_keys(world, D))
+    world.advance(100)
+    slotmap = world.nodes[D].node.cluster.slotmap
+    assert slotmap.owner_of(SLOT) == ME
+    world.network.unreachable.clear()
+    world.until(lambda: slotmap.owner_of(SLOT) == B)
+    take_over(world, D)
+    world.advance(1000)
+    assert count_keys(world, D) == 1
+
+
+def test_replica_keeps_an_import_that_was_not_announced_because_of_a_redis_sibling(
+    world: Shards, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for replica in world.nodes[ME].node.replication.primary_side.replicas.values():
+        replica.capabilities.setslot = False  # One such replica stops SETSLOT for all.
+    monkeypatch.setattr(Member, "is_hashslot", False)
+    world.start(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", B)
+    world.until(lambda: world.nodes[ME].node.cluster.slotmap.importing)
+    world.nodes[ME].run("ASKING")
+    world.nodes[ME].run("SET", "{b}new", 1)
+    world.advance(20)
+    take_over(world, D)
+    world.advance(1000)
+    assert world.query(D, "KEYS", "*") == [b"{b}new"]
