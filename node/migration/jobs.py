@@ -371,7 +371,7 @@ class SlotMigrations:
         flags = self._core.flags
         must_keep_offset = flags.is_exiting or flags.mask & (SlowPathFlags.PAUSED | SlowPathFlags.OFFSET_FROZEN)
         if flags.mask & SlowPathFlags.REPLICA:
-            self.cleaner.on_synced()
+            self.cleaner.forget_losses()
         elif self._core.cluster is not None and not must_keep_offset:
             self._propagate_open_slots()
 
@@ -381,7 +381,7 @@ class SlotMigrations:
         Open slots are closed too. The primary announces again the imports that still run and the slots that are still open.
         """
         self.partial_values.clear()
-        self.cleaner.on_synced()
+        self.cleaner.forget_losses()
         cluster = self._core.cluster
         if cluster is not None and (cluster.slotmap.migrating or cluster.slotmap.importing):
             self._core.io.apply_effects(cluster.operations.close_open_slots(self._core.io.monotonic_ms()))

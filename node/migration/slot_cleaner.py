@@ -6,7 +6,7 @@ any client can see them.
 
 A replica remembers the slots that it has seen its shard lose, and finishes their deletion if it is promoted. It leaves
 the keys of other foreign slots alone: it may have missed that its primary took them, and then has the only copy.
-So a loss counts only if the primary has claimed the slot since the replica's last sync, and only in a shard of hashslot
+So a loss counts only if the primary has claimed the slot since the last sync or ignored SETSLOT, and only among hashslot
 nodes, where every later SETSLOT IMPORTING is propagated. After a promotion, what is left of other slots shows in DBSIZE
 and KEYS, and is served again if the slot returns key by key. An atomic import, a restart or TRIMSLOTS deletes it, and
 `hashslot cluster check --search-multiple-owners` reports it.
@@ -52,10 +52,10 @@ class SlotCleaner:
         self._callbacks: list[tuple[set[int], Callable[[], None]]] = []
         self._shard_bits = 0
         """The bitmask of the shard's slots at the last call of `on_slots_changed`."""
-        self._synced_ms: int | None = None
-        """When this replica last synced, until its primary has answered a later ping."""
+        self._forgotten_ms: int | None = None
+        """When this replica may last have missed a SETSLOT, until its primary has answered a later ping."""
         self._watched_bits = 0
-        """The shard's slots that its primary has claimed since that sync. A replica remembers the loss of no others."""
+        """The shard's slots that its primary has claimed since then. A replica remembers the loss of no others."""
         self._left_to_primary: set[int] = set()
         """On a replica, the lost slots whose keys its primary has yet to delete."""
 
@@ -113,26 +113,26 @@ class SlotCleaner:
             if not is_loading and all(peer.is_hashslot for peer in peers):
                 self.clean_slots(slot for slot in slots if cluster.slotmap.owner_of(slot) in others)
 
-    def on_synced(self) -> None:
+    def forget_losses(self) -> None:
         """Forget the slots that this replica's shard has lost, even those of which it has yet to learn."""
         self._left_to_primary.clear()
-        self._watched_bits, self._synced_ms = 0, self._core.io.monotonic_ms()
+        self._watched_bits, self._forgotten_ms = 0, self._core.io.monotonic_ms()
 
     def tick(self) -> None:
         """Update what a replica knows of its primary's slots."""
-        if self._synced_ms is not None:
+        if self._forgotten_ms is not None:
             self._watch_claimed_slots()
         self.forget_settled_slots()
 
     def _watch_claimed_slots(self) -> None:
-        """Add the slots of the shard's primary to `_watched_bits`, unless its claim is older than the last sync."""
+        """Add the slots of the shard's primary to `_watched_bits`, unless its claim is older than `_forgotten_ms`."""
         cluster = self._core.cluster
         if cluster is None:
             return
         primary = cluster.shard_primary(cluster.myself)
-        if self._synced_ms is None or primary.acked_ping_ms > self._synced_ms:
+        if self._forgotten_ms is None or primary.acked_ping_ms > self._forgotten_ms:
             self._watched_bits |= cluster.slotmap.claimed_bits(primary.id)
-            self._synced_ms = None
+            self._forgotten_ms = None
 
     def forget_settled_slots(self) -> None:
         """Forget the lost slots that this replica's primary has emptied, is importing, or owns again."""

@@ -160,6 +160,8 @@ def setslot(ctx: Context, args: Args) -> Reply:
         check_no_atomic_migration(ctx, slot)
         order, options_index = _parse_setslot_action(slot, args)
         if from_primary and operations.is_move_finished(order):
+            if order.action is SlotAction.IMPORTING:  # The slot may be returning before this replica has seen it leave.
+                ctx.node.migrations.cleaner.forget_losses()
             return OK  # After a restart, nodes.conf can be newer than the data from which the stream continues.
         operations.validate_setslot(order, _has_keys_in_slot(ctx, slot), from_primary=from_primary)
     except ClusterError as error:

@@ -164,3 +164,24 @@ def test_replica_keeps_an_import_that_was_not_announced_because_of_a_redis_sibli
     take_over(world, D)
     world.advance(1000)
     assert world.query(D, "KEYS", "*") == [b"{b}new"]
+
+
+def test_connected_replica_keeps_an_import_that_its_stale_view_made_it_ignore() -> None:
+    world = Shards()
+    world.advance(3000)
+    primary, cluster = world.nodes[ME], world.nodes[D].node.cluster
+    world.network.unreachable.update(port + BUS_PORT_OFFSET for port in PORTS.values())
+    for member in cluster.gossip.members.others():
+        cluster.gossip.drop_link(member.link)
+    world.query(ME, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", B)
+    world.until(lambda: primary.node.cluster.slotmap.owner_of(SLOT) == B and not primary.node.migrations.exporting_bitmap)
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", B)
+    primary.run("ASKING")
+    primary.run("SET", "{b}new", 1)
+    world.until(lambda: count_keys(world, D))
+    assert cluster.slotmap.owner_of(SLOT) == ME
+    world.network.unreachable.clear()
+    world.until(lambda: cluster.slotmap.owner_of(SLOT) == B)
+    take_over(world, D)
+    world.advance(1000)
+    assert count_keys(world, D) == 1
