@@ -208,13 +208,18 @@ def _slots_migrating_to(core: ClusterCore, claimant: Member) -> int:
 def _slots_imported_from(core: ClusterCore, claimant: Member) -> int:
     """Return a bitmask of the slots that this shard recently took with SETSLOT NODE from the shard of `claimant`.
 
-    The claimant may not know yet that it has lost them. Slots that are migrating away again are excluded.
+    The claimant may not know yet that it has lost them. Slots that it may rightly have regained are excluded: those
+    that are migrating back to its shard, and those whose keys have all migrated onward.
     """
     bits = 0
     for source, recent in core.slotmap.recent_imports.items():
         if _is_source_or_successor(core, claimant, source):
             bits |= recent.bits
-    return bits & ~slots_to_bits(core.slotmap.migrating) if bits else 0
+    return bits and bits & ~slots_to_bits(
+        slot
+        for slot, target in core.slotmap.migrating.items()
+        if not core.has_keys_in_slot(slot) or _is_source_or_successor(core, claimant, target)
+    )
 
 
 def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId) -> bool:
@@ -233,8 +238,8 @@ def _postpone_stale_claim(core: ClusterCore, claimant: Member, claimed: int, now
 
     A slot can move twice while a message is in flight, so `claimant` may be an earlier owner than the import's source.
     It is pinged at once, and its answer decides. If none comes for a node timeout, other nodes' UPDATEs count again.
-    The source's own claim is postponed only for slots that are migrating onward or back, because the others are
-    defended. The ping must be later than the start of that migration, when the source had released them.
+    The source's own claim is postponed only for the migrating slots that `_slots_imported_from` does not
+    defend. The ping must be later than the start of that migration, when the source had released them.
     A replica postpones only claims to migrating slots, because its primary's next ping would not restore their marks.
     """
     slotmap = core.slotmap

@@ -155,6 +155,8 @@ class Node:
         self.databases = databases = [Database(index, self.clustered, config) for index in range(database_count)]
         self.clients: dict[int, Client] = {}
         self._next_client_id = 1
+        if cluster is not None:
+            cluster.has_keys_in_slot = lambda slot: bool(databases[0].slots[slot])
         self._seen_slot_state = (-1, "" if cluster is None else cluster.shard_primary(cluster.myself).id)
         is_controlled = config.enable_rehearse_command and config.rehearse_dir
         directory = RehearseDirectory(config.rehearse_dir) if is_controlled else None

@@ -24,7 +24,15 @@ ROWS = re.findall(
 )
 TEST_FILES = {
     name: path
-    for directory in ("system/simulation", "cluster", "node/replication", "node/net", "system/faults", "gossip")
+    for directory in (
+        "system/simulation",
+        "cluster",
+        "node/replication",
+        "node/migration",
+        "node/net",
+        "system/faults",
+        "gossip",
+    )
     for path in sorted((ROOT / "tests" / directory).rglob("test_*.py"))
     for name in re.findall(r"^(?:async )?def (test_\w+)", path.read_text(), re.M)
 }
