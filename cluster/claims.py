@@ -208,18 +208,28 @@ def _slots_migrating_to(core: ClusterCore, claimant: Member) -> int:
 def _slots_imported_from(core: ClusterCore, claimant: Member) -> int:
     """Return a bitmask of the slots that this shard recently took with SETSLOT NODE from the shard of `claimant`.
 
-    The claimant may not know yet that it has lost them. Slots that it may rightly have regained are excluded: those
-    that are migrating back to its shard, and those whose keys have all migrated onward.
+    The claimant may not know yet that it has lost them. Migrating slots that it may have regained are excluded.
     """
     bits = 0
     for source, recent in core.slotmap.recent_imports.items():
         if _is_source_or_successor(core, claimant, source):
             bits |= recent.bits
     return bits and bits & ~slots_to_bits(
-        slot
-        for slot, target in core.slotmap.migrating.items()
-        if not core.has_keys_in_slot(slot) or _is_source_or_successor(core, claimant, target)
+        slot for slot in core.slotmap.migrating if _may_have_regained(core, claimant, slot)
     )
+
+
+def _may_have_regained(core: ClusterCore, claimant: Member, slot: int) -> bool:
+    """Return whether the migrating `slot` may rightly have returned to `claimant`, from whose shard it was imported.
+
+    Keys that have yet to move to a third shard rule that out, unless a restart or a failover may have restored them, or
+    `claimant` has claimed the slot anew after giving it up.
+    """
+    slotmap = core.slotmap
+    recent = slotmap.recent_imports.get(claimant.id)
+    undisturbed = slotmap.opened_as_primary & ~(0 if recent is None else recent.given_up)
+    is_unfinished = undisturbed >> slot & 1 and core.has_keys_in_slot(slot)
+    return not is_unfinished or _is_source_or_successor(core, claimant, slotmap.migrating[slot])
 
 
 def _is_source_or_successor(core: ClusterCore, claimant: Member, source: NodeId) -> bool:

@@ -244,6 +244,7 @@ class ClusterCore:
     def start_replicating(self, primary: Member) -> None:
         """Emit the effect that makes the replication layer connect to `primary`."""
         self.primary_health = PrimaryHealth()
+        self.slotmap.opened_as_primary = 0
         self.outbox.put(RoleChanged(primary.id, primary.address))
 
     def end_manual_failover(self) -> None:

@@ -348,6 +348,8 @@ class ClusterOperations:
             self._set_slot_owner(request.slot, member, has_keys_in_slot, now_ms)
         elif request.action is SlotAction.MIGRATING:
             slotmap.mark_migrating(request.slot, member.id, now_ms)
+            if self._core.myself.is_primary:
+                slotmap.opened_as_primary |= 1 << request.slot
         else:
             slotmap.importing[request.slot] = member.id
         slotmap.version += 1

@@ -129,6 +129,8 @@ class SlotMap:
         """The nodes whose config epoch is recorded, but whose claim in it to a recent import has yet to be applied."""
         self.postponed_handovers: dict[NodeId, int] = {}
         """Target -> the migrating slots, as bits, whose first claim was postponed. Its next claim counts as the first."""
+        self.opened_as_primary = 0
+        """The slots, as bits, that this node has marked as migrating since it last started or was a replica."""
         self.news = SlotNews()
         self.unclaimed = 0
         """The slots, as bits, that their owner has stopped claiming. They stay assigned to it until another node claims

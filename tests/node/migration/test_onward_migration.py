@@ -1,10 +1,12 @@
-"""A slot that migrates on before its previous owner has released it keeps its keys."""
+"""A slot that migrates on before its previous owner has released it keeps its keys, and no stale key wins it back."""
 
 from __future__ import annotations
 
+import pytest
+
 from hashslot.cluster.slots import key_slot
 from tests.support.fakes.machines import ME, B, C, D
-from tests.support.simulated.shards import Shards
+from tests.support.simulated.shards import PORTS, Shards
 
 SLOT = key_slot(b"a")
 
@@ -25,3 +27,38 @@ def test_previous_owner_with_a_higher_epoch_does_not_win_a_slot_whose_keys_have_
     assert {member.node.cluster.slotmap.owner_of(SLOT) for member in world.nodes.values()} == {ME}
     assert [world.query(node_id, "KEYS", "*") for node_id in (ME, D)] == [[b"a"]] * 2
     assert [world.nodes[node_id].node.cluster.slotmap.migrating for node_id in (ME, D)] == [{SLOT: B}] * 2
+
+
+def move_keys(world, source, target):
+    world.query(target, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", source)
+    world.query(source, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", target)
+    world.advance(150)
+    world.query(source, "MIGRATE", "127.0.0.1", PORTS[target], "a", 0, 1000)
+
+
+def hand_over(world, target, *others):
+    for node_id in (target, *others):
+        world.query(node_id, "CLUSTER", "SETSLOT", SLOT, "NODE", target)
+    world.advance(200)
+
+
+@pytest.mark.parametrize("crashed", [[ME], [ME, D]], ids=["primary", "shard"])
+def test_node_that_restarts_with_keys_that_had_moved_on_does_not_take_their_slot_back(crashed) -> None:
+    world = Shards()
+    world.advance(3000)
+    world.query(C, "SET", "a", 1)
+    move_keys(world, C, ME)
+    hand_over(world, ME, C)
+    for node_id in crashed:
+        world.query(node_id, "SAVE")
+    move_keys(world, ME, B)
+    for node_id in crashed:
+        world.nodes[node_id].loop.close()
+    hand_over(world, B)
+    move_keys(world, B, C)
+    hand_over(world, C, B)
+    world.query(C, "SET", "a", 2)
+    for node_id in crashed:
+        world.nodes[node_id] = world.node(PORTS[node_id], **world.nodes[node_id].settings)
+    world.advance(6000)
+    assert world.query(C, "GET", "a") == b"2"
