@@ -78,14 +78,16 @@ class ExportSender:
         """Queue the write command `args` for the migration's target, if the snapshot has already reached `slot`.
 
         Does nothing if `slot` is not being migrated, or if the snapshot has yet to copy the slot and so will include
-        the write's result.
+        the write's result. Commands without keys, such as FUNCTION FLUSH, stay in this shard: their `slot` is arbitrary.
         """
         snapshot = self._snapshot
         if snapshot is None or not snapshot.must_forward_writes(slot):
             return
-        command = self._commands.find_by_full_name(args[0])
+        command = self._commands.declared.get(args[0].lower())
         if command is not None and command.key_index:
             snapshot.send_keys_early(slot, command.get_keys(args))
+        elif command is not None and not any(child.key_index for child in command.subcommands.values()):
+            return
         snapshot.add_write(slot, resp.encode_request(args))
         self._output += snapshot.take_output()
         if len(args) > 1 and required_level(args) >= FeatureLevel.MODULES:
