@@ -228,7 +228,7 @@ def _may_have_regained(core: ClusterCore, claimant: Member, slot: int) -> bool:
     slotmap = core.slotmap
     recent = slotmap.recent_imports.get(claimant.id)
     undisturbed = slotmap.opened_as_primary & ~(0 if recent is None else recent.given_up)
-    is_unfinished = undisturbed >> slot & 1 and core.has_keys_in_slot(slot)
+    is_unfinished = undisturbed >> slot & 1 and core.has_unsent_keys(slot)
     return not is_unfinished or _is_source_or_successor(core, claimant, slotmap.migrating[slot])
 
 

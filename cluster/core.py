@@ -63,8 +63,8 @@ class ClusterCore:
         """The replication offset in bytes. Messages carry `advertised_offset` instead."""
         self.stream_end = 0
         """The replication offset at this very moment. The caller keeps it up to date."""
-        self.has_keys_in_slot: Callable[[int], bool] = lambda slot: False
-        """Returns whether this node holds keys in a slot. A caller that has keys replaces it."""
+        self.has_unsent_keys: Callable[[int], bool] = lambda slot: False
+        """Returns whether a slot holds a key that no MIGRATE has sent. A caller that has keys replaces it."""
         self.ok = False
         """Whether `cluster_state` is ok."""
         self.step_count = 0

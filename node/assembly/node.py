@@ -155,8 +155,6 @@ class Node:
         self.databases = databases = [Database(index, self.clustered, config) for index in range(database_count)]
         self.clients: dict[int, Client] = {}
         self._next_client_id = 1
-        if cluster is not None:
-            cluster.has_keys_in_slot = lambda slot: bool(databases[0].slots[slot])
         self._seen_slot_state = (-1, "" if cluster is None else cluster.shard_primary(cluster.myself).id)
         is_controlled = config.enable_rehearse_command and config.rehearse_dir
         directory = RehearseDirectory(config.rehearse_dir) if is_controlled else None
@@ -261,6 +259,8 @@ class Node:
             lambda node_ids: self.catalog_keeper.announce(node_ids), self.search.encode_skip_request,
         )  # fmt: skip
         self.key_transit = KeyMigrator(core, propagator, replication, self.rdb_saver, self.blocking, self.search)
+        if self.cluster is not None:
+            self.cluster.has_unsent_keys = self.key_transit.has_unsent_keys
         self.setslot_batch = SetslotBatch(self.cluster, self.io)
 
     def _create_queries(self) -> None:

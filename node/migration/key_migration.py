@@ -320,6 +320,8 @@ class KeyMigrator:
         """Idle connections kept for the next MIGRATE to the same server (INFO migrate_cached_sockets)."""
         self._keys_in_transit: Counter[bytes] = Counter()
         """Keys in transit, regardless of database: postponing too many commands is harmless."""
+        self._copied_key_counts: Counter[int] = Counter()
+        """For each slot, how often MIGRATE has begun to send a key and has not deleted it."""
         self._batch_count = 0
         self._has_postponed_clients = False
 
@@ -331,6 +333,7 @@ class KeyMigrator:
         """
         batch = MigrateBatch(self, request, client, slot, keys)
         self._batch_count += 1
+        self._copied_key_counts[slot] += len(keys)
         self._keys_in_transit.update(set(keys))
         self.core.flags.set(SlowPathFlags.MIGRATING_KEYS, True)
         self.core.io.send_migrate_batch(batch)
@@ -343,6 +346,10 @@ class KeyMigrator:
             return b""
         target = cluster.members.get(cluster.slotmap.migrating[slot])
         return b"" if target is None or is_foreign(target) else self._search.encode_skip_request(key)
+
+    def has_unsent_keys(self, slot: int) -> bool:
+        """Return whether `slot` certainly holds a key that no MIGRATE has sent."""
+        return len(self.core.databases[0].slots[slot]) > self._copied_key_counts[slot]
 
     def is_in_transit(self, key: bytes) -> bool:
         """Return whether a MIGRATE is still sending `key`, which therefore must not change."""
@@ -395,6 +402,9 @@ class KeyMigrator:
         context.client = batch.client
         context.select_slot(batch.database, batch.slot)
         deleted = [key for key in batch.confirmed_keys if context.delete(key)]
+        self._copied_key_counts[batch.slot] -= len(deleted)
+        if not self._copied_key_counts[batch.slot]:
+            del self._copied_key_counts[batch.slot]
         if not deleted:
             return
         for key in deleted:

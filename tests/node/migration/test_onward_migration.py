@@ -62,3 +62,27 @@ def test_node_that_restarts_with_keys_that_had_moved_on_does_not_take_their_slot
         world.nodes[node_id] = world.node(PORTS[node_id], **world.nodes[node_id].settings)
     world.advance(6000)
     assert world.query(C, "GET", "a") == b"2"
+
+
+def test_key_whose_migrate_reply_was_lost_does_not_take_its_slot_back() -> None:
+    world = Shards()
+    world.advance(3000)
+    world.query(C, "SET", "a", 1)
+    move_keys(world, C, ME)
+    world.query(B, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", ME)
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "NODE", ME)
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", B)
+    world.start(ME, "MIGRATE", "127.0.0.1", PORTS[B], "a", 0, 1000)
+    world.scheduler.run_until(lambda: bool(world.nodes[B].node.databases[0].slots[SLOT]))
+    stalled = world.nodes[ME].loop
+    stalled.suspend()
+    world.advance(100)
+    hand_over(world, B, C)
+    move_keys(world, B, C)
+    hand_over(world, C, B)
+    world.query(C, "SET", "a", 2)
+    for socket in list(stalled.sockets):
+        socket.abort()
+    stalled.resume()
+    world.advance(5000)
+    assert world.query(C, "GET", "a") == b"2"
