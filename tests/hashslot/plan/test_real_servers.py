@@ -110,6 +110,7 @@ def test_aof_gives_its_base_as_keys_and_the_rest_as_requests(kind: str, preamble
             lambda: server.info("persistence")["aof_rewrites"] > server.info("persistence")["aof_rewrite_in_progress"],
             "rewritten",
         )
+        server.client.config_set("appendfsync", "always")  # On a busy disk, everysec postpones writes.
         run_application(server)
     first, *requests = WorkloadSource(server.directory / "appendonlydir").read()
     assert isinstance(first, StoredKey) and first.key == b"old"
