@@ -223,7 +223,7 @@ def _may_have_regained(core: ClusterCore, claimant: Member, slot: int) -> bool:
     """Return whether the migrating `slot` may rightly have returned to `claimant`, from whose shard it was imported.
 
     Keys that have yet to move to a third shard rule that out, unless a restart or a failover may have restored them, or
-    `claimant` has claimed the slot anew after giving it up.
+    `claimant` has claimed the slot again after releasing it.
     """
     slotmap = core.slotmap
     recent = slotmap.recent_imports.get(claimant.id)
