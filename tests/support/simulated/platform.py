@@ -12,6 +12,7 @@ from typing import Any
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import BUS_PORT_OFFSET
+from hashslot.node.net import bus
 from hashslot.node.runtime import process
 from tests.support.engines.fake_time import START_MS
 from tests.support.simulated.actors import Actors, Finding
@@ -44,6 +45,8 @@ class SimulatedPlatform(logging.Handler):
         self._nodes: dict[Host, tuple[NetworkLoop, SimulatedServer]] = {}
         self._log: list[str] = []
         install_simulation(self._scheduler)
+        # As with real processes, the bus ignores the frozen wall clock. It would take each large step for a suspension.
+        bus.get_wall_clock_offset_ms = lambda: 0
         redirect_disk_access(lambda: self.disks[self._scheduler.current.name])
         logger = logging.getLogger("hashslot")
         logger.setLevel(logging.INFO + 1)

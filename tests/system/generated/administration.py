@@ -59,12 +59,15 @@ class Operator:
             host = world.find_host(connection.host.name, connection.host.port)
             if host is None or not host.is_running:
                 raise NodeUnreachable(connection.host, "connection refused")
+            is_migrate = any(request[0] == "MIGRATE" for request in requests)
             try:
                 # MIGRATE sends a TTL, not an expiry time, so the time in transit would be added to it.
-                with world.hold_clock() if any(request[0] == "MIGRATE" for request in requests) else nullcontext():
+                with world.hold_clock() if is_migrate else nullcontext():
                     replies = world.get_admin_connection(host).call_many(requests)
             except ConnectionLost as error:
                 raise NodeUnreachable(connection.host, str(error)) from None
+            if is_migrate and b"OK" in replies:
+                world.key_migrated_s = world.now_s
             return [
                 admin_connection.ErrorReply(connection.host, request, str(reply).removeprefix("ERR "))
                 if isinstance(reply, ErrorReply)

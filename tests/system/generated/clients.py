@@ -113,8 +113,10 @@ def block_on_keys(client: Client) -> None:
         (written,) = client.router.execute([write])
         if written is UNKNOWN:
             waiter.cancel()
-        if not world.actors.poll(lambda actor=actor: actor.dead, PATIENCE_S):
-            raise Finding("not woken", f"{blocking} is still blocked after {write}")
+        written_s = world.now_s
+        while not world.actors.poll(lambda actor=actor: actor.dead, PATIENCE_S):
+            if world.is_overdue(written_s):
+                raise Finding("not woken", f"{blocking} is still blocked after {write}")
         if UNKNOWN not in (written, waiter.reply):
             client.compare([(write, written), (blocking, waiter.reply)])
             client.execute(*(build_single("TYPE", key) for key in both))

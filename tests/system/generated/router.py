@@ -66,9 +66,9 @@ class Router:
         world, slot = self.world, key_slot(units[0].keys[0])
         pending: list[tuple[Unit, Host | None]] = [(unit, None) for unit in units]
         replies: list[Any] = []
-        deadline_s, attempts, refusals = world.now_s + PATIENCE_S, 0, []
+        began_s, attempts, refusals = world.now_s, 0, []
         while pending:
-            if world.now_s > deadline_s:
+            if world.is_overdue(began_s):
                 raise Finding("no service", f"{pending[0][0]} was refused for {PATIENCE_S:g} s: {refusals}")
             if (attempts := attempts + 1) > 3:
                 world.actors.sleep(_RETRY_S)
