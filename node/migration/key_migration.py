@@ -208,6 +208,7 @@ class MigrateBatch:
         head = b"*%d\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (4 + self.request.replace, len(name), name, len(key), key)
         ttl = b"%d" % ttl_ms
         self._awaiting_reply.append(_SentPayload(key, version, payload[0][0], VALUE_TYPES[type(value)].name, refusal))
+        self._migrator.count_restore(self.slot, key, 1)
         tail = b"\r\n$7\r\nREPLACE\r\n" if self.request.replace else b"\r\n"
         parts = [head + b"$%d\r\n%b\r\n$%d\r\n" % (len(ttl), ttl, size), *payload, tail]
         yield from parts if size > _SHORT_PAYLOAD_BYTES else [b"".join(parts)]
@@ -236,6 +237,8 @@ class MigrateBatch:
         """
         if sent is _OtherCommand.UNINDEXED:  # An earlier release lacks it, and indexes the key.
             return
+        if isinstance(sent, _SentPayload) and not text.startswith("BUSYKEY"):
+            self._migrator.count_restore(self.slot, sent.key, -1)
         if not isinstance(sent, _SentPayload):
             self._setup_failed = True
         elif text.endswith((WRONG_FOOTER, BAD_DATA)):
@@ -320,8 +323,8 @@ class KeyMigrator:
         """Idle connections kept for the next MIGRATE to the same server (INFO migrate_cached_sockets)."""
         self._keys_in_transit: Counter[bytes] = Counter()
         """Keys in transit, regardless of database: postponing too many commands is harmless."""
-        self._copied_key_counts: Counter[int] = Counter()
-        """For each slot, how often MIGRATE has begun to send a key and has not deleted it."""
+        self._sent_keys: dict[int, Counter[bytes]] = {}
+        """For each newly imported slot, the keys that MIGRATE has not deleted, and how often a target may have got each."""
         self._batch_count = 0
         self._has_postponed_clients = False
 
@@ -333,7 +336,6 @@ class KeyMigrator:
         """
         batch = MigrateBatch(self, request, client, slot, keys)
         self._batch_count += 1
-        self._copied_key_counts[slot] += len(keys)
         self._keys_in_transit.update(set(keys))
         self.core.flags.set(SlowPathFlags.MIGRATING_KEYS, True)
         self.core.io.send_migrate_batch(batch)
@@ -349,7 +351,27 @@ class KeyMigrator:
 
     def has_unsent_keys(self, slot: int) -> bool:
         """Return whether `slot` certainly holds a key that no MIGRATE has sent."""
-        return len(self.core.databases[0].slots[slot]) > self._copied_key_counts[slot]
+        keys, sent = self.core.databases[0].slots[slot], self._sent_keys.get(slot, ())
+        return len(keys) > len(sent) or len(keys) > sum(key in keys for key in sent)
+
+    def count_restore(self, slot: int, key: bytes, change: int) -> None:
+        """Record for `has_unsent_keys` that a RESTORE of `key` is being sent (`change` is 1) or was refused (-1)."""
+        if self._is_newly_imported(slot):
+            sent = self._sent_keys.setdefault(slot, Counter())
+            sent[key] += change
+            if sent[key] <= 0:
+                del sent[key]
+
+    def expire_sent_keys(self) -> None:
+        """Forget the sent keys of slots that need no more defence against their previous owners."""
+        self._sent_keys = {slot: sent for slot, sent in self._sent_keys.items() if sent and self._is_newly_imported(slot)}
+
+    def _is_newly_imported(self, slot: int) -> bool:
+        """Return whether `slot` is being imported, or its previous owner may still claim it."""
+        if self.core.cluster is None:
+            return False
+        slotmap = self.core.cluster.slotmap
+        return slot in slotmap.importing or any(recent.bits >> slot & 1 for recent in slotmap.recent_imports.values())
 
     def is_in_transit(self, key: bytes) -> bool:
         """Return whether a MIGRATE is still sending `key`, which therefore must not change."""
@@ -402,9 +424,9 @@ class KeyMigrator:
         context.client = batch.client
         context.select_slot(batch.database, batch.slot)
         deleted = [key for key in batch.confirmed_keys if context.delete(key)]
-        self._copied_key_counts[batch.slot] -= len(deleted)
-        if not self._copied_key_counts[batch.slot]:
-            del self._copied_key_counts[batch.slot]
+        if sent := self._sent_keys.get(batch.slot):
+            for key in deleted:
+                del sent[key]
         if not deleted:
             return
         for key in deleted:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hashslot.cluster.slots import key_slot
+from hashslot.node.protocol.errors import CommandError
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.simulated.shards import PORTS, Shards
 
@@ -86,3 +87,35 @@ def test_key_whose_migrate_reply_was_lost_does_not_take_its_slot_back() -> None:
     stalled.resume()
     world.advance(5000)
     assert world.query(C, "GET", "a") == b"2"
+
+
+@pytest.mark.parametrize("port", [7009, PORTS[B]], ids=["connection", "restore"])
+def test_key_whose_migrate_was_refused_still_defends_its_slot(port) -> None:
+    world = Shards()
+    world.advance(3000)
+    world.query(C, "SET", "a", 1)
+    move_keys(world, C, ME)
+    world.nodes[C].loop.suspend()
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "NODE", ME)
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", B)
+    with pytest.raises(CommandError):
+        world.query(ME, "MIGRATE", "127.0.0.1", port, "a", 0, 50)
+    world.nodes[C].node.cluster.slotmap.close_slot(SLOT)  # As if a replica that missed the handover had replaced it.
+    world.nodes[C].node.cluster.raise_current_epoch(40)
+    world.start(C, "CLUSTER", "BUMPEPOCH")
+    world.nodes[C].loop.resume()
+    world.advance(3000)
+    assert world.query(ME, "KEYS", "*") == [b"a"]
+
+
+def test_copied_key_is_forgotten_once_its_slot_needs_no_defence() -> None:
+    world = Shards()
+    world.advance(3000)
+    world.query(C, "SET", "a", 1)
+    move_keys(world, C, ME)
+    hand_over(world, ME, C)
+    world.query(B, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", ME)
+    world.query(ME, "MIGRATE", "127.0.0.1", PORTS[B], "a", 0, 1000, "COPY")
+    assert not world.nodes[ME].node.key_transit.has_unsent_keys(SLOT)
+    world.advance(8000)
+    assert world.nodes[ME].node.key_transit.has_unsent_keys(SLOT)
