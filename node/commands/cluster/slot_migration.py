@@ -41,11 +41,13 @@ def _parse_slot_argument(text: bytes) -> int:
         raise CommandError(f"ERR {error}") from None
 
 
-def _parse_slot_ranges(cluster: ClusterMachine, args: Args, index: int) -> tuple[list[SlotRange], NodeId, int]:
+def _parse_slot_ranges(
+    cluster: ClusterMachine, args: Args, index: int, *, checks_owner: bool = True
+) -> tuple[list[SlotRange], NodeId | None, int]:
     """Parse the slot ranges that start at `args[index]`. Return them, their common owner, and the next argument's index.
 
-    Raises: CommandError with Valkey's message if a range is invalid, ranges overlap, or the slots do not have one
-        owner.
+    The owner is None without `checks_owner`. Raises: CommandError with Valkey's message if a range is invalid, ranges
+    overlap, or the check finds that the slots do not have one owner.
     """
     ranges: list[SlotRange] = []
     owner: NodeId | None = None
@@ -56,7 +58,7 @@ def _parse_slot_ranges(cluster: ClusterMachine, args: Args, index: int) -> tuple
         last = _parse_slot_argument(args[index + 1])
         if first > last:
             raise CommandError(f"ERR Start slot number {first} is greater than end slot number {last}.")
-        for slot in range(first, last + 1):
+        for slot in range(first, last + 1) if checks_owner else ():
             slot_owner = cluster.slotmap.owner_of(slot)
             if slot_owner is None:
                 raise CommandError(f"ERR Slot {slot} has no node served.")
@@ -69,7 +71,7 @@ def _parse_slot_ranges(cluster: ClusterMachine, args: Args, index: int) -> tuple
                 raise CommandError(f"ERR Slot range {text}.")
         ranges.append((first, last))
         index += 2
-    if owner is None:
+    if not ranges:
         raise CommandError("ERR No slot ranges specified")
     return ranges, owner, index
 
@@ -397,7 +399,9 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
             raise CommandError("ERR Target node does not know the source node")
         if source is cluster.myself:
             raise CommandError("ERR Source node is target node itself")
-    ranges, owner, end = _parse_slot_ranges(cluster, args, begin + 1)
+    # A replica's slot map may be older than the command. When an AOF is loaded, the command is the older of the two.
+    checks_owner = not from_primary or bool(ctx.node.flags.mask & SlowPathFlags.LOADING)
+    ranges, owner, end = _parse_slot_ranges(cluster, args, begin + 1, checks_owner=checks_owner)
     fields |= _parse_named_fields(args[end:], (b"source", b"name"))
     migrations = ctx.node.migrations
     if not from_primary and migrations.find_migrating_slot(ImportJob, _expand_ranges(ranges)) is not None:
@@ -429,6 +433,8 @@ def _syncslots_finish(ctx: Context, args: Args) -> Reply:
         (candidate for candidate in migrations.jobs if candidate.name == name and isinstance(candidate, ImportJob)), None
     )
     if not isinstance(job, ImportJob):
+        if ctx.client.is_primary:
+            return OK  # This node has forgotten the job in a restart, or after it had seen the outcome on the cluster bus.
         raise CommandError("ERR No such slot migration job")
     if state not in (b"success", b"failed"):
         raise CommandError(SYNTAX)
