@@ -21,6 +21,7 @@ from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
 from hashslot.cluster.failover import replica_migration
+from hashslot.cluster.slots import key_slot
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply
@@ -66,8 +67,9 @@ class Operator:
                     replies = world.get_admin_connection(host).call_many(requests)
             except ConnectionLost as error:
                 raise NodeUnreachable(connection.host, str(error)) from None
-            if is_migrate and b"OK" in replies:
-                world.key_migrated_s = world.now_s
+            for request, reply in zip(requests, replies, strict=True):
+                if request[0] == "MIGRATE" and reply == b"OK":
+                    world.key_migrated_s[key_slot(request[-1])] = world.now_s
             return [
                 admin_connection.ErrorReply(connection.host, request, str(reply).removeprefix("ERR "))
                 if isinstance(reply, ErrorReply)

@@ -115,7 +115,7 @@ def block_on_keys(client: Client) -> None:
             waiter.cancel()
         written_s = world.now_s
         while not world.actors.poll(lambda actor=actor: actor.dead, PATIENCE_S):
-            if world.is_overdue(written_s):
+            if world.is_overdue(key_slot(blocking.keys[0]), written_s):
                 raise Finding("not woken", f"{blocking} is still blocked after {write}")
         if UNKNOWN not in (written, waiter.reply):
             client.compare([(write, written), (blocking, waiter.reply)])

@@ -68,7 +68,7 @@ class Router:
         replies: list[Any] = []
         began_s, attempts, refusals = world.now_s, 0, []
         while pending:
-            if world.is_overdue(began_s):
+            if world.is_overdue(slot, began_s):
                 raise Finding("no service", f"{pending[0][0]} was refused for {PATIENCE_S:g} s: {refusals}")
             if (attempts := attempts + 1) > 3:
                 world.actors.sleep(_RETRY_S)

@@ -54,8 +54,8 @@ class World:
         """Whether the manual allows CLUSTERDOWN now, because a primary is stopped or there is a fault."""
         self.may_be_uncommitted = False
         """Whether it allows UNCOMMITTED, because the running primaries are no majority or there is a fault."""
-        self.key_migrated_s = 0.0
-        """When a MIGRATE of the tool last succeeded."""
+        self.key_migrated_s: dict[int, float] = {}
+        """Slot -> when a MIGRATE of the tool last succeeded."""
         self.wall_ms = START_MS
         self.node_timeout_s = 5 if features.processes else 2
         self.settings = self._choose_settings()
@@ -103,12 +103,12 @@ class World:
     def is_synchronous(self) -> bool:
         return "sync-eligible" in self.settings
 
-    def is_overdue(self, sent_s: float) -> bool:
-        """Return whether a request that was first sent at `sent_s` should have been served.
+    def is_overdue(self, slot: int, sent_s: float) -> bool:
+        """Return whether a request for `slot` that was first sent at `sent_s` should have been served.
 
         One with several keys can get TRYAGAIN for as long as its slot migrates key by key.
         """
-        return self.now_s > max(sent_s, self.key_migrated_s) + PATIENCE_S
+        return self.now_s > max(sent_s, self.key_migrated_s.get(slot, 0)) + PATIENCE_S
 
     def note(self, text: str) -> None:
         """Record an event for the report of a failure."""
