@@ -33,6 +33,7 @@ _OPEN_SLOT = re.compile(r"\[([0-9]{1,5})-([<>])-([0-9a-f]{40})\]", re.ASCII)
 _GRANTS = "granted"
 _ACCEPTED = "accepted"
 _MIRRORED = "mirrored"
+_RECEIVING = "receiving"
 _TAKEN = "taken"
 _UNCLAIMED = "unclaimed"
 _VOTES = "votes"
@@ -93,7 +94,8 @@ def _format_extra_vars(state: SavedState) -> str:
     variables = {
         _GRANTS: map(_format_grant, state.grants),
         _ACCEPTED: map(_format_grant, state.accepted_grants),
-        _MIRRORED: map(_format_grant, state.mirrored_imports),
+        _MIRRORED: [_format_grant(each) for each in state.mirrored_imports if not each.is_own_import],
+        _RECEIVING: [_format_grant(each) for each in state.mirrored_imports if each.is_own_import],
         _TAKEN: [f"{source}:{_format_ranges(bitmap_to_ranges(slots))}" for source, slots in state.recent_imports.items()],
         _UNCLAIMED: [_format_ranges(unclaimed)] if unclaimed else [],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
@@ -299,6 +301,8 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         parsed.accepted = tuple(map(_parse_grant, values[_ACCEPTED].split(";")))
     if _MIRRORED in values:
         parsed.mirrored = tuple(map(_parse_grant, values[_MIRRORED].split(";")))
+    for own in map(_parse_grant, values[_RECEIVING].split(";")) if _RECEIVING in values else ():
+        parsed.mirrored += (SlotGrant(own.job, own.peer, own.ranges, is_own_import=True),)
     for text in values[_TAKEN].split(";") if _TAKEN in values else ():
         source, _, ranges = text.partition(":")
         slots = ranges_to_bitmap(map(_parse_range, ranges.split(",")))

@@ -441,9 +441,10 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def mirror_import(self, mirrored: SlotGrant, now_ms: int) -> list[Effect]:
-        """On a replica, record its primary's import until `revoke_grant`, and return the effects.
+        """Record an import of this node's shard until `take_slots` or `revoke_grant`, and return the effects.
 
-        Otherwise this node would delete the keys if it restarted as the primary, when it may have their only copy.
+        Otherwise a replica would delete the keys if it restarted as the primary, when it may have their only copy.
+        And a restarted target would never tell its replicas that the import has failed.
         """
         if is_id(mirrored.job) and mirrored.peer in self._core.members:
             self._core.slotmap.mirrored_imports[mirrored.job] = mirrored

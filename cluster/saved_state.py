@@ -84,4 +84,4 @@ class SavedState(Struct, frozen=True):
     catalog_stamp: Stamp | None = None
     """The stamp of the last catalog of search indexes that the node has stored in this cluster, if any."""
     mirrored_imports: tuple[SlotGrant, ...] = ()
-    """Unfinished imports whose keys this node has received as a replica."""
+    """Unfinished imports whose keys this node has received, as the target or as its replica."""

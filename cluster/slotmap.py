@@ -57,6 +57,8 @@ class SlotGrant(Struct, frozen=True):
     peer: NodeId
     """The target when stored on the source, and the source when stored on the target."""
     ranges: tuple[SlotRange, ...]
+    is_own_import: bool = False
+    """In `mirrored_imports`: whether this node is the target itself, and so knows that the slots were not taken."""
 
     @property
     def bits(self) -> int:
@@ -120,7 +122,7 @@ class SlotMap:
         self.accepted_grants: dict[str, SlotGrant] = {}
         """Migration name -> slots that this node has claimed, kept until the source has certainly noticed."""
         self.mirrored_imports: dict[str, SlotGrant] = {}
-        """Migration name -> slots that this node has received as a replica of the target, kept until the job ends."""
+        """Migration name -> slots that this node receives as the target or its replica, and has not taken."""
         self.recent_imports: dict[NodeId, RecentImport] = {}
         """Source -> slots received by SETSLOT NODE, kept until the source's shard can no longer claim them."""
         self.recent_exports: dict[NodeId, int] = {}
@@ -160,6 +162,10 @@ class SlotMap:
     def bits(self, node: NodeId) -> int:
         """Return the slots that `node` owns, as an integer with one bit per slot."""
         return self._bits.get(node, 0)
+
+    def owned_or_importing_bits(self, myself: NodeId) -> int:
+        """Return the bitmask of the slots that this node, `myself`, owns or is importing key by key."""
+        return self.bits(myself) | slots_to_bits(self.importing)
 
     def count(self, node: NodeId) -> int:
         """Return the number of slots that `node` owns."""

@@ -338,6 +338,8 @@ class ImportJob(MigrationJob):
         self._doubt = ""
         """If a restart or a failover has left it unknown who owns the slots: the reason to give if the import fails."""
         self._demoted = False
+        self._is_abandoned = False
+        """Whether this node was the target, and restarted before it took the slots."""
         self._claim_epoch = -1
         """After a restart: an epoch at least as high as that of the claim made before it."""
         self._queried_ms = 0
@@ -358,8 +360,15 @@ class ImportJob(MigrationJob):
 
     @classmethod
     def from_saved_mirror(cls, mirrored: SlotGrant, target: NodeId, now_ms: int) -> ImportJob:
-        """Recreate the job with which a replica `mirrored` the import of `target`. It may have been promoted since."""
-        return cls(mirrored.job, mirrored.peer, target, mirrored.ranges, now_ms, timeout_ms=0, tracking=True)
+        """Recreate the import `mirrored` of `target`'s shard. The job will fail if this node was the target itself."""
+        job = cls(mirrored.job, mirrored.peer, target, mirrored.ranges, now_ms, timeout_ms=0, tracking=True)
+        job._is_abandoned = mirrored.is_own_import
+        return job
+
+    @property
+    def saved_mirror(self) -> SlotGrant:
+        """The record of this new import for nodes.conf, which `from_saved_mirror` reads."""
+        return SlotGrant(self.name, self.source, self.ranges, is_own_import=not self.tracking)
 
     def record_activity(self, now_ms: int) -> None:
         """Record that data has arrived from the source, which resets the timeout."""
@@ -564,6 +573,8 @@ class ImportJob(MigrationJob):
         self.tracking = False
         if status.owned_by_myself:
             self._finish(Stage.SUCCESS, "", now_ms)
+        elif self._is_abandoned:
+            self.abort(Stage.FAILED, "This node restarted during slot import", now_ms)
         else:
             self._doubt = "A failover occurred during slot import"
             self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)

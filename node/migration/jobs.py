@@ -23,7 +23,7 @@ from hashslot.cluster.resharding.migration import (
     Stage,
     SyncSlotsMessage,
 )
-from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
+from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import SlotRange
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.events import Level
@@ -207,7 +207,7 @@ class SlotMigrations:
         return job
 
     def resume_after_restart(self) -> None:
-        """Recreate from nodes.conf the migration jobs that a restart interrupted during the handover of their slots.
+        """Recreate from nodes.conf the imports that a restart interrupted, and the exports that had granted their slots.
 
         Until the jobs learn who owns the slots, a source pauses writes to them, and a target hides their keys.
         """
@@ -270,8 +270,8 @@ class SlotMigrations:
             self.tasks.on_job_started(job)
         database.hidden.update(job.slots)
         self.cleaner.forget_settled_slots()
-        if tracking and not core.flags.mask & SlowPathFlags.LOADING:
-            core.io.apply_effects(cluster.operations.mirror_import(job.grant, core.io.monotonic_ms()))
+        if not core.flags.mask & SlowPathFlags.LOADING:
+            core.io.apply_effects(cluster.operations.mirror_import(job.saved_mirror, core.io.monotonic_ms()))
 
     def _attach_source_client(self, client: Client, job: ImportJob) -> None:
         """Make `client` the connection on which the import `job` receives its data.
@@ -428,7 +428,7 @@ class SlotMigrations:
         if cluster is None or self._core.flags.mask & SlowPathFlags.LOADING:
             return
         if self.cleaner:
-            local_slots = cluster.slotmap.bits(cluster.myself.id) | slots_to_bits(cluster.slotmap.importing)
+            local_slots = cluster.slotmap.owned_or_importing_bits(cluster.myself.id)
             self.cleaner.finish_slots(bits_to_slots(local_slots & self.cleaner.slot_bitmap))
         for job in list(self.jobs):
             if job.stage not in FINAL_STAGES:
@@ -578,10 +578,10 @@ class SlotMigrations:
             self._on_job_ended(job)
 
     def _remove_imported_keys(self, job: ImportJob) -> None:
-        """Delete the keys of the failed import `job`, except in slots that this node has received by other means."""
+        """Delete the keys of the failed import `job`, except in slots that this node owns or imports key by key."""
         cluster = self._core.cluster
         assert cluster is not None
-        slots = bits_to_slots(job.bits & ~cluster.slotmap.bits(cluster.myself.id))
+        slots = bits_to_slots(job.bits & ~cluster.slotmap.owned_or_importing_bits(cluster.myself.id))
         self._core.databases[0].hidden.update(slots)
         self.cleaner.clean_slots(slots, lambda: self.step(job, migration.KeysRemoved()))
 

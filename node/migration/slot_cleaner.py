@@ -153,7 +153,7 @@ class SlotCleaner:
             self._core.databases[0].hidden.difference_update(self._slots)
             self._left_to_primary.update(self._slots)
             self._slots.clear()
-        if self._slots and self._core.cluster is not None and restarts.must_keep_offset(self._core.cluster):
+        if (self._slots or self._callbacks) and self._must_keep_offset():
             return _FROZEN_RETRY_MS
         budget = _KEYS_PER_SLICE
         while self._slots and budget > 0:
@@ -161,6 +161,10 @@ class SlotCleaner:
         self._run_due_callbacks()
         self._replication.flush()
         return 1 if self._slots else None
+
+    def _must_keep_offset(self) -> bool:
+        """Return whether this node has restarted and must propagate nothing yet."""
+        return self._core.cluster is not None and restarts.must_keep_offset(self._core.cluster)
 
     def _delete_keys(self, slot: int, count: int) -> int:
         """Delete up to `count` keys of `slot`, and propagate that as UNLINK commands.
@@ -187,6 +191,8 @@ class SlotCleaner:
 
     def _run_due_callbacks(self) -> None:
         """Call and forget each `on_done` callback given to `clean_slots` whose slots have now all been emptied."""
+        if self._must_keep_offset():
+            return  # A callback propagates the end of an import.
         for entry in list(self._callbacks):
             if not any(slot in self._slots for slot in entry[0]):
                 self._callbacks.remove(entry)

@@ -187,7 +187,9 @@ class MigrationHost:
         self.drop(job.slots)
         self.jobs.append(job)
         self.connections[name] = connection
-        connection.send(self, lambda other: other.step_named(name, migration.ImportAccepted()))
+        self._apply_cluster_effects(cluster.operations.mirror_import(job.saved_mirror, self.world.now_ms))
+        if job in self.jobs:  # The node may have crashed while saving.
+            connection.send(self, lambda other: other.step_named(name, migration.ImportAccepted()))
 
     def step_named(self, name: str, event: migration.Event) -> None:
         for job in self.jobs[:]:
@@ -266,7 +268,7 @@ class MigrationHost:
                 self._polled_ms.pop(job.name, None)
                 self._apply_cluster_effects(orders.take_slots(job.grant, self._epochs[job.name], now_ms))
             case JobAction.REMOVE_KEYS:
-                self.drop(bits_to_slots(job.bits & ~self.node.cluster.slotmap.bits(self.node.id)))
+                self.drop(bits_to_slots(job.bits & ~self.node.cluster.slotmap.owned_or_importing_bits(self.node.id)))
                 self.step(job, migration.KeysRemoved())
             case JobAction.DISCONNECT:
                 self._streaming.pop(job.name, None)

@@ -142,7 +142,8 @@ class MigrationWorld(CheckedWorld):
                 mover.node.resume()
         self.run_until(
             lambda: (
-                self.has_converged() and not any(job.in_progress for mover in self.movers.values() for job in mover.jobs)
+                self.has_converged()
+                and all(job.stage in migration.FINAL_STAGES for mover in self.movers.values() for job in mover.jobs)
             ),
             SETTLED_MS,
             "agreement, and the end of all jobs",

@@ -1,0 +1,88 @@
+"""A target that restarts during an atomic import, and stays the primary, ends the import on its replica too."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.slots import key_slot
+from hashslot.node.state.client import SlowPathFlags
+from tests.support.fakes.machines import ME, B, C, D
+from tests.support.simulated.shards import PORTS, Shards
+
+SLOT = key_slot(b"a")
+
+
+def start_shards(**settings):
+    shards = Shards(appendonly="yes", appendfsync="always", repl_diskless_sync_delay="0", **settings)
+    shards.advance(6000)
+    shards.query(C, "SET", "a", 1)
+    shards.query(ME, "SET", "b", 1)
+    return shards
+
+
+def restart_during_import(shards, slot):
+    shards.nodes[ME].node.migrations._have_candidates_reached = lambda offset: False  # Keeps the import running.
+    shards.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", ME)
+    shards.until(lambda: slot in shards.nodes[D].node.databases[0].hidden, 5000)
+    shards.query(ME, "BGREWRITEAOF")  # The AOF no longer has the start of the import.
+    shards.advance(500)
+    shards.nodes[ME] = shards.node(PORTS[ME], **shards.nodes[ME].settings)
+
+
+def check_key_survives_migration_and_failover(shards):
+    shards.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", C)
+    shards.query(C, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", ME)
+    shards.query(C, "MIGRATE", "127.0.0.1", PORTS[ME], "a", 0, 1000)
+    shards.advance(500)
+    shards.query(D, "CLUSTER", "FAILOVER")
+    shards.advance(10_000)
+    assert shards.nodes[D].node.cluster.myself.is_primary and not shards.nodes[D].node.databases[0].hidden
+    assert [name for name in (ME, D, C) if (0, b"a") in shards.nodes[name].content()] == [ME, D]
+
+
+@pytest.mark.parametrize("is_synchronous", ["no", "yes"])
+def test_restarted_target_ends_the_import_on_its_replica(is_synchronous):
+    shards = start_shards(sync_eligible=is_synchronous)
+    restart_during_import(shards, SLOT)
+    shards.advance(8000)
+    assert shards.nodes[ME].node.cluster.myself.is_primary
+    for name in (ME, D):
+        node = shards.nodes[name].node
+        assert not node.databases[0].hidden and not node.cluster.saved_state().mirrored_imports
+    check_key_survives_migration_and_failover(shards)
+
+
+def test_import_that_was_never_ended_spares_keys_that_arrive_one_by_one():
+    shards = start_shards()
+    replica = shards.nodes[D].node
+    replica.migrations.start_import(replica.replication.replica_side.client, "f" * 40, C, [(SLOT, SLOT)])
+    check_key_survives_migration_and_failover(shards)
+
+
+def test_restarted_target_reports_the_failure_only_once_its_offset_may_grow():
+    shards = start_shards()
+    restart_during_import(shards, SLOT + 1)  # An empty slot, so that no deletion has to wait.
+    node, frozen_offsets = shards.nodes[ME].node, set()
+    for _ in range(800):
+        shards.advance(10)
+        if node.flags.mask & SlowPathFlags.OFFSET_FROZEN and not node.flags.mask & SlowPathFlags.LOADING:
+            frozen_offsets.add(node.replication.offset)
+    assert len(frozen_offsets) == 1
+    assert not shards.nodes[D].node.databases[0].hidden
+
+
+@pytest.mark.parametrize("is_source_dead", [True, False], ids=["dead source", "unassigned slot"])
+def test_restarted_target_neither_awaits_nor_takes_slots_that_it_had_not_claimed(is_source_dead):
+    shards = start_shards()
+    shards.nodes[B].node.migrations._have_candidates_reached = lambda offset: False
+    shards.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", B)
+    shards.until(shards.nodes[B].content, 5000)
+    shards.nodes[B].loop.close()
+    if is_source_dead:
+        shards.nodes[C].loop.close()
+    else:
+        shards.query(C, "CLUSTER", "DELSLOTS", SLOT)
+    shards.nodes[B] = shards.node(PORTS[B], **shards.nodes[B].settings)
+    shards.advance(9000)
+    assert shards.nodes[B].node.cluster.slotmap.owner_of(SLOT) != B and not shards.nodes[B].content()
+    assert shards.query(B, "CLUSTER", "SETSLOT", SLOT, "NODE", B) == b"OK"
