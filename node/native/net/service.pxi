@@ -677,7 +677,7 @@ cdef class NativeService:
                 break
             elif self.dispatcher.acknowledgements.serve_ack(link, &engine.batch.requests[index]):
                 index += 1
-            elif engine.call.unsaved_key.data == NULL or not self.save_key_for_snapshots():
+            elif engine.call.unsaved_key.data == NULL or not self.save_key_for_snapshots(link):
                 index = self.pass_requests_to_python(link, index)
             self.renew_stale_time(ticks_now())
             self.select_client(link)
@@ -717,11 +717,12 @@ cdef class NativeService:
             self.feed.record_writer(self.engine, <NativeTransport>self.engine.link)
         return 0
 
-    cdef bint save_key_for_snapshots(self) except -1:
+    cdef bint save_key_for_snapshots(self, NativeTransport link) except -1:
         """Let Python save the key that a request is about to change for running snapshots.
 
         Return whether to retry natively.
         """
+        self.select_client(link)  # Python may have run since the request was declined, and cleared the selection.
         cdef Slice *text = &self.engine.call.unsaved_key
         cdef SlotTables *slots = self.engine.call.slots
         cdef Table *table = table_for_key(slots, text.data, text.size)
