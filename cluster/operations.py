@@ -444,7 +444,7 @@ class ClusterOperations:
         """Record an import of this node's shard until `take_slots` or `revoke_grant`, and return the effects.
 
         Otherwise a replica would delete the keys if it restarted as the primary, when it may have their only copy.
-        And a restarted target would never tell its replicas that the import has failed.
+        A restarted target would never notify its replicas that the import has failed.
         """
         if is_id(mirrored.job) and mirrored.peer in self._core.members:
             self._core.slotmap.mirrored_imports[mirrored.job] = mirrored
