@@ -46,6 +46,7 @@ class Difference(Enum):
     BRACES = "braces"
     NESTED_NEGATION = "`x (y -z|w)`"
     ATTRIBUTE = "Attributes"
+    DOUBLE_NEGATION = "`- -(x|y)` beside a filter"
 
 
 @dataclass(frozen=True)
@@ -233,7 +234,10 @@ class Query:
             minus: Piece = "-"
             if re.match(r"[\d-]|inf", _spell(operand), re.IGNORECASE):
                 minus = Respelling(Difference.NUMBER, "-", "- ") if _spell(operand) in ("5x", "info") else "- "
-            return [_replace_if(depth < _DEPTH, Difference.NESTED_NEGATION, minus, ""), operand]
+            negation = [_replace_if(depth < _DEPTH, Difference.NESTED_NEGATION, minus, ""), operand]
+            if isinstance(operand, list) and operand[0] == "-" and "|" in _spell(operand):
+                return Respelling(Difference.DOUBLE_NEGATION, negation, operand[1])
+            return negation
         if draw < 0.14:
             return ["~", self._make_operand(depth, is_text)]
         if draw < 0.29 and not is_text:
