@@ -7,6 +7,10 @@ import pytest
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.engine.direct_calls import LISTED_COMMANDS, DirectCall, choose_direct_call
 from hashslot.node.engine.executor import Executor
+from hashslot.node.memory.transfers import ExemptSnapshot
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.rdb import RdbReader
+from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
 from tests.support.engines.connections import ServedNode
@@ -99,3 +103,20 @@ def test_write_wakes_a_blocked_client_before_the_next_request(served):
 def test_requests_after_a_flush_see_the_new_tables(served):
     replies = served.connect().execute("SET a 1", "FLUSHALL", "GET a", "SET b 2", "DBSIZE")
     assert replies == b"+OK\r\n+OK\r\n$-1\r\n+OK\r\n:1\r\n"
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_native_write_after_a_direct_write_saves_its_key_for_a_snapshot_under_maxmemory(database):
+    served = ServedNode(native=True, settings={"maxmemory": "100gb", "slowlog-log-slower-than": "-1"})
+    client, node = served.connect(), served.node
+    client.execute(f"SELECT {database}", "RPUSH l a")
+    for _ in range(5):  # A batch that takes a millisecond is split, which selects the database again.
+        client.execute("SET sorted old", "SETRANGE large 100000 x")
+        snapshot = ExemptSnapshot(node.memory.transfers, node.databases, SaveOptions())
+        # Saving `sorted` moves the native memory limit, which clears the selected database. Only Python can save `large`.
+        assert client.execute("SORT l BY a BY b STORE sorted", "DEL large", "EXISTS large") == b":1\r\n:1\r\n:0\r\n"
+        records, reader = [], RdbReader()
+        while not snapshot.finished:
+            records += [record for record in reader.feed(snapshot.step(100, 1 << 20)) if isinstance(record, KeyRecord)]
+        saved = sorted((record.db, record.key, record.value) for record in records if record.key != b"l")
+        assert saved == [(database, b"large", bytes(100000) + b"x"), (database, b"sorted", b"old")]
