@@ -17,7 +17,7 @@ class DirectCall(Enum):
     NEVER = "never"
     """It may block, close or take over a connection, or change the node's state, so the executor runs it."""
     PLAIN = "plain"
-    """It reads no statistics, and changes nothing that the native engine keeps a copy of. It may return a `Deferred`."""
+    """It reads no statistics, and changes nothing that the native engine must reload. It may return a `Deferred`."""
     REPORTING = "reporting"
     """The same, but it reads statistics."""
     CONNECTION = "connection"

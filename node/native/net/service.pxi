@@ -722,7 +722,7 @@ cdef class NativeService:
 
         Return whether to retry natively.
         """
-        self.select_client(link)  # Python may have run since the request was declined, and cleared the selection.
+        self.select_client(link)  # A direct call may have cleared the selection, through `set_memory_limit`.
         cdef Slice *text = &self.engine.call.unsaved_key
         cdef SlotTables *slots = self.engine.call.slots
         cdef Table *table = table_for_key(slots, text.data, text.size)
