@@ -4,7 +4,7 @@
 
 For each size and node timeout, real clusters are started on this machine with `hashslot up`. Their bus traffic is read
 from the kernel's socket counters. Then a primary is killed, and a write is retried on its replica until it succeeds.
-The `gossip` and `failover` scenarios simulate the same.
+The simulator then does the same.
 
 With --loss 1% (Linux, root), both lose packets. The program then restarts in its own network namespace, so that only
 this cluster is affected.
@@ -30,6 +30,8 @@ from rich.table import Table
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.units import parse_value
 from hashslot.node.base.files import write_atomically
+from hashslot.simulation.cluster import SimulatedCluster
+from hashslot.simulation.ready.gossip import MEASURED_TIMEOUTS, TrafficMeter
 from hashslot.simulation.scenario import load_scenario
 from hashslot.simulation.sweep import run_sweep
 from tests.support.processes.up import UpProcess
@@ -75,15 +77,14 @@ def measure_failover_ms(cluster: UpProcess) -> float:
 
 
 def measure_real_cluster(nodes: int, timeout_ms: int, kills: int) -> tuple[float, float]:
-    """Return a real cluster's bus traffic in kB per node and second, and its median failover time in milliseconds."""
+    """Return real clusters' median bus traffic in kB per node and second, and failover time in milliseconds."""
     gaps, rates = [], []
     for at in range(kills):
         with UpProcess("--cluster-node-timeout", str(timeout_ms), nodes=nodes) as cluster:
             time.sleep(max(1.0, timeout_ms / 1000) + at * 0.13)
-            if at == 0:
-                before, began = bus_bytes(cluster.ports), time.monotonic()
-                time.sleep(2 * timeout_ms / 1000)
-                rates.append((bus_bytes(cluster.ports) - before) / nodes / (time.monotonic() - began) / 1000)
+            before, began = bus_bytes(cluster.ports), time.monotonic()
+            time.sleep(MEASURED_TIMEOUTS * timeout_ms / 1000)
+            rates.append((bus_bytes(cluster.ports) - before) / nodes / (time.monotonic() - began) / 1000)
             gaps.append(measure_failover_ms(cluster))
     return median(rates), median(gaps)
 
@@ -99,12 +100,20 @@ def measure_fsync_ms() -> int:
     return round(median(took))
 
 
+def simulate_traffic(seed: int, nodes: int, timeout_ms: int, loss: str) -> float:
+    """Return the bus traffic in kB per node and second, as the `gossip` scenario does, but with packet `loss`."""
+    cluster = SimulatedCluster(seed, nodes=nodes, node_timeout=timeout_ms, loss=loss, writes=0, tells=False)
+    meter = cluster.before_send = TrafficMeter()
+    cluster.run(MEASURED_TIMEOUTS * timeout_ms)
+    return meter.size / nodes / (MEASURED_TIMEOUTS * timeout_ms)
+
+
 def simulate_cluster(nodes: int, timeout_ms: int, loss: str, disk: int) -> tuple[float, float]:
     """Return the simulated bus traffic and failover time, in the units of `measure_real_cluster`."""
-    sent = run_sweep(load_scenario("gossip"), {"nodes": nodes, "node_timeout": timeout_ms}, range(1, 4))
+    rates = [simulate_traffic(seed, nodes, timeout_ms, loss) for seed in range(1, 1 + SEEDS)]
     parameters = {"nodes": nodes, "node_timeout": timeout_ms, "latency": 0, "loss": loss, "disk": disk}
     gaps = run_sweep(load_scenario("failover"), parameters, range(1, 1 + SEEDS))
-    return median(item.figures["sent_kb"] for item in sent), median(item.figures["without_owner_ms"] for item in gaps)
+    return median(rates), median(item.figures["without_owner_ms"] for item in gaps)
 
 
 def _reexec_in_lossy_namespace(loss: str) -> None:
