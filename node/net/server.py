@@ -119,7 +119,7 @@ class NodeServer:
         self._link: ReplicaLink | None = None
         self._lazy_free = self.node.memory.lazy_free
         self._threads = ThreadPoolExecutor(_THREADS, "disk")
-        self._thread_work: set[Callable[[], None]] = set()
+        self._thread_work: set[object] = set()
         self._loader: RdbLoader | AofLoader | None = None
         """Set while the data is being loaded at startup."""
         self._housekeeping = Housekeeping(self.node, self.connections)
@@ -445,6 +445,7 @@ class NodeServer:
 
     def run_in_thread(self, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Call `work` in a background thread for disk operations. When it has returned, call `then` on the event loop."""
+        token = object()  # Not `run` itself: that cycle would keep the data of `work`, which counts against `maxmemory`.
 
         def run() -> None:
             """Call the blocking function `work` in this worker thread, then schedule `then` on the event loop.
@@ -454,9 +455,9 @@ class NodeServer:
             work()
             with suppress(RuntimeError):  # The event loop has been closed.
                 self.loop.call_soon_threadsafe(then)
-            self._thread_work.remove(run)
+            self._thread_work.remove(token)
 
-        self._thread_work.add(run)
+        self._thread_work.add(token)
         self._threads.submit(run)
 
     def call_soon(self, action: Callable[[], None]) -> None:

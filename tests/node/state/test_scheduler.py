@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
 from collections.abc import Callable
 from random import Random
 from threading import Event
@@ -196,3 +198,19 @@ def test_server_rests_its_jobs_until_its_thread_has_finished(monkeypatch: pytest
     run_turn(*args)
     server.scheduler.start(lambda: None)
     assert (delay_s, loop.call_later.call_args.args[0]) == (0.001, 0)
+
+
+def test_finished_thread_work_is_freed_without_the_garbage_collector(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise written AOF data counts against `maxmemory`, and the node evicts keys to make room for it."""
+    monkeypatch.setattr("hashslot.node.net.server.NATIVE", False)
+    server, job = NodeServer(Config(), Mock(), Random(1)), Event()
+    reference = weakref.ref(job)
+    gc.disable()
+    try:
+        server.run_in_thread(job.set, lambda: None)
+        server._threads.shutdown()
+        assert job.is_set()
+        del job
+        assert reference() is None
+    finally:
+        gc.enable()
