@@ -46,7 +46,7 @@ class Difference(Enum):
     BRACES = "braces"
     NESTED_NEGATION = "`x (y -z|w)`"
     ATTRIBUTE = "Attributes"
-    DOUBLE_NEGATION = "`- -(x|y)` beside a filter"
+    DOUBLE_NEGATION = "`- -(x|~y)` beside GEO"
 
 
 @dataclass(frozen=True)
@@ -204,6 +204,8 @@ class Query:
             symbol = self._pick([*'()[]{|%:;"', "=>", "@a"])
             position = self._rng.randint(0, len(text))
             damage = _replace_if(symbol == "|", Difference.LONG_UNION, f" {symbol} ", " ")
+            # The reference lets an escaped quote end a phrase that nothing else ends.
+            damage = _replace_if(symbol == '"' and r"\"" in _spell(text[position:]), Difference.ESCAPE, damage, " ")
             is_field_list = symbol == "@a" and re.match(r" ?\| ?@", _spell(text[position:]))  # As in `@a|@b:x`.
             text.insert(position, _replace_if(is_field_list, Difference.LENIENCE, damage, " "))
         if not (self._is_modern and self._chance(0.08)):
@@ -235,7 +237,7 @@ class Query:
             if re.match(r"[\d-]|inf", _spell(operand), re.IGNORECASE):
                 minus = Respelling(Difference.NUMBER, "-", "- ") if _spell(operand) in ("5x", "info") else "- "
             negation = [_replace_if(depth < _DEPTH, Difference.NESTED_NEGATION, minus, ""), operand]
-            if isinstance(operand, list) and operand[0] == "-" and "|" in _spell(operand):
+            if isinstance(operand, list) and operand[0] == "-" and {"|", "~"} <= set(_spell(operand)):
                 return Respelling(Difference.DOUBLE_NEGATION, negation, operand[1])
             return negation
         if draw < 0.14:
@@ -329,7 +331,10 @@ class Query:
                     pieces.append("*" if draw < 0.3 else _replace_if(letter in "\\*", Difference.ESCAPE, literal, "*"))
             if not is_tag:
                 self._allow_unstemmed_index()
-            return ["w'", self._maybe_parameter(pieces), "'"]
+            wildcard = ["w'", self._maybe_parameter(pieces), "'"]
+            # Dialect 1 reads this as words, and only hashslot accepts `*` as one of them.
+            has_lone_star = self.dialect == 1 and not is_tag and re.search(r"\W\*\W", _spell(wildcard))
+            return _replace_if(has_lone_star, Difference.LENIENCE, wildcard, "red")
         size = self._rng.randint(1, 5)
         before, part, after = self._pick(
             (("", value[:size], "*"), ("*", value[-size:], ""), ("*", value[1:4] or value, "*"))
