@@ -4,7 +4,7 @@
 
 For each size and node timeout, real clusters are started on this machine with `hashslot up`. Their bus traffic is read
 from the kernel's socket counters. Then a primary is killed, and a write is retried on its replica until it succeeds.
-The simulator then does the same.
+The simulator then does the same, with its default latency.
 
 With --loss 1% (Linux, root), both lose packets. The program then restarts in its own network namespace, so that only
 this cluster is affected.
@@ -111,7 +111,7 @@ def simulate_traffic(seed: int, nodes: int, timeout_ms: int, loss: str) -> float
 def simulate_cluster(nodes: int, timeout_ms: int, loss: str, disk: int) -> tuple[float, float]:
     """Return the simulated bus traffic and failover time, in the units of `measure_real_cluster`."""
     rates = [simulate_traffic(seed, nodes, timeout_ms, loss) for seed in range(1, 1 + SEEDS)]
-    parameters = {"nodes": nodes, "node_timeout": timeout_ms, "latency": 0, "loss": loss, "disk": disk}
+    parameters = {"nodes": nodes, "node_timeout": timeout_ms, "loss": loss, "disk": disk}
     gaps = run_sweep(load_scenario("failover"), parameters, range(1, 1 + SEEDS))
     return median(rates), median(item.figures["without_owner_ms"] for item in gaps)
 
