@@ -96,6 +96,11 @@ def is_lost(core: ClusterCore, now_ms: int) -> bool:
     """
     if not has_expired(core, now_ms):
         return False
+    return now_ms < core.myself.lease_blocked_until_ms or not _is_valid_but_for_recent_votes(core, now_ms)
+
+
+def _is_valid_but_for_recent_votes(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether a majority has renewed the lease, counting the voters that this node has just voted to replace."""
     timeout_ms = core.settings.node_timeout_ms
     recent_ms = now_ms - timeout_ms // SUCCESSOR_WAIT_DIVISOR
     voters = [
@@ -103,7 +108,7 @@ def is_lost(core: ClusterCore, now_ms: int) -> bool:
         for voter in other_voters(core)
         if not voter.lease_blocked_until_ms or core.votes[voter.id].granted_ms >= recent_ms
     ]
-    return now_ms < core.myself.lease_blocked_until_ms or now_ms > _find_majority_time(core, voters) + timeout_ms
+    return now_ms <= _find_majority_time(core, voters) + timeout_ms
 
 
 def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
@@ -117,6 +122,18 @@ def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
     if now_ms < core.myself.lease_blocked_until_ms:
         return True
     return is_needed(core) and now_ms > expiry_ms(core) + core.settings.node_timeout_ms
+
+
+def may_vote_in_other_shards(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this primary is sure enough that it has no successor, which would vote as well.
+
+    One of two primaries may repeat the vote that has just ended its lease, since no successor wins without its own vote.
+    With more primaries, the winner of that vote could have helped to elect one.
+    """
+    if not may_have_been_replaced(core, now_ms):
+        return True
+    is_irreplaceable = core.slotmap.owner_count == 2 and now_ms >= core.myself.lease_blocked_until_ms
+    return is_irreplaceable and _is_valid_but_for_recent_votes(core, now_ms)
 
 
 def serves_until_ms(core: ClusterCore) -> int | None:

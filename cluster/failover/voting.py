@@ -271,7 +271,7 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
         return "I don't know its master"
     if header.primary != primary.id:
         return "its request names a different master than the one it is known to replicate"
-    if primary is not core.myself and lease.may_have_been_replaced(core, now_ms):
+    if primary is not core.myself and not lease.may_vote_in_other_shards(core, now_ms):
         return "this node may have been replaced by a failover"
     if (
         not primary.is_failed

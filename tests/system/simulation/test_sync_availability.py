@@ -61,8 +61,10 @@ def test_planned_failovers_need_no_answer_from_failed_replicas(shards: int) -> N
         shard.world.run(3 * TIMEOUT_MS)
 
 
-def test_manual_failovers_that_split_the_votes_end_before_a_lease_is_lost() -> None:
+@pytest.mark.parametrize("uptime_ms", [0, 3 * TIMEOUT_MS])
+def test_manual_failovers_that_split_the_votes_end_before_a_lease_is_lost(uptime_ms: int) -> None:
     shard = Shard(shards=2)
+    shard.world.run(uptime_ms)  # Later, the leases rest on pings alone.
     primaries, successors = [shard.primary, *shard.voters], [replicas[0] for replicas in shard.list_replicas()]
     with patch.object(elections, "_request_votes_when_due"):  # Both primaries agree before either replica asks for votes.
         for host in successors:
@@ -75,6 +77,21 @@ def test_manual_failovers_that_split_the_votes_end_before_a_lease_is_lost() -> N
             host.apply_effects(effects)
         shard.world.run_until(lambda: all(host.cluster.last_vote_epoch == epoch for host in primaries), TIMEOUT_MS)
     shard.world.run_until(lambda: all(map(is_active, successors)), TIMEOUT_MS // lease.SUCCESSOR_WAIT_DIVISOR + 100)
+
+
+@pytest.mark.parametrize("shards", [2, 3])
+def test_only_one_of_two_primaries_may_vote_after_its_votes_have_ended_its_lease(shards: int) -> None:
+    shard = Shard(shards=shards)
+    shard.world.run(3 * TIMEOUT_MS)
+    core, now_ms = shard.primary.cluster, shard.world.now_ms
+    for voter in lease.other_voters(core):
+        core.votes[voter.id] = voting.Vote(next(iter(voter.replicas)).id, now_ms, core.current_epoch, now_ms + TIMEOUT_MS)
+        voting.block_lease(core, voter, now_ms)
+    assert lease.may_have_been_replaced(core, now_ms)
+    assert lease.may_vote_in_other_shards(core, now_ms) == (shards == 2)
+    assert not lease.may_vote_in_other_shards(core, now_ms + TIMEOUT_MS // lease.SUCCESSOR_WAIT_DIVISOR + 1)
+    voting.block_lease(core, core.myself, now_ms)
+    assert not lease.may_vote_in_other_shards(core, now_ms)
 
 
 def deny_own_replica(core: ClusterCore, candidate: Member, *_: object) -> str:
