@@ -663,7 +663,15 @@ class Connection(asyncio.Protocol):
     def _count_unsent_bytes(self) -> int:
         """Return the size of the output that is in the transport's buffer or is being held."""
         held_bytes = 0 if self._held_output is None else sum(map(len, self._held_output + (self._delayed_output or [])))
-        return self.transport.get_write_buffer_size() + held_bytes
+        return self.transport.get_write_buffer_size() + held_bytes + self._count_waiting_bytes()
+
+    def _count_waiting_bytes(self) -> int:
+        """Return the size of the finished replies that wait behind an unfinished or withheld one."""
+        replies, encode = self._ordered_replies, self.client.encode_reply
+        if len(replies) < 2 or not isinstance(first := replies[0], Deferred) or (first.ready and not first.is_withheld):
+            return 0
+        finished = (each for each in replies if not isinstance(each, Deferred) or each.ready)
+        return sum(len(encode(each.value) if isinstance(each, Deferred) else each) for each in finished)
 
     def enforce_output_limit(self) -> None:
         """Close the connection if its unsent output exceeds the hard limit, or the soft limit for too long."""
@@ -689,7 +697,7 @@ class Connection(asyncio.Protocol):
         client = self.client
         client.query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)
         client.output_bytes = self._count_unsent_bytes()
-        if self._congested or self._held_output is not None or self._partition:
+        if self._congested or self._held_output is not None or self._partition or len(self._ordered_replies) > 1:
             self.enforce_output_limit()
         if client.is_replica and not client.unix:
             set_nagle(self.transport.get_extra_info("socket"), self._node.config.repl_disable_tcp_nodelay)

@@ -6,6 +6,7 @@ import socket
 
 import pytest
 
+from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replies import held_replies
@@ -488,6 +489,18 @@ def test_output_over_the_hard_limit_closes_the_connection(wire: ClientHarness) -
     wire.send("ECHO a", "ECHO b")
     assert wire.ended() == "aborted"
     assert wire.node.stats.output_buffer_limit_disconnections == 1
+
+
+def test_replies_behind_a_withheld_one_count_against_the_output_limit(wire: ClientHarness) -> None:
+    wire.server.limit.hard = 1000
+    withheld = Deferred()
+    withheld.withhold()
+    withheld.resolve(b"x" * 400)
+    wire.connection.wait_for(withheld)
+    for is_over in (False, True):
+        wire.send("ECHO " + "x" * 400)
+        wire.connection.tick(wire.node.now_ms)
+        assert bool(wire.ended()) == is_over
 
 
 def test_output_over_the_soft_limit_for_too_long_closes_the_connection(wire: ClientHarness) -> None:
