@@ -696,9 +696,10 @@ class Connection(asyncio.Protocol):
         """
         client = self.client
         client.query_bytes = self._parser.pending_bytes + self._pending_bytes + get_native_input_bytes(self.transport)
-        client.output_bytes = self._count_unsent_bytes()
         if self._congested or self._held_output is not None or self._partition or len(self._ordered_replies) > 1:
             self.enforce_output_limit()
+        else:
+            client.output_bytes = self._count_unsent_bytes()
         if client.is_replica and not client.unix:
             set_nagle(self.transport.get_extra_info("socket"), self._node.config.repl_disable_tcp_nodelay)
         timeout_s = self._node.config.timeout
