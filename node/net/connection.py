@@ -670,8 +670,7 @@ class Connection(asyncio.Protocol):
         replies, encode = self._ordered_replies, self.client.encode_reply
         if len(replies) < 2 or not isinstance(first := replies[0], Deferred) or (first.ready and not first.is_withheld):
             return 0
-        finished = (each for each in replies if not isinstance(each, Deferred) or each.ready)
-        return sum(len(encode(each.value) if isinstance(each, Deferred) else each) for each in finished)
+        return sum(each.count_bytes(encode) if isinstance(each, Deferred) else len(each) for each in replies)
 
     def enforce_output_limit(self) -> None:
         """Close the connection if its unsent output exceeds the hard limit, or the soft limit for too long."""

@@ -3,4 +3,4 @@
 cdef class Deferred:
     cdef readonly object blocks_client, ready, value, is_withheld
     cdef public object reveals
-    cdef object _listener, _hooks
+    cdef object _listener, _hooks, _size

@@ -23,8 +23,15 @@ class Deferred:
         """The most that the reply reveals about the data."""
         self.is_withheld = False
         """Whether an injected fault keeps the reply from being sent, although it is ready."""
+        self._size: int | None = None
         self._hooks: tuple[Callable[[Deferred], None], ...] = ()
         self._listener: Callable[[], None] | None = None
+
+    def count_bytes(self, encode: Callable[[Reply], bytes]) -> int:
+        """Return the size of the reply, or 0 if it is not ready. It is encoded with `encode` only once."""
+        if self.ready and self._size is None:
+            self._size = len(encode(self.value))
+        return self._size or 0
 
     def resolve(self, value: Reply) -> None:
         """Set the reply to `value` and call the `when_ready` listener.
