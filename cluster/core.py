@@ -299,6 +299,8 @@ class ClusterCore:
             extra_flags |= MessageFlag.PAUSED
         if self.recovery.stage is RecoveryStage.WAITING or (self.loading and self.myself.is_replica):
             extra_flags |= MessageFlag.RECOVERING
+        if self.lease.withholds_leases:
+            extra_flags |= MessageFlag.NO_LEASE
         myself, slotmap = self.myself, self.slotmap
         shard_primary = self.shard_primary(myself)
         address, offset = myself.address, self.advertised_offset

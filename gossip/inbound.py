@@ -96,7 +96,7 @@ def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms:
     In that case the PONG is only counted in `link.pongs_owed`, and `send_owed_pongs` sends it later.
     """
     if sender is not None:
-        if sender.slot_count and now_ms < sender.lease_blocked_until_ms:
+        if sender.slot_count and sender.lease_blocked_until_ms:  # Only a tick ends the block, since it may extend it.
             link.pongs_owed += 1
             return
         # An impostor that pings from another address must not delay the member's failover.

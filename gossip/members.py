@@ -39,6 +39,7 @@ SELF_REPORTED_FLAGS = NOFAILOVER | LIGHT_HEADER
 
 NO_ADDRESS = Address("", 0, 0)
 _HASHSLOT_FLAG = int(MessageFlag.HASHSLOT)
+_NO_LEASE_FLAGS = int(MessageFlag.HASHSLOT | MessageFlag.NO_LEASE)
 
 
 def sanitize_flags(flags: int, mask: int) -> int:
@@ -169,7 +170,7 @@ class Member(Struct, eq=False):
     last_pong_sent_ms: int = 0
     """When this node last answered one of its PINGs. Its lease may rest on that answer for one node timeout."""
     lease_blocked_until_ms: int = 0
-    """Until then, its PINGs go unanswered while it owns slots, because this node voted to replace it. 0 if not blocked."""
+    """Until a tick after this time, its PINGs go unanswered while it owns slots: this node voted to replace it. Or 0."""
     vote_requested_ms: int = 0
     """When it last requested a failover vote from this node. 0 if it never has."""
     table_index: int = -1
@@ -209,6 +210,12 @@ class Member(Struct, eq=False):
     def is_hashslot(self) -> bool:
         """Whether the member is known to understand hashslot's additions to the bus protocol."""
         return self.verified_header is not None and bool(int(self.verified_header.message_flags) & _HASHSLOT_FLAG)
+
+    @property
+    def withholds_leases(self) -> bool:
+        """Whether this hashslot node has announced that its PONGs renew no lease."""
+        header = self.verified_header
+        return header is not None and int(header.message_flags) & _NO_LEASE_FLAGS == _NO_LEASE_FLAGS
 
     @property
     def display_name(self) -> str:

@@ -262,3 +262,7 @@ class Vote(Struct, frozen=True):
     epoch: int = 0
     expires_ms: int = 0
     """After this time, the candidate cannot win with this vote."""
+    is_handover: bool = False
+    """The vote is in this node's own manual failover, whose outcome it awaits. It blocks no lease at first."""
+    is_extended: bool = False
+    """The vote binds for longer than usual, because the candidate may have a majority beyond a partition."""

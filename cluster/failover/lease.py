@@ -72,7 +72,7 @@ def majority_acked_ms(core: ClusterCore) -> int:
 
 def _find_majority_time(core: ClusterCore, voters: list[Member]) -> int:
     """Return the latest time that enough of `voters` have acknowledged to form a majority with this node, or 0."""
-    acked_times = sorted((voter.acked_ping_ms for voter in voters), reverse=True)
+    acked_times = sorted((voter.acked_ping_ms for voter in voters if not voter.withholds_leases), reverse=True)
     others_needed = quorum(core.slotmap.owner_count) - 1
     return acked_times[others_needed - 1] if len(acked_times) >= others_needed else 0
 
@@ -224,6 +224,8 @@ def ping_voters(core: ClusterCore, now_ms: int, *, acked_since_ms: int, max_wait
         link = voter.link
         if remaining == 0:
             break
+        if voter.withholds_leases:
+            continue
         if voter.acked_ping_ms >= acked_since_ms:
             remaining -= 1
         elif link is not None and link.opened:

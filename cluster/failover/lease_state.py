@@ -21,6 +21,8 @@ class Lease(Struct):
     """When `check_and_renew` last ran. 0 if never."""
     wall_ahead_ms: int = 0
     """`Gossip.wall_ahead_ms` at `checked_ms`, kept to detect jumps of the wall clock."""
+    withholds_leases: bool = False
+    """This voter's PONGs renew no other primary's lease (`hidden_majority.py`)."""
     handover_until_ms: int = 0
     """After winning a manual failover: until when clients wait, instead of getting errors, while the state is fail. Or 0."""
     revalidating_since_ms: int = 0

@@ -14,6 +14,8 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
   counts its answers until the replica reports that it has won, or answers too late to still win, or the primary has a
   higher epoch than the vote. If none of that happens within `restarts.max_wait_ms`, the old primary may serve the data
   it has.
+- While the candidate may have a majority beyond a partition (`hidden_majority.py`), the vote binds without a time limit,
+  and this node votes for no other replica and renews no lease.
 - A primary that no majority has answered for two node timeouts votes only on its own replacement. A successor may have
   been elected, and would vote as well.
 - Replicas record vote requests. A replica that replaces a voter is bound by the votes that this voter may have granted.
@@ -33,10 +35,12 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from hashslot.cluster import claims
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import lease, restarts
+from hashslot.cluster.failover import hidden_majority, lease, restarts
 from hashslot.cluster.failover.failover_state import RecoveryStage, Vote
 from hashslot.cluster.saved_state import SavedVote
 from hashslot.cluster.slotmap import bits_to_slots
@@ -50,6 +54,8 @@ VOTE_TIMEOUTS = 2
 """After a vote, no other replica of the same primary gets one for this many node timeouts."""
 GRACE_TIMEOUTS = 2
 MIN_GRACE_MS = 3000
+EXTENSION_MS = 1000
+"""A vote still binds for this long after a hidden majority is ruled out, so that the candidate can reconnect."""
 
 
 def grace_period_ms(timeout_ms: int) -> int:
@@ -93,8 +99,9 @@ def on_vote_request(core: ClusterCore, candidate: Member, header: BusHeader, lin
     primary = candidate.primary
     assert primary is not None, "a candidate without a primary was not refused"
     is_manual = _is_manual_failover(header)
-    core.votes[primary.id] = Vote(candidate.id, now_ms, core.current_epoch, now_ms + vote_validity_ms(core, is_manual))
-    if primary is not core.myself or not is_manual:  # A primary that paused for a manual failover has its own timeout.
+    expires_ms, is_handover = now_ms + vote_validity_ms(core, is_manual), is_manual and primary is core.myself
+    core.votes[primary.id] = Vote(candidate.id, now_ms, core.current_epoch, expires_ms, is_handover)
+    if not is_handover:  # A primary that paused for a manual failover has its own timeout.
         block_lease(core, primary, now_ms)
     assert core.last_vote_epoch < core.current_epoch, "a voter votes once per epoch"
     core.last_vote_epoch = core.current_epoch
@@ -157,7 +164,7 @@ def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
     saved = {
         node: SavedVote(vote.candidate, vote.epoch)
         for node, vote in core.votes.items()
-        if core.members[node].lease_blocked_until_ms
+        if core.members[node].lease_blocked_until_ms or (vote.is_handover and core.myself.is_voter)
     }
     if core.manual_failover.paused and core.manual_failover.replica is not None:
         saved[core.myself.id] = SavedVote(core.manual_failover.replica, 0)
@@ -167,7 +174,7 @@ def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:
 def block_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
     """Stop answering the pings of `primary`, which this node has voted to replace, so that its lease is not renewed.
 
-    This lasts until the election's outcome is known, or at most `restarts.max_wait_ms`.
+    This lasts until the election's outcome is known, or for `restarts.max_wait_ms` unless `tick` extends it.
     """
     primary.lease_blocked_until_ms = now_ms + restarts.max_wait_ms(core.settings.node_timeout_ms)
     core.outbox.needs_state_update = core.outbox.needs_state_update or primary is core.myself
@@ -204,10 +211,74 @@ def _is_outcome_known(candidate: Member, vote: Vote) -> bool:
 
 def tick(core: ClusterCore, now_ms: int) -> None:
     """Resume answering each primary that this node voted to replace, once the wait for the outcome has timed out."""
+    _extend_open_votes(core, now_ms)
+    _end_handover_if_over(core, now_ms)
+    _update_lease_withholding(core, now_ms)
     for node in core.votes:
         primary = core.members[node]
         if primary.lease_blocked_until_ms and now_ms >= primary.lease_blocked_until_ms:
             _unblock_lease(core, primary, now_ms)
+
+
+def _list_maybe_replaced(core: ClusterCore, now_ms: int) -> list[Member]:
+    """Return the voters that this node has voted to replace, in elections whose outcome it still waits for."""
+    primaries = (core.members[node] for node in core.votes)
+    return [primary for primary in primaries if primary.is_voter and _is_vote_open(core, primary, now_ms)]
+
+
+def _is_vote_open(core: ClusterCore, primary: Member, now_ms: int) -> bool:
+    """Return whether this node still waits for the outcome of its vote to replace `primary`."""
+    vote = core.votes[primary.id]
+    candidate = core.members.get(vote.candidate)
+    if candidate is None or 0 < vote.epoch < primary.config_epoch or _is_outcome_known(candidate, vote):
+        return False
+    return bool(primary.lease_blocked_until_ms) or (vote.is_handover and hidden_majority.is_silent(core, candidate, now_ms))
+
+
+def _end_handover_if_over(core: ClusterCore, now_ms: int) -> None:
+    """Stop tracking this node's vote in its own manual failover once the outcome is known or the wait has timed out."""
+    myself, vote = core.myself, core.votes.get(core.myself.id)
+    if vote is None or not vote.is_handover:
+        return
+    candidate = core.members.get(vote.candidate)
+    is_late = now_ms >= vote.granted_ms + restarts.max_wait_ms(core.settings.node_timeout_ms)
+    if is_late or candidate is None or _is_outcome_known(candidate, vote):
+        core.votes[myself.id] = replace(vote, is_handover=False)
+        if myself.is_voter:
+            core.outbox.mark_changed(durable=False)
+
+
+def _extend_open_votes(core: ClusterCore, now_ms: int) -> None:
+    """Keep blocking the leases of the primaries whose successors may serve beyond a partition."""
+    primaries = _list_maybe_replaced(core, now_ms)
+    if not hidden_majority.is_possible(core, primaries, now_ms):
+        return
+    for primary in primaries:
+        if primary.lease_blocked_until_ms >= now_ms + EXTENSION_MS:
+            continue
+        primary.lease_blocked_until_ms = now_ms + EXTENSION_MS
+        vote = core.votes[primary.id]
+        if not vote.is_extended:
+            core.votes[primary.id] = replace(vote, is_extended=True)
+            core.outbox.mark_changed()
+            core.outbox.log(
+                Level.WARNING,
+                f"Node {vote.candidate} may have replaced {primary.display_name} beyond a partition. Waiting for it or for "
+                f"more primaries. If it is gone for good, run CLUSTER FORGET {vote.candidate} on every node.",
+            )
+
+
+def _update_lease_withholding(core: ClusterCore, now_ms: int) -> None:
+    """Renew no lease while silent candidates may have a majority, and announce any change to that."""
+    primaries = [
+        primary
+        for primary in _list_maybe_replaced(core, now_ms)
+        if hidden_majority.is_silent(core, core.members[core.votes[primary.id].candidate], now_ms)
+    ]
+    withholds = hidden_majority.is_possible(core, primaries, now_ms)
+    if withholds != core.lease.withholds_leases:
+        core.lease.withholds_leases = withholds
+        core.gossip.broadcast_pong(now_ms)
 
 
 def _unblock_lease(core: ClusterCore, primary: Member, now_ms: int) -> None:
@@ -273,6 +344,8 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
         return "its request names a different master than the one it is known to replicate"
     if primary is not core.myself and not lease.may_vote_in_other_shards(core, now_ms):
         return "this node may have been replaced by a failover"
+    if _could_create_second_majority(core, candidate, now_ms):
+        return "the outcome of this node's vote for another replica is unknown, and too few masters are reachable"
     if (
         not primary.is_failed
         and not forced
@@ -293,6 +366,12 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
     if outdated:
         return outdated
     return "" if _is_manual_failover(header) else _better_candidate_reason(core, candidate, primary, now_ms)
+
+
+def _could_create_second_majority(core: ClusterCore, candidate: Member, now_ms: int) -> bool:
+    """Return whether a vote for `candidate` must wait for the outcome of this node's votes for other replicas."""
+    others = [each for each in _list_maybe_replaced(core, now_ms) if core.votes[each.id].candidate != candidate.id]
+    return hidden_majority.is_possible(core, others, now_ms)
 
 
 def _stale_claim_reason(core: ClusterCore, header: BusHeader) -> str:

@@ -217,6 +217,7 @@ def test_vote_stops_blocking_the_old_primary_after_the_maximum_wait() -> None:
     cluster, answers = make_voter_after_vote()
     longest_ms = max_wait_ms(T)
     assert not answers(NOW + longest_ms - 1)
+    deliver_pong(cluster, C, NOW + longest_ms - 1, NOW + longest_ms - 1)  # The candidate is alone, if it is alive.
     cluster.step(Tick(), NOW + longest_ms)
     assert answers(NOW + longest_ms) == 1
 
@@ -262,6 +263,7 @@ def test_a_primary_with_a_greater_epoch_than_the_vote_is_answered_again() -> Non
     cluster.members[D].last_pong_sent_ms = NOW + 50
     deliver_pong(cluster, B, NOW + 60, NOW + 60, primary=None, flags=NodeFlag.PRIMARY, config_epoch=5, current_epoch=5)
     assert not answers(NOW + 49 + T, 5), "the replica may base a lease on the last answer"
+    voting.tick(cluster, NOW + 50 + T)
     assert answers(NOW + 50 + T, 5)
 
 

@@ -125,7 +125,7 @@ RULES: dict[str, BrokenRule] = {
         ("cut",),
         "acknowledges a write",
         "3x2",
-        first_seed=40,
+        first_seed=69,
     ),
     "take an epoch that another may take": BrokenRule(
         _make_patcher(

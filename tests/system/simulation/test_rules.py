@@ -83,6 +83,11 @@ DISABLED = {
     "test_a_vote_binds_across_a_restart": [returning(voting, "block_lease", None)],
     "test_promoted_replica_inherits_the_votes_of_its_primary": [returning(voting, "inherit_votes", None)],
     "test_possibly_replaced_primary_does_not_vote_in_other_shards": [granting("primary is not core.myself and")],
+    "test_vote_keeps_binding_while_its_candidate_may_have_a_majority": [returning(voting, "_extend_open_votes", None)],
+    "test_voter_that_missed_an_outcome_elects_no_second_majority": [granting("_could_create_second_majority")],
+    "test_primary_that_missed_the_election_gets_no_lease_from_its_voter": [
+        returning(voting, "_update_lease_withholding", None)
+    ],
     "test_vote_is_denied_during_grace_period_if_a_live_sibling_has_a_higher_offset": [
         returning(voting, "_better_candidate_reason", "")
     ],
