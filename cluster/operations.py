@@ -187,6 +187,7 @@ class ClusterOperations:
             core.gossip.drop_link(link)
         core.rejoining = False
         core.votes.clear()
+        core.myself.lease_blocked_until_ms = 0
         core.inherited_votes.clear()
         core.sync.records.clear()
         sync_epochs.on_role_changed(core, changes_shard=True)

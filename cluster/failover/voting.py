@@ -153,6 +153,7 @@ def restore_vote(core: ClusterCore, primary: Member, vote: SavedVote, now_ms: in
     expires_ms = now_ms + max(vote_validity_ms(core, is_manual) for is_manual in (False, True))
     core.votes[primary.id] = Vote(vote.candidate, 0, vote.epoch, expires_ms)  # With time 0, it delays no other candidate.
     block_lease(core, primary, now_ms)
+    core.lease.withholds_leases = True  # No member has answered yet. The first tick decides.
 
 
 def votes_to_save(core: ClusterCore) -> dict[NodeId, SavedVote]:

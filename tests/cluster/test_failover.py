@@ -255,7 +255,7 @@ def test_a_node_that_is_reset_remembers_no_vote() -> None:
     voting.block_lease(cluster, cluster.myself, NOW)
     cluster.votes[ME] = cluster.votes[B]
     cluster.operations.reset(True, False, NOW)
-    assert not cluster.saved_state().votes
+    assert not cluster.saved_state().votes and not cluster.myself.lease_blocked_until_ms
 
 
 def test_a_primary_with_a_greater_epoch_than_the_vote_is_answered_again() -> None:

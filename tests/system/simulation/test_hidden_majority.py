@@ -78,6 +78,7 @@ def test_open_vote_binds_across_a_restart_although_a_sibling_stands(mode, delay_
     voter = shard.near if mode is None else shard.primary
     voter.kill()
     voter.start()
+    assert voter.cluster.lease.withholds_leases
     shard.check_that_only_the_winner_serves()
 
 
