@@ -47,6 +47,7 @@ class Difference(Enum):
     NESTED_NEGATION = "`x (y -z|w)`"
     ATTRIBUTE = "Attributes"
     DOUBLE_NEGATION = "`- -(x|~y)` beside GEO"
+    LITERAL_STAR = "`*?` on a literal `*`"
 
 
 @dataclass(frozen=True)
@@ -331,6 +332,8 @@ class Query:
                     pieces.append("*" if draw < 0.3 else _replace_if(letter in "\\*", Difference.ESCAPE, literal, "*"))
             if not is_tag:
                 self._allow_unstemmed_index()
+                if self.dialect > 1 and pieces[-2:] == ["*", "?"]:
+                    pieces[-2:] = [Respelling(Difference.LITERAL_STAR, "*?", "?*")]
             wildcard = ["w'", self._maybe_parameter(pieces), "'"]
             # Dialect 1 reads this as words, and only hashslot accepts `*` as one of them.
             has_lone_star = self.dialect == 1 and not is_tag and re.search(r"\W\*\W", _spell(wildcard))
