@@ -596,11 +596,14 @@ class SlotMigrations:
         self.tasks.on_job_ended(job)
 
     def _wait_for_replicas(self, job: ImportJob) -> None:
-        """Send `job` a `ReplicasSynced` event once the AOF and the replicas have the imported data. Does not block.
+        """Send `job` a `ReplicasSynced` event once the AOF, the replicas and their AOFs have the data. Does not block.
 
         That way the data survives a power loss or failover after this node has taken the slots. The job has the timeout.
         """
         replication, aof = self._replication, self._aof
+        if not replication.request_replica_fsyncs():
+            replication.waits.start(job, lambda: not replication.is_stream_frozen, lambda: self._wait_for_replicas(job))
+            return
         replication.flush()
         offset = replication.offset  # The answer to a GETACK does not include that command itself.
         replication.request_acks()
@@ -626,11 +629,12 @@ class SlotMigrations:
         assert cluster is not None
         if core.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
             return False
-        if self._replication.held_replies.is_synchronous:
-            return cluster.sync.stage is SyncStage.ACTIVE
-        candidates = write_confirmation.failover_candidates(cluster, core.io.monotonic_ms())
         online = self._replication.primary_side.online_replicas
-        behind = {replica.address for replica in online if replica.acked_offset < offset}
+        if self._replication.held_replies.is_synchronous:
+            is_fsyncing = any(replica.is_fsyncing and replica.acked_offset >= offset for replica in online)
+            return cluster.sync.stage is SyncStage.ACTIVE and not is_fsyncing
+        candidates = write_confirmation.failover_candidates(cluster, core.io.monotonic_ms())
+        behind = {replica.address for replica in online if replica.acked_offset < offset or replica.is_fsyncing}
         is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
         return len(online) - len(behind) >= len(candidates) and not is_candidate_behind
 

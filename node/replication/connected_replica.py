@@ -74,6 +74,7 @@ class ConnectedReplica:
         "buffered_bytes",
         "capabilities",
         "client",
+        "is_fsyncing",
         "link",
         "over_soft_since_ms",
         "phase",
@@ -103,6 +104,8 @@ class ConnectedReplica:
         """The name under which it acknowledges in a synchronous shard, or 0."""
         self.acked_offset = 0
         self.acked_ms = now_ms
+        self.is_fsyncing = False
+        """Its last ACK said that a requested fsync is unfinished. Up to date only during a wait (`replica_waits.py`)."""
         self.progress_ms = now_ms
         """When the transfer of the payload last made progress."""
         self.buffered: deque[bytes] = deque()

@@ -94,7 +94,9 @@ class PrimarySide:
         self.refresh()
         self._schedule_serve()
 
-    def on_ack(self, client: Client, offset: int, fsynced_offset: int | None = None, sync_link: int = 0) -> None:
+    def on_ack(
+        self, client: Client, offset: int, fsynced_offset: int | None = None, sync_link: int = 0, is_fsyncing: bool = False
+    ) -> None:
         """Record that the replica on `client` has processed the stream up to `offset` (REPLCONF ACK), which may end a WAIT.
 
         `fsynced_offset` is how far its AOF is fsynced (FACK), if it has one. `sync_link` is its name for the connection
@@ -104,6 +106,7 @@ class PrimarySide:
         if replica is None:
             return
         replica.acked_ms = self._core.io.monotonic_ms()
+        replica.is_fsyncing = is_fsyncing
         # Only an acknowledgement with a link name says that the replica's AOF has the data too.
         is_first_sync_ack = sync_link not in (0, replica.sync_link)
         replica.acked_offset = offset if is_first_sync_ack else max(replica.acked_offset, offset)

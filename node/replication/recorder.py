@@ -31,6 +31,12 @@ class StreamRecorder(Protocol):
     def record_instead(self, group: CommandGroup) -> None:
         """Append the commands of `group` to the AOF as a transaction, in place of the stream's unrecorded bytes."""
 
+    def request_fsync(self) -> int:
+        """Start an fsync of all that was recorded, and return the position that ends it."""
+
+    def is_awaiting_fsync(self, position: int) -> bool:
+        """Return whether a restart would load the AOF, and it is not yet fsynced up to `position`."""
+
     def on_data_discarded(self) -> None:
         """Stop appending to the AOF, because the dataset is being dropped for a full sync. The files are kept for now."""
 

@@ -94,6 +94,7 @@ class ReplicaSide:
         self._draining = False
         self._extra_acks_left = 0
         self._acked_offset = 0
+        self._is_fsyncing = False
         self._set_aside_id = ""
         """The replication ID whose data was last set aside, so that a repeated full sync does not do that again."""
         self._has_history = replication.backlog is not None
@@ -592,6 +593,20 @@ class ReplicaSide:
         self._replication.flush()
         return self._replication.offset if recorder.safe_offset is None else recorder.safe_offset
 
+    def fsync_for_primary(self) -> None:
+        """Start an fsync of the AOF, if there is one, and send an ACK when it has ended (REPLCONF GETACK FSYNC)."""
+        replication, recorder = self._replication, self._replication.recorder
+        if recorder is None:
+            return
+        replication.flush()
+        position, self._is_fsyncing = recorder.request_fsync(), True
+        replication.waits.start(self, lambda: not recorder.is_awaiting_fsync(position), self._on_fsynced)
+
+    def _on_fsynced(self) -> None:
+        """Notify the primary that the fsync which it asked for has ended."""
+        self._is_fsyncing = False
+        self.send_ack()
+
     def send_ack(self) -> None:
         """Send REPLCONF ACK with the current offset, and FACK with the fsynced offset if the AOF is enabled.
 
@@ -609,6 +624,8 @@ class ReplicaSide:
             args += b"FACK", b"%d" % self._replication.reply_gate.fsynced_offset
         if link:
             args += b"SYNC", b"%d" % link
+        if self._is_fsyncing:
+            args += b"FSYNCING", b"1"
         self._send(resp.encode_request(args))
 
     def send_extra_ack(self) -> None:

@@ -50,6 +50,7 @@ if TYPE_CHECKING:
 NO_ID = "0" * 40
 _BATCH_BYTES = 256 * 1024
 _GETACK = resp.encode_request([b"REPLCONF", b"GETACK", b"*"])
+_GETACK_FSYNC = resp.encode_request([b"REPLCONF", b"GETACK", b"FSYNC"])
 _PING = resp.encode_request([b"PING"])
 _TICK_MS = 950
 """The period of the work that is done once a second. An idle node's ticks are a second apart, and may be a little early."""
@@ -264,7 +265,7 @@ class Replication:
 
         If `request_acks` was called, REPLCONF GETACK is appended first.
         """
-        if self.acks_requested and not self._is_stream_frozen:
+        if self.acks_requested and not self.is_stream_frozen:
             self.acks_requested = False
             if self.is_feeding:
                 self._append(_GETACK)
@@ -302,6 +303,18 @@ class Replication:
     def request_acks(self) -> None:
         """Ask all replicas for their offset (for WAIT). Requests in the same event-loop iteration share one GETACK."""
         self.acks_requested = self.is_feeding and bool(self.primary_side.replicas)
+
+    def request_replica_fsyncs(self) -> bool:
+        """Ask the replicas to fsync their AOFs, if the shard has any. Return False if a pause prevents that for now.
+
+        A replica that acknowledges this request marks its ACKs with FSYNCING until it is done. Other servers and earlier
+        versions take it for a plain GETACK.
+        """
+        if self.is_feeding and (self.recorder is not None or self.reply_gate.on_disk):
+            if self.is_stream_frozen:
+                return False
+            self._append(_GETACK_FSYNC)
+        return True
 
     def force_select(self) -> None:
         """Make the replication stream send SELECT before its next command, even if the database has not changed.
@@ -626,7 +639,7 @@ class Replication:
             self.close_backlog()
 
     @property
-    def _is_stream_frozen(self) -> bool:
+    def is_stream_frozen(self) -> bool:
         """Whether the replication stream must not grow: a manual failover is waiting, or the node has saved for shutdown."""
         return bool(self._core.pause.failover_until_ms) or self._core.flags.is_exiting
 
@@ -635,7 +648,7 @@ class Replication:
 
         It may on a primary with replicas, unless a manual failover or a shutdown needs the offset to stay fixed.
         """
-        return self.is_feeding and bool(self.primary_side.replicas) and not self._is_stream_frozen
+        return self.is_feeding and bool(self.primary_side.replicas) and not self.is_stream_frozen
 
     def on_client_closed(self, client: Client) -> None:
         """Forget the disconnected `client`'s REPLCONF options, and remove it from this node's replicas if it was one."""

@@ -181,12 +181,14 @@ def replconf(ctx: Context, args: Args) -> Reply:
                     for name, text in zip(args[index + 2 :: 2], args[index + 3 :: 2], strict=True)
                 }
                 ctx.node.replication.primary_side.on_ack(
-                    ctx.client, offset, extras.get(b"fack"), max(0, extras.get(b"sync") or 0)
+                    ctx.client, offset, extras.get(b"fack"), max(0, extras.get(b"sync") or 0), b"fsyncing" in extras
                 )
             return NO_REPLY
         if option == b"getack":
-            if ctx.node.replication.replica_side is not None:
-                ctx.node.replication.replica_side.send_ack()
+            if (replica_side := ctx.node.replication.replica_side) is not None:
+                if value == b"FSYNC" and ctx.client is replica_side.client:
+                    replica_side.fsync_for_primary()
+                replica_side.send_ack()
             return NO_REPLY
         _apply_replconf_option(ctx, option, value)
     return OK
