@@ -93,7 +93,7 @@ def change_catalog(ctx: Context, args: Args) -> Reply:
     if ctx.database.index:
         raise CommandError("Cannot create index on db != 0")
     if not ctx.client.is_primary and (node.clustered or deletes_documents(args)):
-        return _start_change(ctx, args)
+        return run_change(ctx, _change_in_steps(node, ctx.client, args))
     _check_change_access(node, ctx.client, args)
     if deletes_documents(args) and node.search.indexer is not None:  # A primary's stream cannot wait.
         delete_keys(node.shard, node.search.indexer.list_keys_now(args[1]))
@@ -118,21 +118,22 @@ def _change_locally(node: Node, args: Args) -> None:
     node.catalog_keeper.change_locally(*edit_catalog(node.search.catalog.data, args))
 
 
-def _start_change(ctx: Context, args: Args) -> Reply:
-    """Start `_change_in_steps`, and return its reply or a `Deferred` for it.
+def run_change(ctx: Context, steps: Steps[Reply]) -> Reply:
+    """Start the `steps` of a client's or a forwarded change, and return its reply or a `Deferred` for it.
 
-    If this node is or becomes a replica, success means that its shard's primary has the change too. The reply then
-    waits for no commit here, which in a synchronous shard would replace it with UNCOMMITTED.
+    If this node is or becomes a replica, the primaries have made or refused the change. The reply then waits for no commit
+    here, which in a synchronous shard would replace it with UNCOMMITTED.
     """
-    node, client = ctx.node, ctx.client
+    node = ctx.node
     reply: Reply = None
 
     def change() -> Steps[Reply]:
         """Make the change, and relabel its deferred reply if this node is a replica."""
-        result = yield from _change_in_steps(node, client, args)
-        if isinstance(reply, Deferred) and node.cluster is not None and node.cluster.myself.is_replica:
-            reply.reveals = Reveals.NOTHING
-        return result
+        try:
+            return (yield from steps)
+        finally:
+            if isinstance(reply, Deferred) and node.cluster is not None and node.cluster.myself.is_replica:
+                reply.reveals = Reveals.NOTHING
 
     reply = run_query(ctx, change())
     return reply

@@ -13,7 +13,7 @@ from hashslot.node.base.version import MODULES_SINCE
 from hashslot.node.commands.cluster.commands import require_cluster
 from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.search.aggregate import prepare_cursor_request
-from hashslot.node.commands.search.catalog import edit_catalog, is_catalog_command
+from hashslot.node.commands.search.catalog import edit_catalog, is_catalog_command, run_change
 from hashslot.node.protocol.errors import NOT_AN_INTEGER, SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Reply
@@ -101,7 +101,8 @@ def catalog(ctx: Context, args: Args) -> Reply:
         command.check_arity(request.change)
         if not is_catalog_command(command):
             raise CommandError(SYNTAX)
-    return run_query(ctx, serve_request(ctx.node.shard, request, edit_catalog))
+    steps = serve_request(ctx.node.shard, request, edit_catalog)
+    return run_change(ctx, steps) if request.change else run_query(ctx, steps)
 
 
 @group.command(

@@ -100,6 +100,11 @@ def test_node_joins_an_only_member_that_has_changed_its_address(runner: Runner) 
     assert require_success(runner, replace(plan, operations=steps)).counts["add_used_primary"]
 
 
+def test_forwarded_change_of_an_index_succeeds_while_its_maker_steps_down(runner: Runner) -> None:
+    plan = generate_plan(742678254)
+    assert require_success(runner, replace(plan, operations=plan.operations[:3])).counts["fail_over_all_shards"]
+
+
 def test_keys_keep_their_options_when_an_aof_is_loaded_under_other_defaults(runner: Runner) -> None:
     features = Features(native=NATIVE, shards=2, replicas=0, appendfsync="everysec", module_defaults=True)
     clients = tuple(Step("write_under_other_defaults", seed) for seed in range(8))
