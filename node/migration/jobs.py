@@ -622,8 +622,8 @@ class SlotMigrations:
     def _have_candidates_reached(self, offset: int) -> bool:
         """Return whether as many replicas have acknowledged `offset` as could replace this node, and none lags behind it.
 
-        In a synchronous shard only the in-sync set could, and the committed offset accounts for that. Never true while
-        this node refuses writes for lack of replicas.
+        In a synchronous shard only the in-sync set could, and the committed offset accounts for that. The fsync of any
+        replica that has caught up is awaited too. Never true while this node refuses writes for lack of replicas.
         """
         core, cluster = self._core, self._core.cluster
         assert cluster is not None

@@ -121,7 +121,7 @@ def _change_locally(node: Node, args: Args) -> None:
 def run_change(ctx: Context, steps: Steps[Reply]) -> Reply:
     """Start the `steps` of a client's or a forwarded change, and return its reply or a `Deferred` for it.
 
-    If this node is or becomes a replica, the primaries have made or refused the change. The reply then waits for no commit
+    If this node is or becomes a replica, the outcome depends only on the primaries. The reply then waits for no commit
     here, which in a synchronous shard would replace it with UNCOMMITTED.
     """
     node = ctx.node
