@@ -18,6 +18,7 @@ from itertools import islice
 from pathlib import Path
 
 from hashslot.node.commands.hyperloglog import commands as hyperloglog
+from hashslot.node.net import clock
 from hashslot.node.protocol import resp
 from tests.support.engines.socketless import ClientTransport, SocketlessServer
 from tests.support.generators.typical_requests import build_requests
@@ -123,6 +124,7 @@ def main(directory: Path, sizes: list[int]) -> None:
         return PopulatedNode(marshal.loads((directory / f"setup-{size}").read_bytes()))
 
     gc.disable()
+    clock.work_ns = int  # Otherwise a query may be suspended at the end of a time slice, and be counted only in part.
     hyperloglog.SELF_TEST_ELEMENTS = 10  # Its fixed cost would hide any growth, and exceed that of all other requests.
     by_name = build_requests()
     first = populate(_WARM_UP_SIZE)
