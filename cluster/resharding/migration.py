@@ -498,7 +498,10 @@ class ImportJob(MigrationJob):
         elif status.owned_by_myself:
             self.abort(Stage.FAILED, "Slots were unexpectedly assigned to myself during import", now_ms)
         elif status.owner != self.source:
-            self.abort(Stage.FAILED, "Slots are no longer owned by source node", now_ms)
+            # The slots of a source that has just been promoted count as unclaimed until its own claim arrives.
+            is_settled = status.owner is not None or status.is_split or status.is_released or status.peer_answered
+            if is_settled or self._claim_known or status.peer_failed or not status.holder_silent:
+                self.abort(Stage.FAILED, "Slots are no longer owned by source node", now_ms)
         elif self._paused_ms:
             self._claim_known |= status.majority_answered and status.peer_answered
             self._request_failover_if_ready(now_ms)

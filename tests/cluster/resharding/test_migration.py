@@ -454,6 +454,21 @@ def test_unexpected_message_fails_the_export(stage: Stage) -> None:
     assert job.message == "Unexpected state machine transition"
 
 
+@pytest.mark.parametrize("owner", [SOURCE, None], ids=["claimed", "unclaimed"])
+def test_import_of_unclaimed_slots_waits_for_the_answer_of_the_source(owner) -> None:
+    job = import_at(Stage.WAITING_FOR_PAUSED)
+    receive(job, SyncSlotsMessage.PAUSED)
+    step(job, migration.ReplicasSynced())
+    assert not step(job, OwnershipStatus(None, holder_silent=True, majority_answered=True))
+    step(job, OwnershipStatus(owner, holder_silent=not owner, peer_answered=True, majority_answered=True))
+    assert job.stage is (Stage.FAILOVER_REQUESTED if owner else Stage.CLEANING_UP)
+
+
+def test_import_of_unclaimed_slots_fails_at_once_if_the_source_is_forgotten() -> None:
+    job = import_at(Stage.RECEIVING_SNAPSHOT)
+    assert JobAction.REMOVE_KEYS in step(job, OwnershipStatus(None, holder_silent=True, peer_failed=True))
+
+
 def test_both_sides_time_out_unless_acks_arrive() -> None:
     out, into = export_at(Stage.REPLICATING), import_at(Stage.WAITING_FOR_PAUSED)
     for at_ms in range(START, START + 2 * TIMEOUT_MS, ACK_INTERVAL_MS):
