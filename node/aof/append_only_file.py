@@ -298,6 +298,7 @@ class AppendOnlyFile:
         if enable and not self.is_enabled:
             self._abort_rewrite()
             self._replication.flush()
+            self._abandon_writer()  # It still holds replies if the AOF was enabled before.
             self._enable()
             self._is_recording = False
             if self._rdb_saver.can_save:

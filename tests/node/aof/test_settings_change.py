@@ -61,6 +61,20 @@ def test_enabling_keeps_an_unloaded_aof_until_the_new_one_is_complete(tmp_path: 
     assert dataset(start(tmp_path)) == dataset(server) and len(list_aof_directory(tmp_path)) == 3
 
 
+@pytest.mark.parametrize("pause_ms", [0, 100])
+def test_enabling_again_does_not_hold_replies_during_the_rewrite(pause_ms: int, tmp_path: Path) -> None:
+    server = start(tmp_path)
+    server.run("SET", "k", 1)
+    server.run("CONFIG", "SET", "appendonly", "no")
+    server.world.advance(pause_ms)
+    server.run("CONFIG", "SET", "appendonly", "yes")
+    while server.node.aof.current_rewrite is not None:
+        assert write(server, "INCR", "k")
+        server.world.step()
+    server.world.advance(2)
+    assert dataset(start(tmp_path)) == dataset(server)
+
+
 def test_files_without_a_manifest_are_left_untouched(tmp_path: Path) -> None:
     server = start(tmp_path)
     server.run("SET", "k", 1)
