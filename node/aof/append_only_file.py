@@ -158,13 +158,16 @@ class AppendOnlyFile:
 
     def request_fsync(self) -> int:
         """Fsync all that was appended in the background, whatever `appendfsync` says. Return the position that ends it."""
-        if self._is_complete:
+        if self.is_enabled:
             self.writer.request_sync()
         return self.writer.appended
 
     def is_awaiting_fsync(self, position: int) -> bool:
-        """Return whether a restart would load this AOF, and it is not yet fsynced up to `position`."""
-        return self._is_complete and self.writer.synced < position
+        """Return whether the AOF is enabled and not yet fsynced up to `position`.
+
+        An AOF that still lacks its base counts too, because the rewrite fsyncs only the base.
+        """
+        return self.is_enabled and self.writer.synced < position
 
     @property
     def storage(self) -> str:
