@@ -353,7 +353,7 @@ class AofWriter:
         """Record the result of writing `data` to the AOF: `written` bytes reached the file, and `error` is None on success.
 
         On an error, the unwritten rest is queued again and the node refuses write commands. A success clears an earlier
-        error.
+        error, unless that requires a rewrite.
         """
         self.written += written
         if error is not None:
@@ -361,7 +361,7 @@ class AofWriter:
             self._record_error(error, "written")
             return
         self._written_offset = self._dequeued_offset
-        if self.error and not self._base_is_missing:
+        if self.error and not self._base_is_missing and not self.needs_new_base:
             self._clear_error()
 
     # Fsync ------------------------------------------------------------------------------------------------------------

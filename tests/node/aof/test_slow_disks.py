@@ -69,6 +69,24 @@ def test_acknowledged_client_can_read_after_fsync_fails(tmp_path: Path) -> None:
         assert write(server, "GET", "k") and server.error("SET", "k", 2).startswith("MISCONF")
 
 
+def test_write_that_succeeds_beside_a_failed_fsync_keeps_the_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server, jobs = start(tmp_path), []
+        server.world.advance(350)
+        server.run("SET", "k", 1)
+        with monkeypatch.context() as patch:
+            patch.setattr(server.io, "run_in_thread", lambda work, then: jobs.extend((work, then)))
+            server.node.aof.request_fsync()
+            server.run("SET", "k", 2)
+        disk.at, disk.kind = len(disk.calls), "error"
+        for job in jobs:
+            job()
+        assert server.error("SET", "k", 3).startswith("MISCONF")
+        server.world.advance(5000)
+        assert write(server, "SET", "k", 4) and server.node.aof.rewrites == 1
+    assert start(tmp_path).run("GET", "k") == b"4"
+
+
 def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     server, late_jobs = start(tmp_path), []
     server.run("SET", "k", 1)
