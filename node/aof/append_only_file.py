@@ -163,11 +163,8 @@ class AppendOnlyFile:
         return self.writer.appended
 
     def is_awaiting_fsync(self, position: int) -> bool:
-        """Return whether the AOF is enabled and not yet fsynced up to `position`.
-
-        An AOF that still lacks its base counts too, because the rewrite fsyncs only the base.
-        """
-        return self.is_enabled and self.writer.synced < position
+        """Return whether the AOF is enabled, but might not load up to `position` after a power loss."""
+        return self.is_enabled and (not self._is_complete or bool(self.writer.error) or self.writer.synced < position)
 
     @property
     def storage(self) -> str:
@@ -301,7 +298,6 @@ class AppendOnlyFile:
         if enable and not self.is_enabled:
             self._abort_rewrite()
             self._replication.flush()
-            self._abandon_writer()  # It still holds replies if the AOF was enabled before.
             self._enable()
             self._is_recording = False
             if self._rdb_saver.can_save:
@@ -426,6 +422,8 @@ class AppendOnlyFile:
         """
         assert self.current_rewrite is not None
         if self.current_rewrite.from_scratch:
+            # Replies wait for the new base only if a disabled AOF had yet to store their writes, or one is being repaired.
+            self.writer.gates_replies = self._is_complete or self.writer.is_holding_replies()
             self.writer.start_without_base(increment, offset)
             self._is_recording = True
         else:

@@ -35,7 +35,7 @@ class StreamRecorder(Protocol):
         """Start an fsync of all that was recorded, and return the position that ends it."""
 
     def is_awaiting_fsync(self, position: int) -> bool:
-        """Return whether the AOF is enabled and not yet fsynced up to `position`."""
+        """Return whether the AOF is enabled, but might not load up to `position` after a power loss."""
 
     def on_data_discarded(self) -> None:
         """Stop appending to the AOF, because the dataset is being dropped for a full sync. The files are kept for now."""

@@ -75,6 +75,17 @@ def test_enabling_again_does_not_hold_replies_during_the_rewrite(pause_ms: int, 
     assert dataset(start(tmp_path)) == dataset(server)
 
 
+def test_enabling_again_stores_a_held_write_before_its_reply(tmp_path: Path) -> None:
+    server = start(tmp_path, appendfsync="always")
+    server.world.advance(100)
+    assert not write(server, "SET", "k", 1) and not write(server, "SET", "k", 2)
+    replies = watch_reply_release(server)
+    server.run("CONFIG", "SET", "appendonly", "no")
+    server.run("CONFIG", "SET", "appendonly", "yes")
+    server.world.until(lambda: bool(replies))
+    assert start(tmp_path).run("GET", "k") == b"2"
+
+
 def test_files_without_a_manifest_are_left_untouched(tmp_path: Path) -> None:
     server = start(tmp_path)
     server.run("SET", "k", 1)

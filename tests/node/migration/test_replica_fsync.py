@@ -19,8 +19,8 @@ def start_shards(**settings):
     return shards
 
 
-def assert_import_awaits_fsync(shards, node_id):
-    slot, writer = key_slot(b"a"), shards.nodes[node_id].node.aof.writer
+def assert_import_awaits_replica_fsync(shards):
+    slot, writer = key_slot(b"a"), shards.nodes[D].node.aof.writer
     with patch.object(writer, "start_sync"):
         shards.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", ME)
         shards.advance(1500)
@@ -32,23 +32,24 @@ def assert_import_awaits_fsync(shards, node_id):
 
 @pytest.mark.parametrize("is_synchronous", ["no", "yes"])
 def test_target_takes_the_slots_only_after_its_replica_has_fsynced(is_synchronous):
-    assert_import_awaits_fsync(start_shards(sync_eligible=is_synchronous), D)
+    assert_import_awaits_replica_fsync(start_shards(sync_eligible=is_synchronous))
 
 
-def test_replica_fsyncs_while_it_rewrites_after_a_full_sync():
-    with patch.object(AofRewrite, "_on_slices_written"):
-        shards = start_shards()
-        assert shards.nodes[D].node.aof.lacks_synced_data
-        assert_import_awaits_fsync(shards, D)
-
-
-def test_target_fsyncs_while_it_writes_its_first_base():
-    shards = start_shards()
-    shards.query(ME, "CONFIG", "SET", "appendonly", "no")
-    with patch.object(AofRewrite, "_on_slices_written"):
-        shards.query(ME, "CONFIG", "SET", "appendonly", "yes")
-        shards.advance(500)
-        assert_import_awaits_fsync(shards, ME)
+@pytest.mark.parametrize("node_id", [ME, D], ids=["target", "replica"])
+def test_import_awaits_an_aof_that_lacks_its_base(node_id):
+    shards, slot = start_shards(), key_slot(b"a")
+    aof = shards.nodes[node_id].node.aof
+    with patch.object(AofRewrite, "_snapshot_slice", return_value=None):
+        for value in ("no", "yes"):
+            shards.query(node_id, "CONFIG", "SET", "appendonly", value)
+        shards.advance(100)
+        shards.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", ME)
+        shards.advance(1500)
+        assert shards.query(C, "GET", "a") == b"1"
+    imported = aof.writer.appended
+    shards.nodes[node_id].io.scheduler.start(aof.current_rewrite._snapshot_slice)
+    shards.advance(1500)
+    assert shards.query(ME, "GET", "a") == b"1" and aof.writer.synced >= imported
 
 
 def test_replica_fsyncs_after_reconnecting_to_a_target_without_an_aof():
@@ -59,4 +60,4 @@ def test_replica_fsyncs_after_reconnecting_to_a_target_without_an_aof():
     shards.later(400, silence.stop)
     shards.query(ME, "CLIENT", "KILL", "TYPE", "replica")
     shards.advance(200)
-    assert_import_awaits_fsync(shards, D)
+    assert_import_awaits_replica_fsync(shards)
