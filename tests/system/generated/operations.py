@@ -279,7 +279,8 @@ class Operations(Operator):
     def _stop(self, hosts: list[Host], number: int = signal.SIGTERM, gap_s: float = 0.0) -> None:
         primaries = set(self.list_primaries())
         self.world.may_be_down |= not primaries.isdisjoint(hosts)
-        self.world.may_be_uncommitted |= self.world.is_synchronous and 2 * len(primaries - {*hosts}) <= len(primaries)
+        if 2 * len(primaries - {*hosts}) <= len(primaries):
+            self.world.on_majority_lost()
         self.world.stop(hosts, number, gap_s)
 
     def _can_be_replaced(self, primary: Host) -> bool:

@@ -98,7 +98,8 @@ class Router:
             try:
                 replies = [connection.read() for _ in requests]
             except ConnectionLost as error:
-                check_lost_connection(host, began_s, error)
+                if world.now_s < world.leases_end_s:
+                    check_lost_connection(host, began_s, error)
                 executed.append((unit, UNKNOWN))
                 continue
             error = _find_decisive_error(replies)
