@@ -444,7 +444,7 @@ class AppendOnlyFile:
             self._on_writer_changed()
             return
         self.consecutive_failures = 0
-        if self.is_enabled and rewrite.from_scratch:
+        if self.is_enabled and rewrite.from_scratch and not self.writer.has_fsync_failed:
             self._is_complete = self.writer.gates_replies = True
             self.lacks_synced_data = False
             self._report_storage()  # Before any reply, or a restart would not trust the files that have its write.

@@ -130,6 +130,8 @@ class AofWriter:
         self._record_latency = record_latency
         self.policy = "everysec"
         """The value of `appendfsync`, or "no" while fsync is suspended."""
+        self.has_fsync_failed = False
+        """An fsync of the open file failed, so the disk may lack any data since `start`, even after a later one succeeds."""
         self.gates_replies = False
         """Whether replies are held until the data that they depend on is safe."""
         self.appended = self.written = self.synced = 0
@@ -221,7 +223,7 @@ class AofWriter:
         self._file = file
         self.written = self.synced = self.appended
         self._appended_offset = self._written_offset = self.synced_offset = offset
-        self._sync_is_late = False
+        self._sync_is_late = self.has_fsync_failed = False
 
     def switch_file(self, file: IncrementFile | None) -> None:
         """Write data appended from now on to `file`, after the current file has been fully written, fsynced and closed.
@@ -390,7 +392,7 @@ class AofWriter:
         if self.policy == "always":
             self._record_latency("aof-fsync-always", self._io.monotonic_ms() - self._sync_started_ms)
         if job.error is not None:
-            self.needs_new_base = True
+            self.needs_new_base = self.has_fsync_failed = True
             self._record_error(job.error, "synced")
             return
         self.synced, self.synced_offset = self._sync_target

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from hashslot.node.aof.rewrite import AofRewrite
 from tests.support.fakes.aof_nodes import call_when_safe, start, tick, write
 from tests.support.fakes.disk_faults import FaultyDisk
 from tests.support.processes.forked import fork
@@ -85,6 +86,24 @@ def test_write_that_succeeds_beside_a_failed_fsync_keeps_the_error(tmp_path: Pat
         server.world.advance(5000)
         assert write(server, "SET", "k", 4) and server.node.aof.rewrites == 1
     assert start(tmp_path).run("GET", "k") == b"4"
+
+
+def test_failed_fsync_during_the_first_rewrite_causes_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path, appendonly="no", appendfsync="no")
+        aof = server.node.aof
+        with monkeypatch.context() as patch:
+            patch.setattr(AofRewrite, "_snapshot_slice", lambda _: None)
+            server.run("CONFIG", "SET", "appendonly", "yes")
+            server.world.advance(100)
+        server.run("SET", "k", 1)
+        disk.at, disk.kind = len(disk.calls), "error"
+        position = aof.request_fsync()
+        server.world.until(lambda: bool(aof.write_error))
+        server.io.scheduler.start(aof.current_rewrite._snapshot_slice)
+        server.world.until(lambda: not aof.is_awaiting_fsync(position))
+        assert aof.rewrites == 2 and write(server, "INCR", "k")
+    assert start(tmp_path).run("GET", "k") == b"2"
 
 
 def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
