@@ -98,7 +98,7 @@ class Router:
             try:
                 replies = [connection.read() for _ in requests]
             except ConnectionLost as error:
-                if world.now_s < world.leases_end_s:
+                if not world.may_lease_have_ended(began_s):
                     check_lost_connection(host, began_s, error)
                 executed.append((unit, UNKNOWN))
                 continue

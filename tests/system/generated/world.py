@@ -54,8 +54,7 @@ class World:
         """Whether the manual allows CLUSTERDOWN now, because a primary is stopped or there is a fault."""
         self.may_be_uncommitted = False
         """Whether it allows UNCOMMITTED, because the running primaries are no majority or there is a fault."""
-        self.leases_end_s = math.inf
-        """From when a primary without a majority may close connections that wait for the replies to writes."""
+        self._majority_lost_s = -math.inf
         self.key_migrated_s: dict[int, float] = {}
         """Slot -> when a MIGRATE of the tool last succeeded."""
         self.wall_ms = START_MS
@@ -180,16 +179,21 @@ class World:
             host.absences.append([self.now_s, math.inf])
 
     def on_majority_lost(self) -> None:
-        """Allow writes with an unknown outcome until `end_disruption`. A lease may already be half over."""
+        """Allow writes with an unknown outcome until `end_disruption`."""
         if self.is_synchronous:
             self.may_be_uncommitted = True
         else:
-            self.leases_end_s = min(self.leases_end_s, self.now_s + self.node_timeout_s / 2)
+            self._majority_lost_s = self.now_s
+
+    def may_lease_have_ended(self, sent_s: float) -> bool:
+        """Return whether a primary's lease may have expired since `sent_s`, so that it has dropped unanswered requests."""
+        earliest_s, latest_s = (self._majority_lost_s + self.node_timeout_s * share for share in (0.5, 1.1))
+        return earliest_s <= self.now_s and sent_s <= latest_s
 
     def end_disruption(self) -> None:
         """Expect undisturbed service again from all running members."""
         self.may_be_down = self.may_be_uncommitted = False
-        self.leases_end_s = math.inf
+        self._majority_lost_s = -math.inf
         for host in self.list_members():
             if host.was_absent(math.inf):
                 host.absences[-1][1] = self.now_s
