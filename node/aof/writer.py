@@ -392,8 +392,7 @@ class AofWriter:
         if self.policy == "always":
             self._record_latency("aof-fsync-always", self._io.monotonic_ms() - self._sync_started_ms)
         if job.error is not None:
-            self.needs_new_base = self.has_fsync_failed = True
-            self._record_error(job.error, "synced")
+            self._record_failed_fsync(job.error)
             return
         self.synced, self.synced_offset = self._sync_target
         self._sync_is_late = self._sync_is_late and self.synced < self._late_until
@@ -456,13 +455,19 @@ class AofWriter:
             if job is not None:
                 job.ended.wait()
                 on_done(job)
+                if job.error is not None and self.has_fsync_failed:
+                    raise job.error
         while self._file is not None:
             data = self._dequeue_data()
             written, error = self._file.write(data)
             self._record_write(data, written, error)
             if error is not None:
                 raise error
-            self._file.sync()
+            try:
+                self._file.sync()
+            except OSError as failure:
+                self._record_failed_fsync(failure)
+                raise
             self.synced, self.synced_offset = self.written, self._written_offset
             if not self._queue:
                 break
@@ -484,6 +489,11 @@ class AofWriter:
             )
         self.error = error.strerror or str(error)
         self._on_change()
+
+    def _record_failed_fsync(self, error: OSError) -> None:
+        """Require a rewrite, because the kernel may have dropped data that a later fsync would not report."""
+        self.needs_new_base = self.has_fsync_failed = True
+        self._record_error(error, "synced")
 
     def _retry_write(self) -> None:
         """Write the queued data again after an error, if no thread job is running."""

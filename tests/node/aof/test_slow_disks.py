@@ -106,6 +106,22 @@ def test_failed_fsync_during_the_first_rewrite_causes_another(tmp_path: Path, mo
     assert start(tmp_path).run("GET", "k") == b"2"
 
 
+@pytest.mark.parametrize("is_in_thread", [False, True])
+def test_failed_fsync_at_shutdown_causes_a_rewrite(is_in_thread: bool, tmp_path: Path) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path, appendfsync="no")
+        aof = server.node.aof
+        server.run("SET", "k", 1)
+        disk.at, disk.kind = len(disk.calls), "error"
+        if is_in_thread:
+            aof.request_fsync()
+        with pytest.raises(OSError, match="error"):
+            aof.flush_on_shutdown()
+        server.world.advance(5000)
+        assert aof.rewrites == 1 and write(server, "INCR", "k")
+    assert start(tmp_path).run("GET", "k") == b"2"
+
+
 def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     server, late_jobs = start(tmp_path), []
     server.run("SET", "k", 1)
