@@ -375,7 +375,7 @@ class AofWriter:
 
     def start_sync(self) -> None:
         """Start an fsync in a thread, unless one is running or the AOF must be rewritten first (`needs_new_base`)."""
-        if self._sync_job is None and self._file is not None and not self.needs_new_base:
+        if self._sync_job is None and self._file is not None and not self.needs_new_base and not self._is_flushing_blocking:
             self._sync_started_ms = self._io.monotonic_ms()
             self._sync_target = self.written, self._written_offset
             self._sync_job = self._start_job(None, self._on_sync_done)

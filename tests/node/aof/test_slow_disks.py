@@ -122,6 +122,22 @@ def test_failed_fsync_at_shutdown_causes_a_rewrite(is_in_thread: bool, tmp_path:
     assert start(tmp_path).run("GET", "k") == b"2"
 
 
+def test_shutdown_after_a_slow_fsync_sees_the_next_one_fail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path)
+        server.world.advance(100)
+        server.run("SET", "k", 1)
+        server.world.advance(5)
+        with monkeypatch.context() as patch:
+            patch.setattr(server.io, "run_in_thread", lambda work, _: work())
+            server.node.aof.request_fsync()
+        server.run("SET", "k", 2)
+        server.world.until(lambda: server.node.aof.writer.delayed_fsyncs > 0)
+        disk.at, disk.kind = len(disk.calls), "error"
+        with pytest.raises(OSError, match="error"):
+            server.node.aof.flush_on_shutdown()
+
+
 def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     server, late_jobs = start(tmp_path), []
     server.run("SET", "k", 1)
