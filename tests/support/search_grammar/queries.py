@@ -138,6 +138,8 @@ class Query:
         self._options: list[Piece] = []
         self._index: list[Piece] = ["i", ""]
         self._has_text_field = self._has_negation = False
+        self._unknown_fields: list[list[Piece]] = []
+        """The operands so far whose field is not TEXT. In dialect 1, that field also applies to what follows a `|`."""
         self._text = self._make_query()
         if self._chance(0.2):
             self._options.append(self._make_option())
@@ -224,7 +226,11 @@ class Query:
             bars += "|" in separator
             if self.dialect > 1 and "|" in separator and bars > 1:
                 pieces = [self._parenthesize(Difference.LONG_UNION, pieces)]
+            earlier = self._unknown_fields.copy()
             pieces += [separator, self._make_operand(depth, is_text)]
+            has_group = "|" in separator and re.search(r"\(.*[-~@]", _spell(pieces[-1]), re.DOTALL)
+            for scoped in earlier:
+                scoped[1] = _replace_if(has_group, Difference.NO_FIELD, scoped[1], "a|b")
         return pieces
 
     def _make_operand(self, depth: int, is_text: bool) -> Piece:
@@ -252,7 +258,10 @@ class Query:
             self._has_text_field = True
             operand = self._make_operand(depth, self.dialect > 1)
             names = _replace_if(may_be_empty and re.search("[-~@]", _spell(operand)), Difference.NO_FIELD, names, "a|b")
-            return ["@", names, self._pick((":", ":", ": ", " :")), operand]
+            scoped = ["@", names, self._pick((":", ":", ": ", " :")), operand]
+            if self.dialect == 1 and names in ("g", "none"):
+                self._unknown_fields.append(scoped)
+            return scoped
         piece: Piece
         if draw < 0.42 and depth:
             piece = ["(", self._make_expression(depth - 1, is_text), ")"]
