@@ -99,7 +99,7 @@ class Operations(Operator):
 
     def _slow_down_data_links(self) -> None:
         """Sometimes delay replication and migration, until the operation has ended."""
-        delay_ms = self.random.choice((0, 10, 60, 300))
+        self.world.data_delay_ms = delay_ms = self.random.choice((0, 10, 60, 300))
         self.world.note(f"data links are delayed by {delay_ms} ms")
         self.world.platform.delay_data_links(delay_ms, only_new=delay_ms > 100 or self.random.random() < 0.5)
 

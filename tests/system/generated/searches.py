@@ -77,11 +77,16 @@ class _Searcher:
                         return reply, is_repeated
                     is_excused = was_down or world.may_be_down or any(each.was_absent(began_s) for each in world.hosts)
                     is_excused |= "in-sync replicas have not" in str(reply)  # As for any read from a disconnected replica.
+                    is_excused |= reply.code == "Timeout" and self._is_slowed_by_migration(began_s)
                     if reply.code != "LOADING" and not is_excused:
                         raise Finding(reply.code, f"{host.name} answered {request} with {reply}")
                 is_repeated = True
             world.actors.sleep(0.1)
         raise Finding("no service", f"{request} was refused for {PATIENCE_S:g} s")
+
+    def _is_slowed_by_migration(self, since_s: float) -> bool:
+        """Over a slot that migrates key by key, a query can take 16 round trips: `search-timeout` on the slowest links."""
+        return self._world.data_delay_ms >= 300 and max(self._world.key_migrated_s.values(), default=0) > since_s
 
     def compare(self, *request: bytes | str | int, is_change: bool = False) -> Any:
         """Require the oracle's reply to `request`, and return it. A change that was repeated may find itself done."""
