@@ -12,6 +12,7 @@ with an `#AT` line before the EXEC, so that the commands and the position are ei
 
 from __future__ import annotations
 
+import errno
 import os
 
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
@@ -244,6 +245,8 @@ class AppendOnlyFile:
         directory.manifest = directory.manifest.without_history()
         self._enable()
         self.writer.start(increment, self._replication.offset)
+        if directory.has_failure_marker():
+            self.writer.record_failed_fsync(OSError(errno.EIO, "an fsync failed before the restart, so a rewrite is needed"))
         self._append_preamble(increment)
         self._is_complete = self.writer.gates_replies = True
         self._measure_size()

@@ -19,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hashslot.node.aof.manifest import BASE, INCREMENT, Manifest, ManifestEntry, ManifestError, parse_manifest
-from hashslot.node.aof.writer import IncrementFile
+from hashslot.node.aof.writer import IncrementFile, get_failure_marker
 from hashslot.node.base.files import fsync_directory, write_atomically
 from hashslot.node.base.logs import log
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
@@ -163,11 +163,25 @@ class AofDirectory:
     def create_increment(self, entry: ManifestEntry) -> IncrementFile:
         """Create the empty incremental AOF file that `entry` names, fsync the directory, and return the open file."""
         self.ensure_exists()
-        path = self.file_path(entry)
-        path.unlink(missing_ok=True)  # May be left over from a process that exited before using it.
-        increment = IncrementFile(path)
+        self._remove_file(entry)  # May be left over from a process that exited before using it.
+        increment = IncrementFile(self.file_path(entry))
         fsync_directory(self.path)
         return increment
+
+    def _remove_file(self, entry: ManifestEntry) -> None:
+        """Delete the file that `entry` names and its failure marker, where they exist."""
+        path = self.file_path(entry)
+        path.unlink(missing_ok=True)
+        if self._is_marked(entry):
+            get_failure_marker(path).unlink(missing_ok=True)
+
+    def _is_marked(self, entry: ManifestEntry) -> bool:
+        """Return whether the file that `entry` names has a failure marker."""
+        return os.path.exists(get_failure_marker(self.file_path(entry)))
+
+    def has_failure_marker(self) -> bool:
+        """Return whether an fsync of a listed incremental file has failed, in this process or an earlier one."""
+        return any(map(self._is_marked, self.manifest.increments))
 
     def total_size(self) -> int:
         """Return the combined size in bytes of the base and incremental files."""
@@ -203,7 +217,7 @@ class AofDirectory:
         """
         for entry in manifest.history:
             with suppress(OSError):
-                self.file_path(entry).unlink(missing_ok=True)
+                self._remove_file(entry)
         if manifest.history:
             with suppress(OSError):
                 self.write_manifest(manifest.without_history(), lambda: self._last_written in (None, manifest))

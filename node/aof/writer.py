@@ -30,6 +30,15 @@ _FSYNC_GRACE_MS = 800
 _RETRY_MS = 1000
 
 
+def get_failure_marker(path: Path) -> Path:
+    """Return the path of the empty file whose existence shows that an fsync of the incremental file `path` has failed.
+
+    The kernel reports that only once, so the next process would trust the file. The marker need not be durable: after a
+    reboot, nothing relies on data that was not fsynced.
+    """
+    return path.with_name(f"{path.name}.fsync-failed")
+
+
 class IncrementFile:
     """An incremental AOF file, open for appending. A failed write is rolled back so that only complete requests remain."""
 
@@ -66,8 +75,13 @@ class IncrementFile:
         return written, error
 
     def sync(self) -> None:
-        """Fsync the file's data. Raises OSError if that fails."""
-        sync_file(self._fd, data_only=True)
+        """Fsync the file's data. If that fails, create its failure marker if possible, and raise OSError."""
+        try:
+            sync_file(self._fd, data_only=True)
+        except OSError:
+            with suppress(OSError):
+                get_failure_marker(self.path).touch()
+            raise
 
     def close(self) -> None:
         """Close the file, or have `on_job_done` close it if a thread is still using it."""
@@ -392,7 +406,7 @@ class AofWriter:
         if self.policy == "always":
             self._record_latency("aof-fsync-always", self._io.monotonic_ms() - self._sync_started_ms)
         if job.error is not None:
-            self._record_failed_fsync(job.error)
+            self.record_failed_fsync(job.error)
             return
         self.synced, self.synced_offset = self._sync_target
         self._sync_is_late = self._sync_is_late and self.synced < self._late_until
@@ -466,7 +480,7 @@ class AofWriter:
             try:
                 self._file.sync()
             except OSError as failure:
-                self._record_failed_fsync(failure)
+                self.record_failed_fsync(failure)
                 raise
             self.synced, self.synced_offset = self.written, self._written_offset
             if not self._queue:
@@ -490,7 +504,7 @@ class AofWriter:
         self.error = error.strerror or str(error)
         self._on_change()
 
-    def _record_failed_fsync(self, error: OSError) -> None:
+    def record_failed_fsync(self, error: OSError) -> None:
         """Require a rewrite, because the kernel may have dropped data that a later fsync would not report."""
         self.needs_new_base = self.has_fsync_failed = True
         self._record_error(error, "synced")

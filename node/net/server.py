@@ -196,7 +196,7 @@ class NodeServer:
     def _list_data_sources(self) -> list[str]:
         """Return the names of the storage (`persistence/storage.py`) that the data just loaded has all writes of."""
         if not isinstance(self._loader, RdbLoader):
-            return [FSYNCED_AOF, get_written_aof_storage()]
+            return [FSYNCED_AOF] if self.node.aof.writer.has_fsync_failed else [FSYNCED_AOF, get_written_aof_storage()]
         return [get_rdb_storage(self._loader.saved_offset)] if self.node.rdb_saver.path.exists() else []
 
     def _drop_foreign_slots(self) -> None:

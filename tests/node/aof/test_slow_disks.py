@@ -138,6 +138,23 @@ def test_shutdown_after_a_slow_fsync_sees_the_next_one_fail(tmp_path: Path, monk
             server.node.aof.flush_on_shutdown()
 
 
+def test_restart_after_a_failed_fsync_rewrites_the_aof_before_accepting_writes(tmp_path: Path) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path)
+        server.run("SET", "k", 1)
+        server.world.advance(2000)
+        disk.at, disk.kind = len(disk.calls), "error"
+        with pytest.raises(OSError, match="error"):
+            server.node.aof.flush_on_shutdown()
+    server = start(tmp_path)
+    assert server.node.aof.write_error.startswith("MISCONF") and server.run("GET", "k") == b"1"
+    server.world.advance(1000)
+    assert server.node.aof.rewrites == 1 and server.run("INCR", "k") == 2
+    assert not list(tmp_path.rglob("*.fsync-failed"))
+    server = start(tmp_path)
+    assert not server.node.aof.write_error and server.run("GET", "k") == b"2"
+
+
 def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     server, late_jobs = start(tmp_path), []
     server.run("SET", "k", 1)

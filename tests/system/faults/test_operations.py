@@ -5,7 +5,8 @@ import shutil
 import signal
 import socket
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from unittest.mock import patch
 
 import pytest
 import redis
@@ -13,6 +14,7 @@ from click.testing import CliRunner
 
 from hashslot.cli.main import main
 from hashslot.cluster.slots import key_slot
+from hashslot.node.aof import writer
 from hashslot.node.persistence.storage import get_written_aof_storage
 from tests.support.processes.cluster import ProcessCluster, tag_of
 from tests.support.processes.polling import until
@@ -57,6 +59,28 @@ def test_replica_that_was_paused_for_longer_than_its_validity_does_not_take_over
         nodes.signal(replica, signal.SIGCONT)
         until(lambda: "Disconnected from master for longer than allowed" in nodes.read_log(replica), "refused to stand")
         assert "Starting a failover election" not in nodes.read_log(replica)
+
+
+def test_primary_that_restarts_after_a_failed_fsync_waits_for_the_other_copy(tmp_path):
+    with create_cluster(tmp_path, SYNC) as nodes:
+        primary, replica = find_roles(nodes)
+        write(nodes, primary, "old")
+        until(lambda: nodes.info(primary)["sync_replicas"] == 1, "at two copies")
+        (path,) = nodes.directory_of(primary).rglob("*.incr.aof")
+        size = path.stat().st_size
+        write(nodes, primary, "acknowledged")
+        nodes.signal(primary, signal.SIGSTOP)
+        nodes.kill(replica, primary)
+        os.truncate(path, size)  # The kernel drops the data that it could not write.
+        with closing(writer.IncrementFile(path)) as file, patch.object(writer, "sync_file", side_effect=OSError):
+            with pytest.raises(OSError):
+                file.sync()
+        nodes.start(primary)
+        until(lambda: not nodes.info(primary, "persistence")["loading"], "loaded")
+        assert nodes.info(primary)["sync_epoch"] == 0
+        nodes.start(replica)
+        nodes.until_healthy()
+        assert read(nodes, nodes.primary_of(0)) == b"acknowledged"
 
 
 @pytest.mark.parametrize("primaries", [1, 2])
