@@ -245,11 +245,24 @@ class AppendOnlyFile:
         directory.manifest = directory.manifest.without_history()
         self._enable()
         self.writer.start(increment, self._replication.offset)
-        if directory.has_failure_marker():
-            self.writer.record_failed_fsync(OSError(errno.EIO, "an fsync failed before the restart, so a rewrite is needed"))
+        if increments:
+            self._detect_earlier_failure(increment)
         self._append_preamble(increment)
         self._is_complete = self.writer.gates_replies = True
         self._measure_size()
+
+    def _detect_earlier_failure(self, increment: IncrementFile) -> None:
+        """Require a rewrite if the disk may have dropped what an earlier process appended.
+
+        That process left a marker if it saw the error. Otherwise, Linux reports it to the next fsync of `increment`.
+        """
+        try:
+            increment.sync()
+        except OSError as error:
+            self.writer.record_failed_fsync(error)
+        else:
+            if self.directory.has_failure_marker():
+                self.writer.record_failed_fsync(OSError(errno.EIO, "an fsync failed before the restart"))
 
     def _create_first_base(self) -> None:
         """Create the base file of a new AOF at startup, from the data in memory.

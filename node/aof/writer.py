@@ -39,6 +39,16 @@ def get_failure_marker(path: Path) -> Path:
     return path.with_name(f"{path.name}.fsync-failed")
 
 
+def sync_aof_file(path: Path, descriptor: int) -> None:
+    """Fsync the data of the open AOF file `path`. If that fails, try to create its failure marker, and raise OSError."""
+    try:
+        sync_file(descriptor, data_only=True)
+    except OSError:
+        with suppress(OSError):
+            get_failure_marker(path).touch()
+        raise
+
+
 class IncrementFile:
     """An incremental AOF file, open for appending. A failed write is rolled back so that only complete requests remain."""
 
@@ -75,13 +85,8 @@ class IncrementFile:
         return written, error
 
     def sync(self) -> None:
-        """Fsync the file's data. If that fails, create its failure marker if possible, and raise OSError."""
-        try:
-            sync_file(self._fd, data_only=True)
-        except OSError:
-            with suppress(OSError):
-                get_failure_marker(self.path).touch()
-            raise
+        """Fsync the file's data. Raises OSError if that fails."""
+        sync_aof_file(self.path, self._fd)
 
     def close(self) -> None:
         """Close the file, or have `on_job_done` close it if a thread is still using it."""

@@ -33,7 +33,8 @@ from hashslot.node.aof.file_format import (
     read_base_position,
 )
 from hashslot.node.aof.manifest import ManifestError
-from hashslot.node.base.files import sync_file, truncate_with_backup
+from hashslot.node.aof.writer import sync_aof_file
+from hashslot.node.base.files import truncate_with_backup
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError, RdbError
 from hashslot.node.clients.transactions import TransactionManager
@@ -402,7 +403,7 @@ class AofLoader:
         elif not self._is_replay:
             # Writes continue in a later file, and would not load if a power loss left this one with an incomplete end.
             with suppress(PermissionError), self._paths[0].open("r+b") as file:
-                sync_file(file.fileno())
+                sync_aof_file(self._paths[0], file.fileno())
         del self._paths[0]
 
     def _is_rest_zeros(self) -> bool:
@@ -475,7 +476,7 @@ class AofLoader:
         if isinstance(error, LoadError):
             return error
         if isinstance(error, OSError):
-            return LoadError(f"The append-only file {path} cannot be read: {error.strerror}")
+            return LoadError(f"The append-only file {path} cannot be read or synced: {error.strerror}")
         offset = error.offset if isinstance(error, RdbError) and error.offset is not None else self._file_offset
         reason = error.reason if isinstance(error, RdbError) else str(error)
         remedy = (

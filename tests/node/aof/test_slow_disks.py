@@ -6,17 +6,19 @@ import resource
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import redis
 
 from hashslot.node.aof.rewrite import AofRewrite
+from hashslot.node.aof.writer import IncrementFile
 from tests.support.fakes.aof_nodes import call_when_safe, start, tick, write
 from tests.support.fakes.disk_faults import FaultyDisk
 from tests.support.processes.forked import fork
 from tests.support.processes.ports import free_port
 from tests.support.processes.servers import start as start_server
-from tests.support.simulated.world import World
+from tests.support.simulated.world import StartupFailed, World
 
 
 @pytest.mark.parametrize("sync_ms", [5, 700, 3000, 20_000])
@@ -153,6 +155,21 @@ def test_restart_after_a_failed_fsync_rewrites_the_aof_before_accepting_writes(t
     assert not list(tmp_path.rglob("*.fsync-failed"))
     server = start(tmp_path)
     assert not server.node.aof.write_error and server.run("GET", "k") == b"2"
+
+
+def test_startup_sees_a_disk_error_that_the_previous_process_did_not(tmp_path: Path) -> None:
+    start(tmp_path).run("SET", "k", 1)
+    with patch.object(IncrementFile, "sync", side_effect=[OSError("failed")]):
+        assert start(tmp_path).node.aof.writer.has_fsync_failed
+
+
+def test_fsync_that_fails_while_an_earlier_file_is_loaded_is_remembered(tmp_path: Path) -> None:
+    server = start(tmp_path)
+    server.run("SET", "k", 1)
+    server.node.aof.directory.add_increment().close()
+    with patch("hashslot.node.aof.writer.sync_file", side_effect=[None, OSError("failed")]), pytest.raises(StartupFailed):
+        start(tmp_path)
+    assert start(tmp_path).node.aof.writer.has_fsync_failed
 
 
 def test_late_job_of_an_aborted_rewrite_leaves_the_newer_manifest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -72,9 +72,12 @@ def test_primary_that_restarts_after_a_failed_fsync_waits_for_the_other_copy(tmp
         nodes.signal(primary, signal.SIGSTOP)
         nodes.kill(replica, primary)
         os.truncate(path, size)  # The kernel drops the data that it could not write.
-        with closing(writer.IncrementFile(path)) as file, patch.object(writer, "sync_file", side_effect=OSError):
-            with pytest.raises(OSError):
-                file.sync()
+        with (
+            closing(writer.IncrementFile(path)) as file,
+            patch.object(writer, "sync_file", side_effect=OSError),
+            pytest.raises(OSError),
+        ):
+            file.sync()
         nodes.start(primary)
         until(lambda: not nodes.info(primary, "persistence")["loading"], "loaded")
         assert nodes.info(primary)["sync_epoch"] == 0
