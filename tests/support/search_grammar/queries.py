@@ -264,7 +264,9 @@ class Query:
             return scoped
         piece: Piece
         if draw < 0.42 and depth:
+            outside = self._unknown_fields.copy()
             piece = ["(", self._make_expression(depth - 1, is_text), ")"]
+            self._unknown_fields = outside
         elif draw < 0.65 and (not is_text or self._chance(0.02)):
             piece = _replace_if(is_text, Difference.LENIENCE, self._make_filter(), "red")
         else:

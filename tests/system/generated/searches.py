@@ -85,7 +85,7 @@ class _Searcher:
         raise Finding("no service", f"{request} was refused for {PATIENCE_S:g} s")
 
     def _is_slowed_by_migration(self, since_s: float) -> bool:
-        """Over a slot that migrates key by key, a query can take 16 round trips: `search-timeout` on the slowest links."""
+        """Return whether the extra round trips for a slot that migrates key by key can add up to `search-timeout`."""
         return self._world.data_delay_ms >= 300 and max(self._world.key_migrated_s.values(), default=0) > since_s
 
     def compare(self, *request: bytes | str | int, is_change: bool = False) -> Any:
