@@ -262,7 +262,7 @@ class AppendOnlyFile:
             self.writer.record_failed_fsync(error)
         else:
             if self.directory.has_failure_marker():
-                self.writer.record_failed_fsync(OSError(errno.EIO, "an fsync failed before the restart"))
+                self.writer.record_failed_fsync(OSError(errno.EIO, "an earlier fsync failed; rewriting the file"))
 
     def _create_first_base(self) -> None:
         """Create the base file of a new AOF at startup, from the data in memory.

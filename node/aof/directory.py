@@ -180,8 +180,8 @@ class AofDirectory:
         return os.path.exists(get_failure_marker(self.file_path(entry)))
 
     def has_failure_marker(self) -> bool:
-        """Return whether an fsync of a listed incremental file has failed, in this process or an earlier one."""
-        return any(map(self._is_marked, self.manifest.increments))
+        """Return whether an fsync of a listed data file has failed, in this process or an earlier one."""
+        return any(map(self._is_marked, self.manifest.data_files))
 
     def total_size(self) -> int:
         """Return the combined size in bytes of the base and incremental files."""

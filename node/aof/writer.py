@@ -31,7 +31,7 @@ _RETRY_MS = 1000
 
 
 def get_failure_marker(path: Path) -> Path:
-    """Return the path of the empty file whose existence shows that an fsync of the incremental file `path` has failed.
+    """Return the path of the empty file whose existence shows that an fsync of the AOF file `path` has failed.
 
     The kernel reports that only once, so the next process would trust the file. The marker need not be durable: after a
     reboot, nothing relies on data that was not fsynced.

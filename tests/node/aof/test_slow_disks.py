@@ -163,11 +163,15 @@ def test_startup_sees_a_disk_error_that_the_previous_process_did_not(tmp_path: P
         assert start(tmp_path).node.aof.writer.has_fsync_failed
 
 
-def test_fsync_that_fails_while_an_earlier_file_is_loaded_is_remembered(tmp_path: Path) -> None:
+@pytest.mark.parametrize("successes", [0, 1], ids=["base", "increment"])
+def test_fsync_that_fails_while_an_earlier_file_is_loaded_is_remembered(tmp_path: Path, successes: int) -> None:
     server = start(tmp_path)
     server.run("SET", "k", 1)
     server.node.aof.directory.add_increment().close()
-    with patch("hashslot.node.aof.writer.sync_file", side_effect=[None, OSError("failed")]), pytest.raises(StartupFailed):
+    with (
+        patch("hashslot.node.aof.writer.sync_file", side_effect=[None] * successes + [OSError("failed")]),
+        pytest.raises(StartupFailed),
+    ):
         start(tmp_path)
     assert start(tmp_path).node.aof.writer.has_fsync_failed
 
