@@ -150,7 +150,7 @@ class Operator:
 
     def wait_until_healthy(self) -> None:
         """Wait until the running members serve all slots, without any intervention."""
-        self.world.data_delay_ms = 0
+        self.world.slowest_links_until_s = min(self.world.slowest_links_until_s, self.world.now_s)
         self.world.platform.delay_data_links(0, only_new=False)
         if not self.world.actors.poll(lambda: not self._find_problem(), _RECOVERY_S, 0.4):
             raise Finding("no recovery", "\n".join([self._find_problem(), *map(self._describe, self.world.list_members())]))

@@ -99,7 +99,9 @@ class Operations(Operator):
 
     def _slow_down_data_links(self) -> None:
         """Sometimes delay replication and migration, until the operation has ended."""
-        self.world.data_delay_ms = delay_ms = self.random.choice((0, 10, 60, 300))
+        delay_ms = self.random.choice((0, 10, 60, 300))
+        if delay_ms == 300:
+            self.world.slowest_links_until_s = float("inf")
         self.world.note(f"data links are delayed by {delay_ms} ms")
         self.world.platform.delay_data_links(delay_ms, only_new=delay_ms > 100 or self.random.random() < 0.5)
 

@@ -86,7 +86,7 @@ class _Searcher:
 
     def _is_slowed_by_migration(self, since_s: float) -> bool:
         """Return whether the extra round trips for a slot that migrates key by key can add up to `search-timeout`."""
-        return self._world.data_delay_ms >= 300 and max(self._world.key_migrated_s.values(), default=0) > since_s
+        return min(self._world.slowest_links_until_s, max(self._world.key_migrated_s.values(), default=0)) > since_s
 
     def compare(self, *request: bytes | str | int, is_change: bool = False) -> Any:
         """Require the oracle's reply to `request`, and return it. A change that was repeated may find itself done."""

@@ -55,8 +55,8 @@ class World:
         self.may_be_uncommitted = False
         """Whether it allows UNCOMMITTED, because the running primaries are no majority or there is a fault."""
         self._majority_lost_s = -math.inf
-        self.data_delay_ms = 0
-        """The delay that an operation last put on the links between nodes."""
+        self.slowest_links_until_s = -math.inf
+        """Until when an operation had the longest delay on the links between nodes."""
         self.key_migrated_s: dict[int, float] = {}
         """Slot -> when a MIGRATE of the tool last succeeded."""
         self.wall_ms = START_MS
