@@ -32,6 +32,8 @@ def count_gets(servers: list[Any]) -> int:
 
 def check_caching(cached: Any, other: Any, servers: list[Any]) -> None:
     """Assert that `cached` does not request a key again until `other` has changed it."""
+    for key in KEYS:
+        cached.get(key)  # Opens all connections: redis-py empties its cache when it reconnects to a startup node.
     for round_number in range(5):
         for key in KEYS:
             other.set(key, f"{key} {round_number}")
