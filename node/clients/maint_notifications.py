@@ -14,6 +14,12 @@ On a standalone server:
 
 The formats are those that redis-py, node-redis, Lettuce, Jedis and go-redis parse: numbers are integers, and everything
 else is a string. `seq` increases, and distinguishes messages even across nodes.
+
+Nothing is sent unless `maint-notifications` is on. Libraries request the messages by default, and their reactions harm
+applications that work on Redis and Valkey, which send none. redis-py reconnects all busy connections to a source node, so
+subscribers lose unread messages, and it shortens long socket timeouts to 10 s. node-redis aborts blocked commands. A node
+cannot spare only those clients: it does not know which connections share a pool, and an idle connection reads a message
+only with its next command, when the application may have subscribed or blocked since.
 """
 
 from __future__ import annotations
@@ -85,8 +91,10 @@ class MaintenanceNotifier:
         """Subscribe `client` to push messages about slot migrations and failovers.
 
         `endpoint_type` is its MOVING-ENDPOINT-TYPE option, which decides whether MOVING messages include an address.
-        Maintenance that is already in progress is announced after the reply.
+        Maintenance that is already in progress is announced after the reply. Does nothing if `maint-notifications` is off.
         """
+        if not self._core.config.maint_notifications:
+            return
         if not self.clients:  # No state was tracked while there were no subscribers.
             if (cluster := self._core.cluster) is None:
                 maintenance = self._get_maintenance()

@@ -172,6 +172,10 @@ SUPPORTED = {
     "log-timestamp-format": "Format of log timestamps: Redis's (`legacy`), `iso8601`, or Unix time in `milliseconds`.",
     "logfile": "Path of the log file. Empty: standard output.",
     "loglevel": "Minimum severity of the lines that are logged.",
+    "maint-notifications": (
+        "Send maintenance notifications to the connections that request them from now on. Client libraries then "
+        "reconnect and change their timeouts, which can lose pub/sub messages and interrupt blocking commands."
+    ),
     "masterauth": "Password for authenticating to this node's primary.",
     "masteruser": (
         "User for authenticating to this node's primary and to the targets of slot migrations. Empty: the default user."

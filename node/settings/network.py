@@ -44,6 +44,7 @@ class NetworkSettings:
     tcp_keepalive = Int(300)
     timeout = Int(0)
     client_gather_us = Int(50, high=1000)
+    maint_notifications = Bool(False)
     maxclients = Int(10000, low=1, high=UINT_MAX)
     requirepass = Text(sensitive=True)
     socket_mark_id = Int(0, high=UINT_MAX, immutable=True)

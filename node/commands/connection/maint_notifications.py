@@ -28,7 +28,7 @@ group = client_group
 )
 def client_maint_notifications(ctx: Context, args: Args) -> Reply:
     """Handle CLIENT MAINT_NOTIFICATIONS: turn push messages about slot migrations and failovers on or
-    off. ON needs RESP3.
+    off. ON needs RESP3, and is accepted without effect unless `maint-notifications` is on.
     """
     if not ctx.client.authenticated:
         raise CommandError(errors.NO_AUTH)

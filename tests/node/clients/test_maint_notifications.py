@@ -22,7 +22,8 @@ A, B, C = (NodeId(letter * 40) for letter in "abc")
 
 
 def connect_listener(redis: Harness, *options: str) -> PushClient:
-    """Return a new client that has enabled maintenance notifications."""
+    """Return a new client that has enabled maintenance notifications, on a node that sends them."""
+    redis.run("CONFIG", "SET", "maint-notifications", "yes")
     subscriber = PushClient(redis, 3)
     assert subscriber.run("CLIENT", "MAINT_NOTIFICATIONS", "ON", *options) == "OK"
     return subscriber
@@ -234,6 +235,26 @@ def test_aborted_shutdown_is_announced() -> None:
     redis.node.reply_gate.acknowledged[99] = -1
     redis.run("SHUTDOWN")
     redis.run("SHUTDOWN", "ABORT")
+    redis.node.maint_notifications.poll()
+    assert [message[0] for message in read_notifications(subscriber)] == [b"FAILING_OVER", b"FAILED_OVER"]
+
+
+@pytest.mark.parametrize("clustered", [False, True])
+def test_request_is_accepted_without_effect_by_default(clustered: bool) -> None:
+    redis = Harness(clustered=clustered)
+    subscriber = PushClient(redis, 3)
+    assert subscriber.run("CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "internal-ip") == "OK"
+    redis.node.pause.pause_for_failover(redis.node.now_ms + 1000)
+    assert subscriber.read_messages() == [] and not redis.io.pending_callbacks
+
+
+def test_turning_the_setting_off_still_ends_an_announced_maintenance() -> None:
+    """Otherwise the client would keep its relaxed timeouts."""
+    redis = Harness()
+    subscriber = connect_listener(redis)
+    redis.node.pause.pause_for_failover(redis.node.now_ms + 1000)
+    redis.run("CONFIG", "SET", "maint-notifications", "no")
+    redis.node.pause.pause_for_failover(0)
     redis.node.maint_notifications.poll()
     assert [message[0] for message in read_notifications(subscriber)] == [b"FAILING_OVER", b"FAILED_OVER"]
 

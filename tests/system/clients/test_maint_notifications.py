@@ -17,6 +17,7 @@ from redis.backoff import ConstantBackoff
 from redis.cluster import RedisCluster
 from redis.retry import Retry
 
+import hashslot
 from tests.support.admin_tool import run
 from tests.support.oracle.replies import RawConnection, ReplyTree
 from tests.support.processes.nodejs import SCRIPTS_DIR
@@ -29,6 +30,7 @@ from tests.support.tools import require_tool
 pytestmark = pytest.mark.real
 
 THREADS = 4
+NOTIFYING = ("--maint-notifications", "yes")
 
 
 class BackgroundLoad:
@@ -99,7 +101,7 @@ class NodeRedisLoad:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[UpProcess]:
-    with UpProcess("--cluster-node-timeout", "2000") as found:
+    with UpProcess("--cluster-node-timeout", "2000", *NOTIFYING) as found:
         yield found
 
 
@@ -151,6 +153,28 @@ def test_slot_migration_causes_no_client_errors(cluster: UpProcess, method: str)
     assert not load.errors
 
 
+def test_subscribers_keep_their_messages_when_another_slot_moves_by_default() -> None:
+    """After SMIGRATED on any of its connections, redis-py would reconnect the subscribers and drop their unread messages."""
+    with hashslot.Cluster(nodes=3, replicas=0) as quiet, RedisCluster(quiet.host, quiet.port) as client:
+        source = client.get_node_from_key("a")
+        assert source == client.get_node_from_key("foo") != client.get_node_from_key("b")
+        sharded, plain = client.pubsub(), client.pubsub(source)
+        sharded.ssubscribe("a")
+        plain.subscribe("news")
+        assert sharded.get_sharded_message(timeout=5) and plain.get_message(timeout=5)
+        client.get("a")  # Leaves an idle connection in the same pool.
+        source.redis_connection.config_set("maint-notifications", "yes")
+        with closing(subscribe_to_notifications(source.port)) as witness:
+            source.redis_connection.config_set("maint-notifications", "no")
+            quiet.move_slot("foo", to="b")
+            assert [decode_message(witness.read())[0] for _ in range(2)] == ["SMIGRATING", "SMIGRATED"]
+        for number in range(10):
+            client.spublish("a", number)
+            client.publish("news", number, target_nodes=source)
+        for read in (sharded.get_sharded_message, plain.get_message):
+            assert [(read(timeout=5) or {}).get("data") for _ in range(10)] == [b"%d" % number for number in range(10)]
+
+
 def test_manual_failover_causes_no_client_errors(cluster: UpProcess) -> None:
     ports = cluster.ports
     with BackgroundLoad(ports[1]) as load, closing(subscribe_to_notifications(ports[0])) as wire:
@@ -178,7 +202,7 @@ def test_node_redis_keeps_working_through_cluster_changes(cluster: UpProcess) ->
 
 def test_node_redis_follows_a_standalone_failover(tmp_path: Path) -> None:
     """The MOVING notification is the client's only source for the new primary's address."""
-    with start("hashslot", tmp_path) as old, start("hashslot", tmp_path) as new:
+    with start("hashslot", tmp_path, *NOTIFYING) as old, start("hashslot", tmp_path) as new:
         new.client.replicaof("127.0.0.1", old.port)
         new.until_in_sync()
         with NodeRedisLoad(old.port, "node") as load:
