@@ -13,7 +13,6 @@ with an `#AT` line before the EXEC, so that the commands and the position are ei
 from __future__ import annotations
 
 import errno
-import os
 
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
 from hashslot.node.aof.directory import AofDirectory
@@ -79,6 +78,9 @@ class AppendOnlyFile:
         self.consecutive_failures = 0
         """Failed rewrites since the last successful one."""
         self._last_attempt_ms = 0
+        """When the last rewrite ended, on the monotonic clock."""
+        self._was_repair = False
+        """Whether the last rewrite was started because a disk error had made the AOF unusable."""
         self.base_size = 0
         """Total size of the files after the last rewrite, or at startup (aof_base_size)."""
         self._measured_size = 0
@@ -237,15 +239,18 @@ class AppendOnlyFile:
         Raises: OSError if they cannot be created or opened.
         """
         directory = self.directory
-        if directory.manifest.base is None and not directory.manifest.increments:
+        is_new = not directory.manifest.data_files
+        if is_new:
             self._create_first_base()
+        else:
+            directory.sync_found_files()
         increments = directory.manifest.increments
         increment = IncrementFile(directory.file_path(increments[-1])) if increments else directory.add_increment()
         directory.remove_history(directory.manifest)
         directory.manifest = directory.manifest.without_history()
         self._enable()
         self.writer.start(increment, self._replication.offset)
-        if increments:
+        if not is_new:
             self._detect_earlier_failure(increment)
         self._append_preamble(increment)
         self._is_complete = self.writer.gates_replies = True
@@ -270,14 +275,11 @@ class AppendOnlyFile:
         If data was loaded from an RDB file, hard-link that file instead where possible, and schedule a rewrite.
         """
         core, directory = self._core, self.directory
-        base = directory.allocate_base()
         if not any(map(len, core.databases)) and not self._replication.dataset.list_libraries():
             write_base_blocking(self._replication, directory)
             return
         try:
-            directory.ensure_exists()
-            directory.file_path(base).unlink(missing_ok=True)
-            os.link(self._rdb_saver.path, directory.file_path(base))
+            base = directory.link_base(self._rdb_saver.path)
         except OSError:  # Not every file system supports hard links.
             write_base_blocking(self._replication, directory)
             return
@@ -415,7 +417,7 @@ class AppendOnlyFile:
         """Start a background AOF rewrite, which replaces the AOF's files with a snapshot of the data, and return at once."""
         self.rewrite_scheduled = False
         self.rewrites += 1
-        self._last_attempt_ms = self._core.now_ms
+        self._was_repair = self.writer.needs_new_base
         from_scratch = not self._is_complete or bool(self.writer.error)
         self.directory.ensure_manifest_read()
         self.current_rewrite = AofRewrite(
@@ -452,7 +454,7 @@ class AppendOnlyFile:
         assert rewrite is not None
         self.last_rewrite_ok = not error
         self.last_rewrite_duration_s = (self._core.now_ms - rewrite.started_ms) // 1000
-        self._last_attempt_ms = self._core.now_ms
+        self._last_attempt_ms = self._core.io.monotonic_ms()
         self._update_fsync_policy()
         if error:
             self.consecutive_failures += 1
@@ -509,22 +511,23 @@ class AppendOnlyFile:
         if (
             self.current_rewrite is None
             and not self._core.flags.mask & (SlowPathFlags.LOADING | SlowPathFlags.BUSY)
-            and self._is_rewrite_due(now_ms)
+            and self._is_rewrite_due(monotonic_ms)
         ):
             self._start_rewrite()
 
-    def _is_rewrite_due(self, now_ms: int) -> bool:
-        """Return whether to start an automatic AOF rewrite at `now_ms`.
+    def _is_rewrite_due(self, monotonic_ms: int) -> bool:
+        """Return whether to start an automatic AOF rewrite at `monotonic_ms`.
 
         True if the files lack part of the dataset, a rewrite is scheduled, or the AOF has outgrown
         `auto-aof-rewrite-percentage` and `auto-aof-rewrite-min-size`. False while the data cannot be saved, or during
-        the delay after a failed rewrite.
+        the delay after a rewrite that has failed, or whose repair has not lasted because the disk still fails.
         """
         needs_base = not self._is_complete or self.writer.needs_new_base
         if not self._rdb_saver.can_save:
             return False
         backoff_ms = _RETRY_MS if needs_base else min(_RETRY_MS << min(self.consecutive_failures, 20), _RETRY_MAX_MS)
-        if self.consecutive_failures and now_ms - self._last_attempt_ms < backoff_ms:
+        was_in_vain = self.consecutive_failures > 0 or (self._was_repair and self.writer.needs_new_base)
+        if was_in_vain and monotonic_ms - self._last_attempt_ms < backoff_ms:
             return False
         if self.rewrite_scheduled or needs_base:
             return True

@@ -7,6 +7,9 @@
 The manifest is replaced atomically, and a file is deleted only after a manifest on disk lists it as history. A process
 never reuses a sequence number: after an error it is unknown which of two manifests is on disk, so the files of both
 must survive.
+
+No write is acknowledged before all files that it depends on are durable, with their names. That includes files that this
+process has only found, which may have been copied from a backup a moment ago.
 """
 
 from __future__ import annotations
@@ -19,8 +22,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from hashslot.node.aof.manifest import BASE, INCREMENT, Manifest, ManifestEntry, ManifestError, parse_manifest
-from hashslot.node.aof.writer import IncrementFile, get_failure_marker
-from hashslot.node.base.files import fsync_directory, write_atomically
+from hashslot.node.aof.writer import IncrementFile, get_failure_marker, mark_on_failure
+from hashslot.node.base.files import fsync_directory, remove_unneeded_file, sync_path, write_atomically
 from hashslot.node.base.logs import log
 from hashslot.node.persistence.snapshot_file import remove_stale_temp_files
 from hashslot.node.settings.config import Config
@@ -74,7 +77,7 @@ class AofDirectory:
         if self.path.is_dir():
             remove_stale_temp_files(self.path)
             for path in self.path.glob("*.manifest.*.tmp"):
-                path.unlink(missing_ok=True)
+                remove_unneeded_file(path)
         return self._read_manifest()
 
     def _read_manifest(self) -> Manifest | None:
@@ -150,6 +153,31 @@ class AofDirectory:
             fsync_directory(self.path.parent)
             self._is_durable = True
 
+    def sync_found_files(self) -> None:
+        """Fsync the manifest, the directory, and each data file but the last incremental one, which the writer fsyncs."""
+        files = self.manifest.data_files
+        for path in map(self.file_path, files[:-1] if self.manifest.increments else files):
+            with mark_on_failure(path):
+                sync_path(path)
+        sync_path(self.manifest_path)
+        fsync_directory(self.path)
+        self.ensure_exists()
+
+    def link_base(self, source: Path) -> ManifestEntry:
+        """Create a durable base file that is a hard link to the RDB file `source`, and return its entry."""
+        base = self.allocate_base()
+        path = self.file_path(base)
+        try:
+            self.ensure_exists()
+            self._remove_file(base)
+            os.link(os.path.realpath(source), path)  # On Linux, a symbolic link would itself be linked.
+            sync_path(path)
+            fsync_directory(self.path)
+        except OSError:
+            remove_unneeded_file(path)
+            raise
+        return base
+
     def allocate_base(self) -> ManifestEntry:
         """Return a manifest entry for a base file with an unused sequence number."""
         self._last_sequence += 1
@@ -165,7 +193,11 @@ class AofDirectory:
         self.ensure_exists()
         self._remove_file(entry)  # May be left over from a process that exited before using it.
         increment = IncrementFile(self.file_path(entry))
-        fsync_directory(self.path)
+        try:
+            fsync_directory(self.path)
+        except OSError:
+            increment.close()
+            raise
         return increment
 
     def _remove_file(self, entry: ManifestEntry) -> None:
@@ -213,11 +245,13 @@ class AofDirectory:
         """Delete the obsolete AOF files that `manifest` lists as history, then rewrite the manifest file without them.
 
         The caller must already have written `manifest` to disk. If a newer manifest has been written since, the
-        manifest file is left alone. I/O errors are ignored.
+        manifest file is left alone. I/O errors are not raised.
         """
         for entry in manifest.history:
-            with suppress(OSError):
+            try:
                 self._remove_file(entry)
+            except OSError as error:
+                log.warning("Cannot delete %s, which is no longer needed: %s", self.file_path(entry), error.strerror)
         if manifest.history:
             with suppress(OSError):
                 self.write_manifest(manifest.without_history(), lambda: self._last_written in (None, manifest))

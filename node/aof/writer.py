@@ -14,8 +14,8 @@ from __future__ import annotations
 import os
 import time
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Event
 
@@ -31,7 +31,7 @@ _RETRY_MS = 1000
 
 
 def get_failure_marker(path: Path) -> Path:
-    """Return the path of the empty file whose existence shows that an fsync of the AOF file `path` has failed.
+    """Return the path of the empty file whose existence shows that an fsync or close of the AOF file `path` failed.
 
     The kernel reports that only once, so the next process would trust the file. The marker need not be durable: after a
     reboot, nothing relies on data that was not fsynced.
@@ -39,10 +39,11 @@ def get_failure_marker(path: Path) -> Path:
     return path.with_name(f"{path.name}.fsync-failed")
 
 
-def sync_aof_file(path: Path, descriptor: int) -> None:
-    """Fsync the data of the open AOF file `path`. If that fails, try to create its failure marker, and raise OSError."""
+@contextmanager
+def mark_on_failure(path: Path) -> Iterator[None]:
+    """Try to create the failure marker of the AOF file `path` if the block raises OSError, which is then raised again."""
     try:
-        sync_file(descriptor, data_only=True)
+        yield
     except OSError:
         with suppress(OSError):
             get_failure_marker(path).touch()
@@ -78,27 +79,41 @@ class IncrementFile:
                     written += os.write(self._fd, view[written:])
         except OSError as write_error:
             error = write_error
-            with suppress(OSError):
+            try:
                 os.ftruncate(self._fd, self._size)
-            written = os.fstat(self._fd).st_size - self._size
+                written = 0
+            except OSError:
+                with suppress(OSError):  # The failed call may have stored some bytes too.
+                    written = os.fstat(self._fd).st_size - self._size
         self._size += written
         return written, error
 
     def sync(self) -> None:
         """Fsync the file's data. Raises OSError if that fails."""
-        sync_aof_file(self.path, self._fd)
+        with mark_on_failure(self.path):
+            sync_file(self._fd, data_only=True)
 
     def close(self) -> None:
-        """Close the file, or have `on_job_done` close it if a thread is still using it."""
+        """Close the file, or have `on_job_done` close it if a thread is still using it.
+
+        A failure, which NFS and quotas use to report lost writes, is logged and marked but not raised. This process
+        closes a file only after it has fsynced it or stopped relying on it, so only the next process needs to know.
+        """
         self._closing = True
-        if not self.active_jobs:
-            os.close(self._fd)
+        if self.active_jobs or self._fd < 0:
+            return
+        descriptor, self._fd = self._fd, -1  # A failed close releases the descriptor too, so it must not be repeated.
+        try:
+            with mark_on_failure(self.path):
+                os.close(descriptor)
+        except OSError as error:
+            log.warning("Error closing the append-only file %s: %s", self.path, error.strerror)
 
     def on_job_done(self) -> None:
         """Record that a background write or fsync on this file has ended. Close the file if `close` was waiting for that."""
         self.active_jobs -= 1
-        if self._closing and not self.active_jobs:
-            os.close(self._fd)
+        if self._closing:
+            self.close()
 
 
 class _DiskJob:

@@ -9,9 +9,12 @@ import errno
 import os
 import shutil
 import tempfile
+from contextlib import suppress
 from enum import Enum
 from pathlib import Path
 from typing import IO
+
+from hashslot.node.base.logs import log
 
 try:
     import fcntl
@@ -62,6 +65,29 @@ def sync_file(descriptor: int, *, data_only: bool = False) -> None:
         os.fsync(descriptor)
 
 
+def sync_path(path: Path) -> None:
+    """Block until the content of the file at `path` would survive a power loss, whichever process has written it.
+
+    Does nothing for a read-only file on Windows, which can fsync a file only with write access.
+
+    Raises: OSError if the file cannot be opened, or the disk fails.
+    """
+    if os.name == "posix":
+        _open_and_sync(path, os.O_RDONLY)
+    elif os.access(path, os.W_OK):
+        _open_and_sync(path, os.O_RDWR)
+
+
+def _open_and_sync(path: Path, flags: int) -> None:
+    """Open the file or directory at `path` with `flags`, fsync it, and close it. Raises OSError if the first two fail."""
+    descriptor = open_descriptor(path, flags)
+    try:
+        sync_file(descriptor)
+    finally:
+        with suppress(OSError):  # Only the fsync's result says whether the data is durable.
+            os.close(descriptor)
+
+
 def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, durability: Durability = Durability.NEW) -> None:
     """Replace the file at `path` with `data`, so that after a crash it has either the old or the new content.
 
@@ -80,10 +106,18 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, durability: 
         _set_permissions(name, mode)
         os.replace(name, path)
     except BaseException:
-        Path(name).unlink(missing_ok=True)
+        remove_unneeded_file(Path(name))
         raise
     if durability is Durability.NEW:
         fsync_directory(path.parent)
+
+
+def remove_unneeded_file(path: Path) -> None:
+    """Delete the file at `path` if it exists. A failure is only logged, so that cleaning up cannot interrupt a recovery."""
+    try:
+        path.unlink(missing_ok=True)
+    except OSError as error:
+        log.warning("Cannot delete %s, which is no longer needed: %s", path, error.strerror)
 
 
 def _set_permissions(name: str, mode: int) -> None:
@@ -105,11 +139,7 @@ def fsync_directory(directory: Path) -> None:
     if os.name != "posix":
         return
     try:
-        handle = open_descriptor(directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            sync_file(handle)
-        finally:
-            os.close(handle)
+        _open_and_sync(directory, os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
         if error.errno not in (errno.EBADF, errno.EISDIR) and error.errno not in _UNSUPPORTED:
             raise

@@ -14,7 +14,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -33,7 +32,6 @@ from hashslot.node.aof.file_format import (
     read_base_position,
 )
 from hashslot.node.aof.manifest import ManifestError
-from hashslot.node.aof.writer import sync_aof_file
 from hashslot.node.base.files import truncate_with_backup
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError, RdbError
@@ -400,10 +398,6 @@ class AofLoader:
         self._file = None
         if len(self._paths) == 1 and not self._is_replay:
             self._restore_replication_state()
-        elif not self._is_replay:
-            # Writes continue in a later file, and would not load if a power loss left this one with an incomplete end.
-            with suppress(PermissionError), self._paths[0].open("r+b") as file:
-                sync_aof_file(self._paths[0], file.fileno())
         del self._paths[0]
 
     def _is_rest_zeros(self) -> bool:

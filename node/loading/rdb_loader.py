@@ -241,7 +241,12 @@ class RdbLoader:
 
     @property
     def _drops_expired(self) -> bool:
-        """Whether expired keys are left out. Not if their DELs must wait, as on a replica, or a mocked clock may go back."""
+        """Whether expired keys are left out. Not if their DELs must wait, as on a replica, or a mocked clock may go back.
+
+        With `appendonly`, this file becomes the base of an AOF, which must record those DELs before any later write.
+        """
+        if self._core.config.appendonly:
+            return False
         return not (self._is_replica or self._must_keep_offset or self._replication.dataset.expiry.is_lazy)
 
     def _count_native_keys(self, keys: int) -> None:

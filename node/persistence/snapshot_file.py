@@ -16,7 +16,7 @@ from itertools import count
 from pathlib import Path
 from queue import SimpleQueue
 
-from hashslot.node.base.files import fsync_directory, sync_file
+from hashslot.node.base.files import fsync_directory, remove_unneeded_file, sync_file
 
 _TEMPORARY_NAME = re.compile(r"temp-(\d+)(?:-\d+)?\.rdb")
 _FSYNC_EVERY_BYTES = 8 << 20
@@ -25,7 +25,7 @@ _numbers = count()
 
 
 class SnapshotFile:
-    """One attempt to write an RDB file. Any method may raise OSError.
+    """One attempt to write an RDB file. Any method but `abort` may raise OSError.
 
     Use either the blocking `write` and `commit`, or `write_in_background` and `commit_in_background` followed by
     polling `is_committed`.
@@ -137,8 +137,9 @@ class SnapshotFile:
 
     def _remove_temporary(self) -> None:
         """Close the temporary file and delete it, if it still exists."""
-        self._file.close()
-        self._temporary.unlink(missing_ok=True)
+        with suppress(OSError):  # It can only report the loss of data that is being discarded.
+            self._file.close()
+        remove_unneeded_file(self._temporary)
 
 
 def remove_stale_temp_files(directory: Path) -> None:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
+from hashslot.node.aof.rewrite import AofRewrite
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
-from tests.support.fakes.aof_nodes import call_when_safe, close_all_nodes, dataset, start, tick
-from tests.support.fakes.disk_faults import FaultCase, FaultyDisk, every_fault
-from tests.support.simulated.world import StartupFailed, WorldNode
+from tests.support.fakes.aof_nodes import call_when_safe, close_all_nodes, dataset, rewrite, start, tick
+from tests.support.fakes.disk_faults import CLEANUP_CALLS, FaultCase, FaultyDisk, every_fault
+from tests.support.simulated.world import StartupFailed, World, WorldNode
 
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 """Files are left open after a simulated crash."""
@@ -66,7 +69,7 @@ def write_step(disk: FaultyDisk, server: WorldNode, progress: AofProgress, step:
     raise AssertionError("the disk is well, and replies wait")
 
 
-def write_and_rewrite(policy: str) -> object:
+def write_and_rewrite(policy: str) -> Callable[[FaultyDisk, AofProgress], None]:
     def scenario(disk: FaultyDisk, progress: AofProgress) -> None:
         try:
             server = start(disk.directory, appendfsync=policy)
@@ -79,6 +82,7 @@ def write_and_rewrite(policy: str) -> object:
             write_step(disk, server, progress, step)
         server.world.until(lambda: server.node.aof.current_rewrite is None)
         server.world.advance(3)
+        assert len(disk.writable_handles) == 1 or server.node.aof.write_error, "a file was left open"
 
     return scenario
 
@@ -144,13 +148,16 @@ def check_recovery(case: FaultCase, keeps_without_power: bool, before: bool = Fa
         assert {(0, b"k%d" % step) for step in range(len(steps))} == {(0, key) for key in steps}, state
 
 
-@pytest.mark.parametrize(("policy", "lasting"), [("always", False), ("always", True), ("everysec", False)])
+@pytest.mark.parametrize(
+    ("policy", "lasting", "spreads_to"),
+    [("always", False, ()), ("always", True, ()), ("always", False, CLEANUP_CALLS), ("everysec", False, ())],
+)
 def test_acknowledged_writes_survive_a_fault_in_any_disk_call(
-    policy: str, lasting: bool, tmp_path_factory: pytest.TempPathFactory
+    policy: str, lasting: bool, spreads_to: tuple[str, ...], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     cases = 0
     place = tmp_path_factory.mktemp("disk")
-    for case in every_fault(place, write_and_rewrite(policy), AofProgress, persistent=lasting):  # type: ignore[arg-type]
+    for case in every_fault(place, write_and_rewrite(policy), AofProgress, persistent=lasting, spreads_to=spreads_to):
         cases += 1
         check_recovery(case, keeps_without_power=policy == "always")
         progress: AofProgress = case.notes
@@ -180,3 +187,56 @@ def test_existing_data_survives_a_fault_while_the_aof_is_set_up(
         cases += 1
         check_recovery(case, keeps_without_power=True, before=True)
     assert cases > 10
+
+
+def create_aof(directory: Path) -> None:
+    start(directory).run("SET", "before", 1)
+    close_all_nodes()
+
+
+def create_aof_with_only_a_base(directory: Path) -> None:
+    server = start(directory, appendonly="no")
+    server.run("SET", "before", 1)
+    rewrite(server)
+    assert not server.node.aof.directory.manifest.increments
+
+
+@pytest.mark.parametrize("is_read_only", [False, True])
+@pytest.mark.parametrize("create", [create_rdb_file, create_legacy_aof, create_aof, create_aof_with_only_a_base])
+def test_power_loss_after_starting_on_a_fresh_copy_keeps_acknowledged_writes(
+    create: Callable[[Path], None], is_read_only: bool, tmp_path: Path
+) -> None:
+    """A backup that was just copied is only in the page cache, names included."""
+    backup, directory = tmp_path / "backup", tmp_path / "node"
+    backup.mkdir()
+    directory.mkdir()
+    create(backup)
+    for path in backup.rglob("*.rdb") if is_read_only else ():
+        path.chmod(0o444)
+    with FaultyDisk(directory) as disk, patch.object(AofRewrite, "start"):
+        shutil.copytree(backup, directory, dirs_exist_ok=True)
+        progress = AofProgress()
+        write_step(disk, start(directory, appendfsync="always"), progress, 0)
+    check_recovery(FaultCase(disk, progress, "no fault"), keeps_without_power=True, before=True)
+
+
+def test_symbolic_link_to_an_rdb_file_gives_a_base_that_loads(tmp_path: Path) -> None:
+    create_rdb_file(tmp_path)
+    (tmp_path / "dump.rdb").rename(tmp_path / "backup.rdb")
+    (tmp_path / "dump.rdb").symlink_to("backup.rdb")
+    with patch.object(AofRewrite, "start"):
+        start(tmp_path).run("SET", "after", 2)
+    assert start(tmp_path).run("MGET", "before", "after") == [b"1", b"2"]
+
+
+def test_key_that_had_expired_in_a_linked_base_can_be_written_again(tmp_path: Path) -> None:
+    """If the AOF lacked its deletion, the next load would apply the write to the expired key."""
+    world = World()
+    server = start(tmp_path, world, appendonly="no")
+    server.run("SET", "before", 1)
+    server.run("SET", "counter", 100, "PX", 50)
+    server.run("SAVE")
+    world.advance(100)
+    with patch.object(AofRewrite, "start"):
+        assert start(tmp_path, world, 7001).run("INCR", "counter") == 1
+    assert start(tmp_path, world, 7002).run("GET", "counter") == b"1"

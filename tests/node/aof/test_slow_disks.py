@@ -72,6 +72,67 @@ def test_acknowledged_client_can_read_after_fsync_fails(tmp_path: Path) -> None:
         assert write(server, "GET", "k") and server.error("SET", "k", 2).startswith("MISCONF")
 
 
+@pytest.mark.parametrize("policy", ["always", "everysec"])
+def test_writes_resume_if_closing_the_file_fails_after_its_fsync(policy: str, tmp_path: Path) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path, appendfsync=policy)
+        disk.break_calls("fdatasync", "close")
+        server.run("SET", "k", 1)
+        server.world.until(lambda: server.node.aof.consecutive_failures > 0)
+        disk.heal()
+        server.world.advance(5200)
+        assert server.node.aof.current_rewrite is None and server.run("INCR", "k") == 2
+        server.world.advance(5)
+    assert start(tmp_path).run("GET", "k") == b"2"
+    assert not list(tmp_path.rglob("*.fsync-failed"))
+
+
+def test_failed_close_makes_the_next_process_rewrite_the_aof(tmp_path: Path) -> None:
+    """It may be the only report that earlier writes did not reach the disk."""
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path, appendfsync="no")
+        server.run("SET", "k", 1)
+        disk.break_calls("close")
+        server.node.aof.on_data_discarded()
+    assert start(tmp_path).node.aof.writer.has_fsync_failed
+
+
+def test_failed_write_is_repeated_once_if_the_file_cannot_be_examined(tmp_path: Path) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path, appendfsync="no")
+        server.world.advance(100)
+        disk.break_calls("write", "ftruncate")
+        with patch("os.fstat", side_effect=OSError("stale file handle")):
+            server.run("INCR", "k")
+            server.world.until(lambda: bool(server.node.aof.write_error))
+        disk.heal()
+        server.world.advance(2000)
+        assert write(server, "INCR", "k")
+    assert start(tmp_path).run("GET", "k") == b"2"
+
+
+@pytest.mark.parametrize("policy", ["always", "everysec"])
+def test_rewrites_are_five_seconds_apart_while_only_incremental_fsyncs_fail(policy: str, tmp_path: Path) -> None:
+    with FaultyDisk(tmp_path) as disk:
+        server = start(tmp_path, appendfsync=policy)
+        aof = server.node.aof
+        disk.break_calls("fdatasync")
+        server.run("SET", "k", 1)
+        server.world.advance(14_000)
+        assert aof.rewrites == 3
+        disk.heal()
+        server.world.advance(5200)
+        assert not aof.write_error and server.run("INCR", "k") == 2
+
+
+def test_startup_ignores_a_temporary_manifest_that_cannot_be_deleted(tmp_path: Path) -> None:
+    start(tmp_path).run("SET", "k", 1)
+    (tmp_path / "appendonlydir/appendonly.aof.manifest.x.tmp").touch()
+    with FaultyDisk(tmp_path) as disk:
+        disk.break_calls("unlink")
+        assert start(tmp_path).run("GET", "k") == b"1"
+
+
 def test_write_that_succeeds_beside_a_failed_fsync_keeps_the_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with FaultyDisk(tmp_path) as disk:
         server, jobs = start(tmp_path), []
@@ -169,7 +230,7 @@ def test_fsync_that_fails_while_an_earlier_file_is_loaded_is_remembered(tmp_path
     server.run("SET", "k", 1)
     server.node.aof.directory.add_increment().close()
     with (
-        patch("hashslot.node.aof.writer.sync_file", side_effect=[None] * successes + [OSError("failed")]),
+        patch("hashslot.node.aof.directory.sync_path", side_effect=[None] * successes + [OSError("failed")]),
         pytest.raises(StartupFailed),
     ):
         start(tmp_path)

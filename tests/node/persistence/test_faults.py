@@ -14,7 +14,7 @@ from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.protocol.errors import CommandError
 from tests.node.persistence.saving import info, saving_node, wait_for_save
-from tests.support.fakes.disk_faults import Crash, FaultCase, FaultyDisk, every_fault
+from tests.support.fakes.disk_faults import CLEANUP_CALLS, Crash, FaultCase, FaultyDisk, every_fault
 from tests.support.harness import START_MS, make_single_node_cluster
 from tests.support.simulated.world import World, load
 
@@ -88,6 +88,12 @@ def test_rdb_file_survives_a_fault_in_any_disk_call(tmp_path: Path) -> None:
             assert bool(progress.refused) == (case.disk.kind != "short"), case.call
             assert [path.name for path in case.disk.directory.iterdir()] == ["dump.rdb"], f"{case.call}: something is left"
     assert cases > 40
+
+
+def test_saving_recovers_if_cleaning_up_after_a_fault_fails_too(tmp_path: Path) -> None:
+    for case in every_fault(tmp_path, save_versions, SaveProgress, spreads_to=CLEANUP_CALLS):
+        assert_snapshot_intact(case)
+        assert case.disk.crashed or case.notes.acknowledged == len(CONTENTS) - 1
 
 
 @pytest.mark.parametrize("second", [Durability.NEW, Durability.OLD_OR_NEW])

@@ -7,7 +7,8 @@
 A scenario writes below `disk.directory` and records what was acknowledged. While it runs, `open` and the `os` functions
 that modify files are replaced; paths outside the directory are unaffected. The faults are errors (EIO, or ENOSPC in the
 middle of a write), short writes, and crashes. After a crash no call has any effect, so code that would not run in a
-dead process (`finally`, other threads) leaves no trace.
+dead process (`finally`, other threads) leaves no trace. Closing a file that is open for writing can fail too, as
+on NFS, and then still releases the descriptor, as on Linux.
 
 A killed process leaves everything that it wrote. A power loss leaves what was fsynced, and anything from none to all of
 the rest (`disk_model.py`). Both extremes are tested, as well as directory entries that survive without their data.
@@ -20,7 +21,7 @@ import errno
 import io
 import os
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Literal, Self
@@ -32,8 +33,10 @@ from tests.support.fakes.disk_model import DiskModel, write_files
 FaultKind = Literal["error", "full", "short", "crash"]
 KINDS: tuple[FaultKind, ...] = ("error", "full", "short", "crash")
 _ONLY_WRITES: tuple[FaultKind, ...] = ("full", "short")
-_CALLS = ("open", "write", "fsync", "fdatasync", "ftruncate", "truncate")
+_CALLS = ("open", "close", "write", "fsync", "fdatasync", "ftruncate", "truncate")
 _CALLS += ("replace", "rename", "unlink", "remove", "mkdir", "rmdir", "link")
+CLEANUP_CALLS = ("close", "unlink", "ftruncate")
+"""The calls with which a program cleans up after an error."""
 _CHANGES = os.O_WRONLY | os.O_RDWR
 
 
@@ -45,17 +48,28 @@ class FaultyDisk:
     """A context manager that intercepts writes below `directory`.
 
     Call number `at` (from 0) fails in the way that `kind` names. With `persistent`, later calls of the same name fail
-    too, until `heal`.
+    too, until `heal`. The calls named in `spreads_to` fail with EIO from that first fault until `heal`.
     """
 
-    def __init__(self, directory: Path, at: int = -1, kind: FaultKind = "error", *, persistent: bool = False) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        at: int = -1,
+        kind: FaultKind = "error",
+        *,
+        persistent: bool = False,
+        spreads_to: Collection[str] = (),
+    ) -> None:
         self.directory = directory
-        self.at, self.kind, self.persistent = at, kind, persistent
+        self.at, self.kind, self.persistent, self.spreads_to = at, kind, persistent, spreads_to
         self.calls: list[str] = []
         """The names of the system calls made, in order."""
         self.crashed = False
         self._broken = ""
+        self._has_failed = False
         self._handles: set[int] = set()
+        self.writable_handles: set[int] = set()
+        """The descriptors that are open for writing."""
         self.files_after_power_loss: dict[bool, dict[Path, bytes]] = {}
         """The fsynced data at the end of the context, by whether the directories keep their latest entries."""
         self._real = {name: getattr(os, name) for name in _CALLS}
@@ -72,13 +86,18 @@ class FaultyDisk:
 
     def __exit__(self, *_: object) -> None:
         self._patch.undo()
+        self.writable_handles.clear()
         self.files_after_power_loss[False] = self._model.read_after_power_loss(lambda: False)
         self.files_after_power_loss[True] = self._model.read_after_power_loss(lambda: True)
         self._model.close()
 
     def heal(self) -> None:
         """Stop injecting faults."""
-        self.at, self._broken = -1, ""
+        self.at, self._broken, self._has_failed = -1, "", False
+
+    def break_calls(self, *names: str) -> None:
+        """Make the calls with these `names`, and no others, fail with EIO from now on."""
+        self.spreads_to, self._has_failed = names, True
 
     # Intercepted calls ------------------------------------------------------------------------------------------------
 
@@ -95,6 +114,9 @@ class FaultyDisk:
         def called(first: Any, *more: Any, **options: Any) -> Any:
             if not self._is_watched(first):
                 return real(first, *more, **options)
+            if name == "close":
+                real(first)
+                return self.on_closed(first)
             if name == "open" and not (more and more[0] & _CHANGES):
                 if self.crashed:
                     raise Crash
@@ -108,6 +130,7 @@ class FaultyDisk:
             found = None if "sync" in name else real(first, *more, **options)  # Durability is only simulated.
             if name == "open":
                 self._handles.add(found)
+                self.writable_handles.add(found)
             elif name in ("fsync", "fdatasync"):
                 self._model.fsync(first)
             return found
@@ -120,12 +143,15 @@ class FaultyDisk:
             raise Crash
         number = len(self.calls)
         self.calls.append(name)
+        if self._has_failed and name in self.spreads_to:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
         if number != self.at and name != self._broken:
             return size
         if self.kind == "crash":
             if name != "write":
                 self._crash()
             return size // 2
+        self._has_failed = self.kind != "short"
         if self.persistent:
             self._broken = name
         if self.kind == "error":
@@ -155,6 +181,7 @@ class FaultyDisk:
             self._inject_fault("open")
         raw = _FaultyRawFile(self, file, mode.replace("b", "").replace("t", ""), options.pop("closefd", True))
         self._handles.add(raw.fileno())
+        self.writable_handles.add(raw.fileno())
         if buffering == 0:
             return raw  # type: ignore[return-value]
         buffered = io.BufferedRandom(raw) if "+" in mode else io.BufferedWriter(raw)
@@ -168,6 +195,13 @@ class FaultyDisk:
     def truncate(self) -> None:
         """Record a file object's truncation, subject to faults."""
         self._inject_fault("ftruncate")
+
+    def on_closed(self, handle: int) -> None:
+        """Record that `handle` has been released, and raise the fault of that call if one is due."""
+        self._handles.discard(handle)
+        if handle in self.writable_handles:
+            self.writable_handles.remove(handle)
+            self._inject_fault("close")
 
 
 class _FaultyRawFile(io.FileIO):
@@ -183,6 +217,12 @@ class _FaultyRawFile(io.FileIO):
     def truncate(self, size: int | None = None) -> int:
         self._disk.truncate()
         return super().truncate(size)
+
+    def close(self) -> None:
+        if not self.closed:
+            handle = self.fileno()
+            super().close()
+            self._disk.on_closed(handle)
 
 
 # All faults of a scenario ---------------------------------------------------------------------------------------------
@@ -218,6 +258,7 @@ def every_fault(
     new_notes: Callable[[], Any],
     *,
     persistent: bool = False,
+    spreads_to: Collection[str] = (),
     before: Path | None = None,
 ) -> Iterator[FaultCase]:
     """Run `scenario` once for each disk call that it makes and each way in which that call can fail.
@@ -239,7 +280,7 @@ def every_fault(
             directory = root / f"{number}-{kind}"
             _prepare_directory(directory, before)
             notes = new_notes()
-            with FaultyDisk(directory, number, kind, persistent=persistent) as disk:
+            with FaultyDisk(directory, number, kind, persistent=persistent, spreads_to=spreads_to) as disk:
                 try:
                     scenario(disk, notes)
                 except Crash:

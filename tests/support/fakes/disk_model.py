@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable
+from os import close as close_unpatched
 from os import open as open_unpatched
 from pathlib import Path
 
@@ -28,7 +29,7 @@ class DiskModel:
 
     def close(self) -> None:
         while self._handles:
-            os.close(self._handles.popitem()[1])
+            close_unpatched(self._handles.popitem()[1])
 
     def fsync(self, descriptor: int) -> None:
         """Record the content of an open file or directory as durable."""
@@ -69,7 +70,7 @@ class DiskModel:
             if self._is_directory(inode):
                 named += self._read_entries(inode).values()
         for inode in set(self._handles).difference(named, *map(dict.values, self._synced_entries.values())):
-            os.close(self._handles.pop(inode))
+            close_unpatched(self._handles.pop(inode))
             self._synced_data.pop(inode, None)
             self._synced_entries.pop(inode, None)
         return named
