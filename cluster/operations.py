@@ -102,6 +102,7 @@ class ClusterOperations:
         member = core.members.get(NodeId(node))
         if member is None:
             if core.gossip.members.is_banned(NodeId(node), now_ms):
+                core.gossip.postponed_meets.pop(NodeId(node), None)
                 return []
             raise ClusterError(f"ERR Unknown node {node}")
         if member is core.myself:
@@ -185,6 +186,8 @@ class ClusterOperations:
             core.gossip.remove_member(member)
         for link in list(core.gossip.links.values()):
             core.gossip.drop_link(link)
+        core.gossip.missed_meets.clear()
+        core.gossip.postponed_meets.clear()
         core.rejoining = False
         core.votes.clear()
         core.myself.lease_blocked_until_ms = 0

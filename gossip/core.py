@@ -98,7 +98,9 @@ class GossipCore:
         self.address_claims: dict[NodeId, AddressClaim] = {}
         """Member -> its reported new address, while that is being verified."""
         self.missed_meets: dict[tuple[str, int], int] = {}
-        """(IP, bus port) of a node that did not answer MEET in time -> when the handshake was abandoned."""
+        """(IP, bus port) of a node that did not answer in time -> when the handshake was abandoned."""
+        self.postponed_meets: dict[NodeId, int] = {}
+        """Node that was met during its ban -> the time from which its PING restarts the handshake."""
         self._last_link_id: LinkId = 0
         self.wall_ahead_ms = 0
         """The wall clock minus the monotonic clock. Gossip entries carry wall-clock times."""
@@ -230,7 +232,9 @@ class GossipCore:
     # Members -------------------------------------------------------------------------------------------------------
 
     def remove_member(self, member: Member) -> None:
-        """Remove `member` from the table and close its links."""
+        """Remove `member` from the table and close its links. No earlier MEET will bring it back."""
+        self.missed_meets.pop((member.address.ip, member.address.bus_port), None)
+        self.postponed_meets.pop(member.id, None)
         self.cluster.on_member_removed(member)
         self.drop_link(member.link)
         self.drop_link(member.inbound_link)
@@ -241,9 +245,21 @@ class GossipCore:
         self.outbox.mark_changed()
 
     def forget_member(self, member: Member, until_ms: int) -> None:
-        """Remove `member`, and ban it so that gossip cannot add it again before `until_ms`."""
+        """Remove `member`, and ban it so that gossip cannot add it again before `until_ms`.
+
+        A handshake in progress with its address will not add it either, but may still add a new node there.
+        """
         self.members.ban(member.id, until_ms)
         self.remove_member(member)
+        if (pending := self.find_handshake(member.address)) is not None:
+            pending.forgotten_id = member.id
+
+    def find_handshake(self, address: Address) -> Member | None:
+        """Return the temporary member of the handshake in progress with the bus port at `address`, or None."""
+        for member in self.members:
+            if member.flags & HANDSHAKE and (member.address.ip, member.address.bus_port) == (address.ip, address.bus_port):
+                return member
+        return None
 
     def set_failed(self, member: Member, now_ms: int) -> None:
         """Mark `member` as FAIL and clear its PFAIL flag."""

@@ -178,7 +178,8 @@ def _resend_meet_if_needed(gossip: GossipCore, member: Member, link: BusLink, no
     """Resend MEET on `link` if `member` answers pings but has not connected back, and so does not know this node.
 
     Without this, which Redis lacks, the membership would stay one-sided forever. The resending stops for good once
-    `member` has kept an inbound link open for longer than any handshake lasts.
+    `member` has connected back in time (`handshake.on_connected_back`), or has kept a later link open for longer than any
+    handshake lasts.
     """
     lifetime_ms = gossip.handshake_timeout_ms
     if member.inbound_link is not None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from hashslot.gossip import handshake
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.detector import add_report, count_reports, withdraw_report
 from hashslot.gossip.events import Level
@@ -143,6 +144,8 @@ def process_extensions(gossip: GossipCore, sender: Member, message: Ping, now_ms
             replica.shard_id = shard_id
         gossip.outbox.mark_changed(update_state=False)
     for node, seconds in extensions.forgotten:
+        if node == gossip.myself.id:
+            sender.meet_sent_ms = 0  # Another MEET would undo the FORGET.
         _process_forgotten_node(gossip, node, seconds, now_ms)
 
 
@@ -153,4 +156,7 @@ def _process_forgotten_node(gossip: GossipCore, node: NodeId, seconds: int, now_
     """
     member = gossip.members.get(node)
     if member is not None and member is not gossip.myself and member is not gossip.myself.primary:
-        gossip.forget_member(member, now_ms + seconds * 1000)
+        was_met_during_ban, until_ms = gossip.members.is_banned(node, now_ms), now_ms + seconds * 1000
+        gossip.forget_member(member, until_ms)
+        if was_met_during_ban:
+            handshake.postpone_meet(gossip, member, until_ms)

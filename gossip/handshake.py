@@ -5,9 +5,14 @@ sends MEET. Node B answers with a PONG, which gives A the real ID of B. B also c
 address, connects to it and sends a PING, whose PONG gives B the ID of A. A node that does not answer in time is
 dropped.
 
-If B is busy, A may have dropped it by the time B connects, and only B would know the other from then on. So A remembers
-the addresses that it was asked to meet, and restarts the handshake when a PING comes from one of them. In addition, a
-node that has completed a handshake resends MEET until the other node connects to it (`cron.py`).
+A handshake can end with only one node knowing the other, which in Redis is permanent. From outside, that looks the same
+as a node that has run CLUSTER FORGET or RESET, and those must last. So each side repairs only what it knows has failed:
+
+- A node whose own handshake has timed out remembers the address, and tries again when a PING comes from there.
+- A node resends MEET (`cron.py`) to a member that has not connected back in time, and never once it has.
+
+A MEET overrides this node's ban of a forgotten node, as in Redis, but the bans in other nodes' gossip remove it again.
+Redis then drops the MEET. Here it takes effect when those bans have ended.
 """
 
 from __future__ import annotations
@@ -20,15 +25,7 @@ from hashslot.gossip.members import HANDSHAKE, MEET, PRIMARY, REPLICA, BusLink, 
 from hashslot.gossip.messages import BusHeader
 
 MISSED_MEET_TTL_MS = 600_000
-"""How long after an unanswered MEET a PING from that address still restarts the handshake."""
-
-
-def is_in_progress(gossip: GossipCore, ip: str, bus_port: int) -> bool:
-    """Return whether a handshake with the node at this bus address is already in progress."""
-    return any(
-        member.flags & HANDSHAKE and member.address.ip == ip and member.address.bus_port == bus_port
-        for member in gossip.members
-    )
+"""How long after a handshake has timed out a PING from that address still restarts it."""
 
 
 def start_handshake(gossip: GossipCore, address: Address, now_ms: int, *, send_meet: bool) -> Member | None:
@@ -36,7 +33,7 @@ def start_handshake(gossip: GossipCore, address: Address, now_ms: int, *, send_m
 
     The first message is a MEET if `send_meet` is true, and otherwise a PING.
     """
-    if is_in_progress(gossip, address.ip, address.bus_port):
+    if gossip.find_handshake(address) is not None:
         return None
     flags = HANDSHAKE | MEET if send_meet else HANDSHAKE
     member = Member(random_id(gossip.random), address, flags, created_ms=now_ms)
@@ -55,20 +52,37 @@ def on_meet_from_unknown(gossip: GossipCore, link: BusLink, header: BusHeader, n
 
 
 def abandon_handshake(gossip: GossipCore, member: Member, now_ms: int) -> None:
-    """Remove `member`, whose handshake has timed out.
-
-    If this node had sent it a MEET, remember its address, so that a late PING from there restarts the handshake.
-    """
-    if member.meet_sent_ms:
-        gossip.missed_meets[member.address.ip, member.address.bus_port] = now_ms
+    """Remove `member`, whose handshake has timed out, and remember its address, so that a PING from there restarts it."""
     gossip.remove_member(member)
+    gossip.missed_meets = {
+        address: since_ms for address, since_ms in gossip.missed_meets.items() if now_ms - since_ms <= MISSED_MEET_TTL_MS
+    }
+    gossip.missed_meets[member.address.ip, member.address.bus_port] = now_ms
+
+
+def postpone_meet(gossip: GossipCore, member: Member, ban_ends_ms: int) -> None:
+    """Let the removed `member`, which was met during its ban, return with a PING after `ban_ends_ms`.
+
+    It waits for one more handshake timeout, because the bans on other nodes end at slightly different times.
+    """
+    gossip.postponed_meets[member.id] = ban_ends_ms + gossip.handshake_timeout_ms
+    gossip.outbox.log(Level.NOTICE, f"Node {member.display_name} was forgotten recently, and will join when its ban ends.")
 
 
 def on_ping_from_unknown(gossip: GossipCore, link: BusLink, header: BusHeader, now_ms: int) -> None:
-    """Restart the handshake if this PING from an unknown node comes from an address whose MEET recently timed out."""
-    since_ms = gossip.missed_meets.pop((header.ip or link.remote_ip, header.bus_port), None)
+    """Restart the handshake if this PING is from a node whose handshake recently timed out, or was postponed until now."""
+    if now_ms < gossip.postponed_meets.get(header.sender, 0):
+        return
+    missed_ms = gossip.missed_meets.pop((header.ip or link.remote_ip, header.bus_port), None)
+    since_ms = gossip.postponed_meets.pop(header.sender, missed_ms)
     if since_ms is not None and now_ms - since_ms <= MISSED_MEET_TTL_MS:
         on_meet_from_unknown(gossip, link, header, now_ms)
+
+
+def on_connected_back(gossip: GossipCore, member: Member, now_ms: int) -> None:
+    """Stop resending MEET to `member`, which has opened a link to this node, if its own handshake cannot have timed out."""
+    if now_ms - member.meet_sent_ms < gossip.handshake_timeout_ms // 2:
+        member.meet_sent_ms = 0
 
 
 def complete_handshake(
@@ -77,7 +91,8 @@ def complete_handshake(
     """End the handshake on `link`: give its temporary member the real node ID from `header`, and return that member.
 
     `sender` is the existing member with that ID, or None. If there is one, the temporary member is removed instead and
-    None is returned. The handshake's address is then checked as a possible new address of `sender`.
+    None is returned. The handshake's address is then checked as a possible new address of `sender`. None is also returned
+    if the node was forgotten during the handshake.
     """
     member = link.member
     assert member is not None
@@ -88,9 +103,14 @@ def complete_handshake(
             verification.on_unverified_address(gossip, sender, member.address, now_ms)
         gossip.remove_member(member)
         return None
+    if header.sender == member.forgotten_id:
+        gossip.remove_member(member)
+        return None
     gossip.members.rename(member, header.sender)
     member.meet_sent_ms = member.meet_sent_ms or now_ms
-    member.flags = member.flags & ~HANDSHAKE | sanitize_flags(int(header.flags), PRIMARY | REPLICA)
+    if any(other.is_inbound and other.named_sender == member.id for other in gossip.links.values()):
+        on_connected_back(gossip, member, now_ms)
+    member.flags = member.flags & ~(HANDSHAKE | MEET) | sanitize_flags(int(header.flags), PRIMARY | REPLICA)
     gossip.outbox.log(Level.DEBUG, f"Handshake with node {member.id} completed.")
     gossip.outbox.mark_changed()
     return member

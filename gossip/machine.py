@@ -82,7 +82,6 @@ class Gossip(GossipCore):
         member.ping_sent_ms = unanswered_ms or now_ms
         if member.flags & MEET:
             member.meet_sent_ms = now_ms
-            member.flags &= ~MEET
 
     def _on_link_closed(self, event: LinkClosed, now_ms: int) -> None:
         """Forget a link that has closed or failed to connect."""
@@ -270,6 +269,7 @@ class Gossip(GossipCore):
                 self.drop_link(other)
                 link.member = sender
                 sender.inbound_link = link
+                handshake.on_connected_back(self, sender, now_ms)
         return sender
 
     def _on_verified_ping(self, link: BusLink, sender: Member | None, message: Ping, now_ms: int) -> None:

@@ -3,7 +3,7 @@
 Flags are stored as plain ints, because they are tested for every member ten times per second. They change as follows:
 
     HANDSHAKE  set when a node is met; cleared by its first PONG, or the member is removed after the timeout
-    MEET       set with HANDSHAKE by CLUSTER MEET; cleared once the MEET is sent
+    MEET       set with HANDSHAKE by CLUSTER MEET; cleared with it, so that each new link repeats the MEET
     PFAIL      set when this node's ping times out (`cron.py`); cleared by a PONG, or replaced by FAIL
     FAIL       set by a quorum or a FAIL message; cleared by a PONG if `detector.can_clear_fail` allows it
     NOADDR     set when a different node answers at the address; cleared when a new address is learned
@@ -148,7 +148,9 @@ class Member(Struct, eq=False):
     was_promoted: bool = False
     """It was a replica before it became a primary."""
     meet_sent_ms: int = 0
-    """When MEET was last sent to it. Reset to 0 once it certainly knows this node."""
+    """When MEET was last sent to it. Reset to 0 once it has come to know this node, or has forgotten it."""
+    forgotten_id: NodeId | None = None
+    """In handshake: a node at the same address that has been forgotten since the handshake began."""
     verified_header: BusHeader | None = None
     """The header of its last verified ping. None before the first."""
     sync: SyncStatus | None = None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ import redis
 from redis.cluster import LoadBalancingStrategy
 from redis.crc import key_slot
 
+from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until
 from tests.support.processes.servers import ServerProcess
 from tests.system.interop.mixed_cluster import (
@@ -268,3 +270,20 @@ def test_newcomers_are_met_and_forgotten(mixed: MixedCluster) -> None:
     for known_by, client in mixed.clients().items():
         assert members(client).keys().isdisjoint(ids.values()), f"{known_by} still knows one"
     mixed.until_healthy()
+
+
+@pytest.mark.parametrize("command", ["FORGET", "RESET"])
+@pytest.mark.parametrize("kind", ["redis", "redis8"])
+def test_redis_node_that_removes_a_newcomer_is_not_met_again(tmp_path: Path, kind: str, command: str) -> None:
+    with ProcessCluster(tmp_path, [kind, "hashslot"], primaries=2, formed_by=None, timeout_ms=500) as pair:
+        peer, newcomer = pair.nodes[0], pair.nodes[1]
+        newcomer.client.execute_command("CLUSTER", "MEET", "127.0.0.1", peer.port)
+        until(lambda: pair.ids[1] in members(peer.client), "joined")
+        peer.client.execute_command("CLUSTER", command, *[pair.ids[1]] * (command == "FORGET"))
+
+        def count_pings() -> int:
+            return int(peer.client.execute_command("CLUSTER INFO").get("cluster_stats_messages_ping_received", 0))
+
+        goal = count_pings() + 30  # At eight pings per node timeout, this outlasts a handshake timeout.
+        until(lambda: count_pings() >= goal, "pinged")
+        assert list(members(peer.client)) == [pair.ids[0]]

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import pairwise
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
 from hashslot.cluster.events import ClusterError
 from hashslot.gossip import cron, handshake
+from hashslot.gossip.events import MessageReceived
 from hashslot.gossip.ids import ClientAddress
 from hashslot.gossip.members import EXTENSIONS, LIGHT_HEADER, NOADDR
-from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.gossip.messages import SLOT_COUNT, MessageType
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
@@ -79,6 +83,174 @@ def test_node_that_answers_meet_late_still_joins(whose: str, monkeypatch: pytest
     assert len(initiator.cluster.members) == 1, "the handshake was abandoned"
     busy.resume()
     world.run_until(lambda: world.are_fully_meshed([initiator, busy]), 3 * world.timeout_ms)
+
+
+def meet(node, other) -> None:
+    node.apply_effects(node.cluster.operations.meet(other.ip, PORT, BUS_PORT, node.now_ms))
+
+
+def forget(node, other) -> None:
+    node.apply_effects(node.cluster.operations.forget(other.id, node.now_ms))
+
+
+@contextmanager
+def dropping(node, kind: MessageType, *, closes_link: bool = False) -> Iterator[list[MessageReceived]]:
+    """Make `node` ignore the messages of one `kind`, and yield the list of those."""
+    gossip, dropped = node.cluster.gossip, []
+    receive = gossip._on_message
+
+    def on_message(event: MessageReceived, now_ms: int) -> None:
+        if getattr(event.message, "type", None) is not kind:
+            receive(event, now_ms)
+            return
+        dropped.append(event)
+        if closes_link:
+            gossip.drop_link(gossip.links.get(event.link))
+
+    with patch.object(gossip, "_on_message", on_message):
+        yield dropped
+
+
+def assert_stays_out(world: CheckedWorld, nodes, outcast) -> None:
+    """Assert that none of `nodes` lists `outcast` at any time, until well after a ban would have ended."""
+    for _ in range(1000):
+        world.run(100)
+        assert all(outcast.id not in node.cluster.members for node in nodes)
+
+
+def start_cluster_and_newcomer(seed: int = 1, count: int = 3):
+    world = CheckedWorld(seed, timeout_ms=15_000)
+    nodes = world.start_planned_cluster(count, 0)
+    world.run(1000)
+    return world, nodes, *world.start_new_nodes(1)
+
+
+def test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link() -> None:
+    world, nodes, newcomer = start_cluster_and_newcomer()
+    with dropping(nodes[0], MessageType.MEET, closes_link=True) as dropped:
+        meet(newcomer, nodes[0])
+        world.run_until(lambda: len(dropped) == 1, 100)
+    world.run_until(lambda: newcomer.id in nodes[0].cluster.members, 300)
+    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 5000)
+
+
+def test_node_joins_although_the_handshake_back_to_it_has_timed_out() -> None:
+    """The newcomer has seen a connection back and sends no further MEET, so the other node must try again."""
+    world, (node,), newcomer = start_cluster_and_newcomer(count=1)
+    with dropping(node, MessageType.PONG) as dropped:
+        meet(newcomer, node)
+        world.run(100)
+    assert dropped and node.id in newcomer.cluster.members and newcomer.id not in node.cluster.members
+    world.run_until(lambda: world.are_fully_meshed([node, newcomer]), 25_000)
+
+
+def test_meet_is_repeated_if_its_sender_was_too_busy_for_the_handshake_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The receiver does not try again, like Redis."""
+    monkeypatch.setattr(handshake, "on_ping_from_unknown", lambda *_: None)
+    world, nodes, newcomer = start_cluster_and_newcomer()
+    meet(newcomer, nodes[0])
+    world.run_until(lambda: len(nodes[0].cluster.members) == 4, 100)
+    newcomer.pause()
+    world.run(20_000)
+    newcomer.resume()
+    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 20_000)
+
+
+@pytest.mark.parametrize("age_ms", [0, 10_000])
+@pytest.mark.parametrize("initiator", ["newcomer", "member"])
+@pytest.mark.parametrize("removal", ["FORGET on all", "FORGET on one", "FORGET and restart", "RESET"])
+def test_removal_of_a_node_that_has_just_joined_lasts(removal: str, initiator: str, age_ms: int) -> None:
+    world, nodes, newcomer = start_cluster_and_newcomer()
+    for node in nodes:
+        meet(newcomer, node) if initiator == "newcomer" else meet(node, newcomer)
+    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 5000)
+    world.run(age_ms)
+    if removal == "RESET":
+        newcomer.apply_effects(newcomer.cluster.operations.reset(False, False, world.now_ms))
+        assert_stays_out(world, [newcomer], nodes[0])
+        assert len(newcomer.cluster.members) == 1
+        return
+    for node in nodes[:1] if removal == "FORGET on one" else nodes:
+        forget(node, newcomer)
+    if removal == "FORGET and restart":
+        newcomer.kill()
+        newcomer.start()
+    world.run_until(lambda: all(newcomer.id not in node.cluster.members for node in nodes), 15_000)
+    assert_stays_out(world, nodes, newcomer)
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("initiator", ["newcomer", "member"])
+def test_node_that_is_forgotten_in_the_middle_of_its_handshake_stays_out(initiator: str, seed: int) -> None:
+    world, (node,), newcomer = start_cluster_and_newcomer(seed, count=1)
+    meet(newcomer, node) if initiator == "newcomer" else meet(node, newcomer)
+    while newcomer.id not in node.cluster.members:
+        world.run(1)
+    forget(node, newcomer)
+    assert_stays_out(world, [node], newcomer)
+
+
+def test_forget_cancels_a_handshake_with_the_same_node() -> None:
+    world, (node,), newcomer = start_cluster_and_newcomer(count=1)
+    meet(newcomer, node)
+    world.run(100)
+    meet(node, newcomer)
+    forget(node, newcomer)
+    assert_stays_out(world, [node], newcomer)
+
+
+def test_forget_does_not_cancel_the_meet_of_a_new_node_at_the_same_address() -> None:
+    world, (node, old), new = start_cluster_and_newcomer(count=2)
+    old.kill()
+    new.kill()
+    new.ip, old.ip = old.ip, "10.0.7.7"
+    new.start()
+    meet(node, new)
+    forget(node, old)
+    world.run_until(lambda: world.are_fully_meshed([node, new]), 1000)
+
+
+@pytest.mark.parametrize("removal", ["FORGET", "RESET"])
+def test_earlier_meet_that_timed_out_does_not_undo_a_removal(removal: str) -> None:
+    world, (node,), newcomer = start_cluster_and_newcomer(count=1)
+    with dropping(newcomer, MessageType.MEET):
+        meet(node, newcomer)
+        world.run(16_000)
+    meet(node, newcomer)
+    world.run(40_000)
+    if removal == "FORGET":
+        forget(node, newcomer)
+    else:
+        node.apply_effects(node.cluster.operations.reset(False, False, world.now_ms))
+    assert_stays_out(world, [node], newcomer)
+
+
+@pytest.mark.parametrize("initiator", ["newcomer", "member"])
+@pytest.mark.parametrize(("count", "limit_ms"), [(1, 100), (3, 90_000)])
+def test_meet_of_a_forgotten_node_takes_effect_when_no_other_node_bans_it(initiator: str, count: int, limit_ms: int) -> None:
+    world, nodes, newcomer = start_cluster_and_newcomer(count=count)
+    meet(newcomer, nodes[0])
+    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 10_000)
+    for node in nodes:
+        forget(node, newcomer)
+        world.run(400)
+    newcomer.apply_effects(newcomer.cluster.operations.reset(False, False, world.now_ms))
+    meet(newcomer, nodes[0]) if initiator == "newcomer" else meet(nodes[0], newcomer)
+    world.run(limit_ms)
+    assert world.are_fully_meshed([*nodes, newcomer])
+
+
+@pytest.mark.parametrize("delay_ms", [100, 20_000])
+def test_second_forget_cancels_the_meet_of_a_forgotten_node(delay_ms: int) -> None:
+    world, nodes, newcomer = start_cluster_and_newcomer()
+    meet(newcomer, nodes[0])
+    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 10_000)
+    for node in nodes:
+        forget(node, newcomer)
+    meet(nodes[0], newcomer)
+    world.run(delay_ms)
+    forget(nodes[0], newcomer)
+    assert_stays_out(world, nodes, newcomer)
 
 
 def test_a_node_that_meets_itself_stays_alone() -> None:
