@@ -182,7 +182,7 @@ def test_a_slot_moves_with_its_keys(cluster: Cluster, client: Any) -> None:
 
 @pytest.mark.parametrize(
     ("what", "after"),
-    [("MOVED", 1), ("ASK", 1), ("TRYAGAIN", 1), ("CLUSTERDOWN", 1), ("CLOSED", 1), ("LOST", 2)],
+    [("MOVED", 1), ("ASK", 1), ("TRYAGAIN", 1), ("READONLY", 1), ("CLUSTERDOWN", 1), ("CLOSED", 1), ("LOST", 2)],
 )
 def test_redis_py_recovers_from_retryable_injected_faults(cluster: Cluster, client: Any, what: str, after: int) -> None:
     cluster.answer("n", what)
@@ -191,7 +191,7 @@ def test_redis_py_recovers_from_retryable_injected_faults(cluster: Cluster, clie
 
 @pytest.mark.parametrize(
     ("what", "error"),
-    [("LOADING", redis.BusyLoadingError), ("READONLY", redis.ReadOnlyError), ("ERR no luck today", redis.ResponseError)],
+    [("LOADING", redis.BusyLoadingError), ("ERR no luck today", redis.ResponseError)],
 )
 def test_other_injected_faults_reach_the_application(
     cluster: Cluster, client: Any, what: str, error: type[Exception]

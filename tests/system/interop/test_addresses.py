@@ -170,7 +170,7 @@ def test_only_redis_py_supports_unknown_endpoints(configured: ProcessCluster) ->
         redis.ResponseError, match=rf"^{key_slot(find_key_on_node(1).encode())} :{configured.nodes[1].port}$"
     ):
         configured.nodes[0].execute("SET", find_key_on_node(1), "x")
-    assert write_with_redis_py(configured) == ["None"]
+    assert write_with_redis_py(configured) == ["127.0.0.1"]
     assert write_with_ioredis(configured) == REFUSED
     assert write_with_redis_cli(configured) == ["OK", "", ""]
 
