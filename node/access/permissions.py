@@ -8,6 +8,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from hashslot.node.access.selectors import READ, WRITE, Selector
+from hashslot.node.protocol.database_args import find_database_args
 from hashslot.node.protocol.key_flags import find_keys_and_flags
 from hashslot.node.protocol.registry import Args, Command, Flag
 from hashslot.node.text.glob import Matcher, compile_glob
@@ -183,7 +184,7 @@ def _find_accessed_databases(command: Command, args: Args, scope: DatabaseScope)
     """
     if command.name in _SHARD_CHANNEL_COMMANDS:
         return []
-    current, positions = (scope.selected, 0), _find_database_args(command.name, args)
+    current, positions = (scope.selected, 0), find_database_args(command.name, args)
     found = [(number, index) for index in positions if (number := _parse_database_index(args[index], scope)) >= 0]
     if command.name in ("move", "copy"):
         return [*found, current]
@@ -192,17 +193,6 @@ def _find_accessed_databases(command: Command, args: Args, scope: DatabaseScope)
     if command.name in _ALL_DATABASE_COMMANDS:
         return [(number, 0) for number in range(scope.database_count)]
     return [current] if command.key_index or not _DATA_CATEGORIES.isdisjoint(command.get_categories()) else []
-
-
-def _find_database_args(name: str, args: Args) -> Sequence[int]:
-    """Return the positions of the arguments that are database numbers (SELECT, MOVE, SWAPDB and COPY ... DB)."""
-    if name == "select":
-        return (1,)
-    if name == "move":
-        return (2,)
-    if name == "swapdb":
-        return (1, 2)
-    return [index + 1 for index in range(3, len(args) - 1) if args[index].upper() == b"DB"] if name == "copy" else ()
 
 
 def _parse_database_index(text: bytes, scope: DatabaseScope) -> int:

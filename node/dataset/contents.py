@@ -67,6 +67,8 @@ class RecordLoader:
         self.aux_fields: dict[bytes, bytes] = {}
         self.imports: list[SlotImport] = []
         self.catalog: Catalog | None = None
+        self.has_missing_database = False
+        """Whether loading has failed at a key of a database that this node lacks."""
         self._library_sources: list[bytes] = []
 
     def add(self, record: RdbRecord) -> None:
@@ -85,14 +87,21 @@ class RecordLoader:
     def get_database(self, record: KeyRecord) -> Database:
         """Return the database of `record`. Raises: RdbError if it does not exist."""
         if record.db >= len(self.databases):
+            self.has_missing_database = True
             raise RdbError(f"it uses database {record.db}, but `databases` is {len(self.databases)}")
         return self.databases[record.db]
+
+    @property
+    def has_stream_database(self) -> bool:
+        """Whether this node has the database that the replication stream had selected, and so can continue that stream."""
+        number = self.aux_fields.get(b"repl-stream-db", b"")
+        return not number.isdigit() or int(number) < len(self.databases)
 
     @property
     def stream_database(self) -> int:
         """The number of the database that the replication stream had selected, or 0 if this node has no such database."""
         number = self.aux_fields.get(b"repl-stream-db", b"")
-        return int(number) if number.isdigit() and int(number) < len(self.databases) else 0
+        return int(number) if number.isdigit() and self.has_stream_database else 0
 
     def install_libraries(self) -> None:
         """Replace the node's function libraries. Raises: RdbError, without changing any, if one is invalid."""

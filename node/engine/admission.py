@@ -20,10 +20,12 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster.routing import DOWN
 from hashslot.node.protocol import errors
-from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.database_args import DATABASE_COMMANDS, find_database_args
+from hashslot.node.protocol.errors import CommandError, MissingDatabaseError
 from hashslot.node.protocol.output_labels import Reveals
 from hashslot.node.protocol.registry import Args, Command, Flag
 from hashslot.node.state.client import Client, SlowPathFlags
+from hashslot.node.text.numbers import parse_int
 
 if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
@@ -45,6 +47,7 @@ _REDIRECTED = int(SlowPathFlags.REDIRECTED)
 _READONLY = int(SlowPathFlags.READONLY)
 _MAY_LACK_DATA = int(SlowPathFlags.MAY_LACK_DATA)
 _OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
+_SELECT_REFUSED = int(SlowPathFlags.SELECT_REFUSED)
 
 _DISK_FAILED = _SAVE_FAILED | _AOF_FAILED
 _UNWRITABLE = _DISK_FAILED | _TOO_FEW_REPLICAS | _REPLICA | _OFFSET_FROZEN
@@ -96,6 +99,7 @@ _SCRIPT_START_ERRORS = {
     "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.",
     _OUT_OF_MEMORY: "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
 }
+_RESTORE_AFTER_REFUSED_SELECT = "ERR RESTORE is refused, because the SELECT before it has failed"
 _NOT_ALLOWED_IN_SCRIPT = "ERR This Redis command is not allowed from script"
 _STALE_IN_SCRIPT = "ERR Can not execute the command on a stale replica"
 _WRITE_IN_READ_ONLY_SCRIPT = "ERR Write commands are not allowed from read-only scripts."
@@ -170,7 +174,8 @@ class Admission:
     def check_client(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
         """Check what does not depend on the node's state. `slow_path_flags` combines the client's and the node's.
 
-        Raises: CommandError if the client is unauthenticated, the command is forbidden in MULTI, or the ACL denies it.
+        Raises: CommandError if the client is unauthenticated, the command is forbidden in MULTI, the ACL denies it, or it
+            would write to another database than its sender intends.
         """
         if slow_path_flags & _UNAUTHENTICATED and not command.flags & Flag.NO_AUTH:
             raise CommandError(errors.NO_AUTH)
@@ -178,6 +183,24 @@ class Admission:
             raise CommandError("ERR Command not allowed inside a transaction")
         if slow_path_flags & _RESTRICTED and not client.is_primary:
             self._node.users.check_permissions(client, command, args)
+        if client.is_primary and command.name in DATABASE_COMMANDS:
+            self._require_databases(command, args)
+        if slow_path_flags & _SELECT_REFUSED:
+            # MIGRATE sends SELECT and its RESTOREs in one pipeline. Redis stores those keys in the previous database.
+            if command.name in ("restore", "restore-asking"):
+                raise CommandError(_RESTORE_AFTER_REFUSED_SELECT)
+            client.set_slow_path_flag(SlowPathFlags.SELECT_REFUSED, False)
+
+    def _require_databases(self, command: Command, args: Args) -> None:
+        """Check a replicated command before it is run or queued. In EXEC, its failure would not stop the later commands.
+
+        Raises: MissingDatabaseError if it names a database that this node lacks.
+        """
+        count = len(self._node.databases)
+        for index in find_database_args(command.name, args):
+            if (number := parse_int(args[index])) is not None and number >= count:
+                limit = "cluster mode has only database 0" if self._node.clustered else f"`databases` is {count}"
+                raise MissingDatabaseError(f"{errors.INVALID_DB}: it uses database {number}, but {limit}")
 
     def find_rejection(self, client: Client, command: Command, flags: int, slow_path_flags: int) -> str:
         """Return the error text (OOM, LOADING, READONLY ...) if the node's or client's state forbids a request, else "".

@@ -339,10 +339,12 @@ class Executor:
                     node.monitors.feed(client, args)
         elif client.slow_path_flags & _QUEUEING and client.transaction is not None:
             client.transaction.aborted = True
+        elif command is not None and command.name == "select":
+            client.set_slow_path_flag(SlowPathFlags.SELECT_REFUSED, True)
         if client.tracking is not None:
             node.tracking.end_request(client, command)
         _end_asking(client)
-        return errors.make_refusal(error.text)
+        return error if isinstance(error, errors.MissingDatabaseError) else errors.make_refusal(error.text)
 
     def bind_context(self, client: Client, command: Command, args: Args, slow_path_flags: int) -> None:
         """Point the shared handler `Context` at the client, its database and the hash slot of the request's keys.

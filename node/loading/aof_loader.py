@@ -40,7 +40,7 @@ from hashslot.node.dataset.contents import RecordLoader
 from hashslot.node.loading.rdb_loader import CHUNK_BYTES, LoadProgressLogger, loading_info_fields
 from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
-from hashslot.node.protocol.errors import CommandError, ProtocolError
+from hashslot.node.protocol.errors import CommandError, MissingDatabaseError, ProtocolError
 from hashslot.node.replication.renames import restore_propagated_name
 from hashslot.node.replication.state import Replication
 from hashslot.node.replication.stream_parser import StreamParser
@@ -362,7 +362,7 @@ class AofLoader:
 
         Failures are counted, and only the first is logged.
 
-        Raises: CorruptAofError for an unknown command or a failed SELECT.
+        Raises: CorruptAofError for an unknown command, a failed SELECT or a database that this node lacks.
         """
         core = self._core
         name = args[0].decode("utf-8", "backslashreplace")
@@ -377,8 +377,8 @@ class AofLoader:
         try:
             self._replication.hooks.execute(client, args)
         except CommandError as error:
-            if args[0].lower() == b"select":
-                raise CorruptAofError(f"{b' '.join(args).decode()}: {error.text}") from None
+            if args[0].lower() == b"select" or isinstance(error, MissingDatabaseError):
+                raise CorruptAofError(f"{b' '.join(args).decode('utf-8', 'backslashreplace')[:128]}: {error.text}") from None
             self._failed_commands += 1
             if self._failed_commands == 1:
                 log.warning(

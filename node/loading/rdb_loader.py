@@ -267,7 +267,7 @@ class RdbLoader:
         offset = self._aux_fields.get(b"repl-offset", b"")
         core = self._core
         replication = self._replication
-        if len(replid) == 40 and replid.isalnum() and offset.isdigit():
+        if len(replid) == 40 and replid.isalnum() and offset.isdigit() and self._records.has_stream_database:
             db_index = self._records.stream_database
             ctime = self._aux_fields.get(b"ctime", b"")
             age_ms = max(0, core.now_ms - int(ctime) * 1000) if ctime.isdigit() else 0

@@ -64,6 +64,13 @@ class InjectedError(CommandError):
     """An error that a test has asked for (REHEARSE). The client gets exactly this text, even for EXEC."""
 
 
+class MissingDatabaseError(CommandError):
+    """A command from a primary, an AOF or a slot import names a database that this node lacks.
+
+    The later commands depend on it, so none of them may be applied.
+    """
+
+
 class ProtocolError(Exception):
     """The client sent bytes that are not a valid request.
 

@@ -3,6 +3,10 @@
 On a node without data, and always with `repl-diskless-load swapdb`, a full sync is loaded into temporary databases that
 replace the old ones when the payload is complete. Otherwise the node would hold two datasets, so the payload goes to a
 file first (`disk_load.py`); then the old data is dropped and the new data is loaded.
+
+The primary may use a database that this node lacks, as Valkey can in cluster mode. Redis and Valkey replicas then apply
+those writes to the previous database, and acknowledge them. This one stops before the first, and cannot be elected until
+it has completed a full sync, which it requests once that database is empty.
 """
 
 from __future__ import annotations
@@ -20,7 +24,7 @@ from hashslot.node.keyspace.database import Database
 from hashslot.node.persistence.rdb import make_native_key_loader
 from hashslot.node.persistence.records import RdbRecord, SlotImport
 from hashslot.node.protocol import resp
-from hashslot.node.protocol.errors import CommandError, ProtocolError
+from hashslot.node.protocol.errors import CommandError, MissingDatabaseError, ProtocolError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
@@ -99,6 +103,8 @@ class ReplicaSide:
         """The replication ID whose data was last set aside, so that a repeated full sync does not do that again."""
         self._has_history = replication.backlog is not None
         """Whether the data has a replication ID and offset from which the primary may be able to continue."""
+        self._lacks_database = False
+        """Whether the primary has used a database that this node lacks, since the last sync."""
         self.last_io_ms = core.io.monotonic_ms()
         self._stalled_ms: int | None = None
         """When a stall began after which the primary has sent nothing new, or None."""
@@ -190,6 +196,7 @@ class ReplicaSide:
             relaxed=config.rdb_version_check == "relaxed",
             primary_id=primary.id if primary is not None and config.cluster_dynamic_addresses else "",
             shard_id=None if primary is None else primary.shard_id,
+            database_count=len(self._core.databases) if self._lacks_database else 0,
         )
 
     def on_data(self, data: bytes) -> bool:
@@ -335,6 +342,11 @@ class ReplicaSide:
         if self._close is not None:
             self._close()
 
+    def _give_up_history(self) -> None:
+        """Stop counting as a copy of the primary, which uses a database that this node lacks. The data is kept."""
+        self._lacks_database, self._has_history = True, False
+        self._replication.set_offset_meaningful(False)
+
     # Session events ---------------------------------------------------------------------------------------------------
 
     def _handle_event(self, event: sync_session.SyncEvent) -> None:
@@ -437,6 +449,8 @@ class ReplicaSide:
             for record in records:
                 self._records.add(record)
         except RdbError as error:
+            if self._records.has_missing_database:
+                self._give_up_history()
             self._disconnect(f"the payload cannot be loaded: {error}")
 
     def _swap_in_temp_databases(self) -> None:
@@ -456,12 +470,8 @@ class ReplicaSide:
         self._replication.hooks.on_keys_replaced()
         self._replication.dataset.expiry.update_next_field_expiry()
         self._replication.rdb_saver.count_changes(sum(map(len, core.databases)))
-        self._records, self._sync, self.database = None, None, core.databases[records.stream_database]
-        self._has_history = True
-        self._extra_acks_left = _EXTRA_ACKS
-        log.log(NOTICE, "MASTER <-> REPLICA sync: Finished with success")
-        self._start_streaming()
-        self._register_imports(records.imports)
+        self._records = self._sync = None
+        self._finish_full_sync(records)
 
     def _on_disk_load_done(self, error: str, records: RecordLoader) -> None:
         """Finish a full sync after its RDB file was loaded: adopt the primary's offset and start applying its commands.
@@ -469,14 +479,26 @@ class ReplicaSide:
         If `error` is not empty, loading failed: the node has no data, and disconnects. If the connection was lost during
         loading, only the replication ID and offset are adopted.
         """
-        core, sync = self._core, self._sync
+        sync = self._sync
         self._disk_load = self._sync = None
+        if records.has_missing_database:
+            self._give_up_history()
         if error or sync is None:
             self._has_history = False
             self._disconnect(f"the payload cannot be loaded: {error}")
             return
         self._replication.adopt_history(sync.replid, sync.offset)
-        self._has_history = True
+        self._finish_full_sync(records)
+
+    def _finish_full_sync(self, records: RecordLoader) -> None:
+        """Start applying the stream after the data of a full sync has been installed, if the connection is still open."""
+        core = self._core
+        if not records.has_stream_database:
+            self._give_up_history()
+            self._replication.change_id()  # Otherwise this node could resume that stream after a restart.
+            self._disconnect("its stream continues in a database that this node lacks")
+            return
+        self._has_history, self._lacks_database = True, False
         self.database = core.databases[records.stream_database]
         log.log(NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         if self.is_syncing:
@@ -554,7 +576,9 @@ class ReplicaSide:
                     spent_ns += self._core.io.ticks_ns() - began_ns
                     if spent_ns >= _SLICE_NS:
                         return True
-        except ProtocolError as error:
+        except (ProtocolError, MissingDatabaseError) as error:
+            if isinstance(error, MissingDatabaseError):
+                self._give_up_history()
             self._parser = StreamParser()
             self._unprocessed = []
             self._disconnect(error.text)
@@ -708,6 +732,8 @@ def _apply_replicated_command(core: NodeCore, hooks: ReplicationHooks, client: C
 
     The primary would take a reply for a request. Errors are logged, not raised; they mean that this replica's data may
     differ from the primary's.
+
+    Raises: MissingDatabaseError if the command names a database that this node lacks.
     """
     client.last_seen_ms = core.now_ms
     client.commands += 1
@@ -715,6 +741,8 @@ def _apply_replicated_command(core: NodeCore, hooks: ReplicationHooks, client: C
         args = restore_propagated_name(core.commands, args)
     try:
         hooks.execute(client, args)
+    except MissingDatabaseError:
+        raise
     except CommandError as error:
         core.stats.record_error(error.code)
         core.stats.unexpected_error_replies += 1

@@ -10,6 +10,7 @@ The steps are those of Redis's `syncWithMaster`: PING, AUTH, REPLCONF and PSYNC;
 
 from __future__ import annotations
 
+import re
 from enum import Enum
 
 from msgspec import Struct
@@ -22,6 +23,8 @@ from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_
 
 _LINE_MAX = 64 * 1024
 _MARK_SIZE = 40
+_KEYSPACE_LINE = re.compile(r"# Keyspace|db([0-9]{1,10}):")
+"""A line within the reply to INFO keyspace. The line with its length counts as the reply."""
 
 
 class SyncStep(Enum):
@@ -58,6 +61,8 @@ class HandshakeInfo(Struct, frozen=True):
     """If set, PSYNC is sent only to the cluster node with this ID. Another shard's primary may have taken its address."""
     shard_id: str | None = None
     """The shard that the primary is expected in. A hashslot node refuses PSYNC if it has left that shard."""
+    database_count: int = 0
+    """If set, PSYNC is not sent while INFO keyspace shows keys beyond this many databases."""
 
 
 class SendToPrimary(Struct, frozen=True):
@@ -238,6 +243,9 @@ class SyncSession:
             user = [info.user.encode()] if info.user else []
             requests.append([b"AUTH", *user, info.password.encode("utf-8", "surrogateescape")])
             self._awaited_replies.append("AUTH")
+        if info.database_count:
+            requests.append([b"INFO", b"keyspace"])
+            self._awaited_replies.append("INFO")
         requests.append([b"REPLCONF", b"listening-port", b"%d" % info.port])
         if info.ip:
             requests.append([b"REPLCONF", b"ip-address", info.ip.encode()])
@@ -254,11 +262,15 @@ class SyncSession:
         events.append(SendToPrimary(b"".join(map(resp.encode_request, requests))))
 
     def _on_setup_reply(self, text: str, events: list[SyncEvent]) -> None:
-        """Handle the primary's reply `text` to AUTH, REPLCONF or CLUSTER MYID. After the last one, add PSYNC to `events`.
+        """Handle the primary's reply `text` to AUTH, INFO, REPLCONF or CLUSTER MYID. After the last, add PSYNC to `events`.
 
-        An authentication error or an unexpected node ID adds `SyncFailed` instead. Other REPLCONF errors are ignored, as in
-        Redis.
+        An authentication error, a missing database or an unexpected node ID adds `SyncFailed` instead. Other errors are
+        ignored, as those of REPLCONF are in Redis.
         """
+        if self._info.database_count and (line := _KEYSPACE_LINE.match(text)):
+            if int(line[1] or 0) >= self._info.database_count:
+                self._fail(f"waiting until it has no keys in database {line[1]}, which this node lacks", events)
+            return
         if self._awaited_replies[0] == "MYID" and text.startswith("$"):
             return  # The ID is on the next line.
         awaited = self._awaited_replies.pop(0)

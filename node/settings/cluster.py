@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hashslot.node.settings import checks
 from hashslot.node.settings.compound_types import PrimaryAddress
-from hashslot.node.settings.setting_types import Bool, Choice, Int, MemorySize, SignedMemorySize, Text
+from hashslot.node.settings.setting_types import Bool, Choice, IgnoredInt, Int, MemorySize, SignedMemorySize, Text
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LONG_MAX, ULLONG_MAX
 
 MB = 1 << 20
@@ -42,7 +42,7 @@ class ClusterModeSettings:
     cluster_link_sendbuf_limit = MemorySize(0, high=ULLONG_MAX)
     cluster_blacklist_ttl = Int(60, low=LLONG_MIN, high=LLONG_MAX)
     cluster_manual_failover_timeout = Int(5000, low=1)
-    cluster_databases = Int(1, low=1, immutable=True)
+    cluster_databases = IgnoredInt(1, low=1, immutable=True)
     cluster_slot_stats_enabled = Bool(False)
     cluster_compatibility_sample_ratio = Int(0, high=100)
     cluster_slot_migration_handoff_max_lag_bytes = MemorySize(1 << 20)

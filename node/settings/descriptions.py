@@ -328,7 +328,7 @@ _NO_EFFECT_BY_REASON = {
     ),
     "It only changes when SCAN and RANDOMKEY delete the expired keys that they skip.": "lazyexpire-nested-arbitrary-keys",
     "It applies only to the series of `ts-compaction-policy`.": "ts-encoding",
-    "Cluster mode has only one database.": "cluster-databases",
+    "Cluster mode has only one database, so CONFIG GET reports 1.": "cluster-databases",
     "A full sync always uses a single connection.": (
         "dual-channel-replication-enabled repl-rdb-channel replica-full-sync-buffer-limit"
     ),

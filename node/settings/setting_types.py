@@ -238,6 +238,18 @@ class Int(Setting[int]):
         return f"{self.type_description} {self.format_bound(self.low)}..{self.format_bound(self.high)}"
 
 
+class IgnoredInt(Int):
+    """An integer that has no effect, and on which clients act. CONFIG GET reports the default, which is in force."""
+
+    def format(self, value: int) -> str:
+        """Return the default, whatever `value` was configured."""
+        return str(self.default)
+
+    def format_config_lines(self, value: int) -> list[tuple[str, bool]]:
+        """Keep the configured `value` in the file."""
+        return [(str(value), value != self.default)]
+
+
 class Float(Setting[float]):
     """A finite number that is not negative."""
 

@@ -209,6 +209,8 @@ def reset(ctx: Context, args: Args) -> Reply:
 )
 def select(ctx: Context, args: Args) -> Reply:
     index = parse_int32(args[1])
+    if index >= len(ctx.node.databases) and ctx.may_block:  # In a transaction or script, it is no part of a MIGRATE.
+        ctx.client.set_slow_path_flag(SlowPathFlags.SELECT_REFUSED, True)
     if ctx.node.clustered and index:
         raise CommandError("ERR SELECT is not allowed in cluster mode")
     ctx.client.database = get_database(ctx.node, index)

@@ -50,6 +50,7 @@ cdef dict DIRECT_CALL_TRAITS = {
 cdef tuple STATEFUL_GROUPS = ("cluster", "connection", "pubsub", "transactions")
 # The traits that follow from a command's name. NOT_WHILE_SUBSCRIBED is inverted here, because nearly all commands have it.
 cdef dict NAMED_TRAITS = {
+    "copy": IS_COPY,
     "multi": IS_MULTI,
     "restore-asking": IMPLIES_ASKING,
     "exec": IS_EXEC | ENDS_TRANSACTION | IS_REFUSED_IN_PYTHON,

@@ -12,6 +12,8 @@ int can_queue(const Engine *engine, const Request *r) {
     if (!(traits & IS_QUEUEABLE) || (traits & HAS_UNKNOWN_KEYS && engine->call.slots->count > 1)) return 0;
     /* Python checks a command without a handler from the primary against what this node's own replicas support. */
     if (!engine->link && !r->command->handler) return 0;
+    /* It also checks that the database of COPY ... DB exists, before any of the transaction is applied. */
+    if (!engine->link && traits & IS_COPY && r->argc > 4) return 0;
     /* Even EVAL_RO is admitted as a write unless its script declares no-writes. */
     if (r->command->flags & CMD_SCRIPT && !engine->writes_allowed) return 0;
     return r->end - r->start < engine->log_threshold.request && is_admitted(engine, r);
