@@ -8,7 +8,7 @@ meanwhile. From then on, loading does not depend on the connection.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.dataset.contents import RecordLoader
@@ -23,6 +23,15 @@ if TYPE_CHECKING:
 BYTES_PER_SLICE = 32 * 1024
 
 
+class SyncProgress(NamedTuple):
+    """How far the loading of a full sync has come. `total_bytes` is 0 if it is unknown."""
+
+    started_ms: int
+    total_bytes: int
+    loaded_bytes: int
+    aux_fields: dict[bytes, bytes]
+
+
 class DiskLoad:
     """One full sync payload that is stored in a temporary file and then loaded."""
 
@@ -32,7 +41,7 @@ class DiskLoad:
         self._replication = replication
         self._spool: Spool | None = Spool(core.config.dir)
         self._reader = RdbReader(relaxed=core.config.rdb_version_check == "relaxed")
-        self._position = 0
+        self._position = self._size = self._started_ms = 0
         self._on_done: Callable[[str, RecordLoader], None] | None = None
         self._records = RecordLoader(replication.dataset)
 
@@ -41,11 +50,17 @@ class DiskLoad:
         """Whether the received RDB is being loaded from the temporary file. The node's old data is gone by then."""
         return self._on_done is not None
 
+    @property
+    def progress(self) -> SyncProgress:
+        """How much of the temporary file has been loaded."""
+        return SyncProgress(self._started_ms, self._size, self._position, self._records.aux_fields)
+
     def write(self, data: bytes) -> str:
         """Append payload bytes to the temporary file. Return the error message, or "" on success."""
         try:
             if self._spool is not None:
                 self._spool.write(data)
+                self._size += len(data)
         except OSError as error:
             return error.strerror or str(error)
         return ""
@@ -57,6 +72,7 @@ class DiskLoad:
         """
         self._on_done = on_done
         core = self._core
+        self._started_ms = core.now_ms
         self._replication.discard_data()
         self._reader.bulk_loader = make_native_key_loader(core.databases)
         core.flags.set(SlowPathFlags.LOADING, True)

@@ -28,7 +28,7 @@ from hashslot.node.protocol.errors import CommandError, MissingDatabaseError, Pr
 from hashslot.node.protocol.registry import Args
 from hashslot.node.replication import sync_session
 from hashslot.node.replication.discarded import set_files_aside
-from hashslot.node.replication.disk_load import DiskLoad
+from hashslot.node.replication.disk_load import DiskLoad, SyncProgress
 from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, advance_link
 from hashslot.node.replication.renames import restore_propagated_name
@@ -51,6 +51,8 @@ The first slice is smaller: its keys are parsed in Python, because the kind of s
 _LONG_COMMAND_BYTES, _SLICE_NS = 1024, 2_000_000
 """A slice also ends once commands of this size have taken this long. Shorter ones are not worth timing."""
 _BUSY = int(SlowPathFlags.BUSY)
+_FLUSHING_MODES = ("flush-before-load", "flushdb")
+"""Valkey's and Redis's names for the same value of `repl-diskless-load`."""
 _EXTRA_ACKS = 10
 _READ_AHEAD_MAX = 16 << 20
 _READ_AHEAD_CHUNK = 64 << 10
@@ -95,6 +97,9 @@ class ReplicaSide:
         self._sync: sync_session.FullResync | None = None
         self._sync_read = 0
         self._sync_size = 0
+        self._sync_started_ms = 0
+        self._blocks_clients = False
+        """Whether clients get LOADING errors because of a full sync that is loaded from the socket."""
         self._draining = False
         self._extra_acks_left = 0
         self._acked_offset = 0
@@ -256,6 +261,21 @@ class ReplicaSide:
         """Whether a full sync is being loaded from its temporary file."""
         return self._disk_load is not None and self._disk_load.is_loading
 
+    @property
+    def load_progress(self) -> SyncProgress | None:
+        """The progress of the full sync that is being loaded, or None. Storing a payload in a file is not loading it."""
+        if self._disk_load is not None:
+            return self._disk_load.progress if self.is_loading else None
+        if self._records is None:
+            return None
+        return SyncProgress(self._sync_started_ms, self._sync_size, self._sync_read, self._records.aux_fields)
+
+    def _block_clients(self, blocks: bool) -> None:
+        """Start or end the LOADING errors of a full sync that is loaded from the socket."""
+        if blocks != self._blocks_clients:
+            self._blocks_clients = blocks
+            self._core.flags.set(SlowPathFlags.LOADING, blocks)
+
     def on_disconnected(self, reason: str = "") -> None:
         """Handle a lost or failed connection to the primary: apply the commands already received, and prepare to reconnect.
 
@@ -322,6 +342,7 @@ class ReplicaSide:
         self._parser = StreamParser()
         self._unprocessed = []
         self._transaction_bytes, self._transaction_commands, self._records = [], [], None
+        self._block_clients(False)
         if not self.is_loading:
             self._abort_disk_load()
         client, self.client = self.client, None
@@ -412,15 +433,17 @@ class ReplicaSide:
             set_files_aside(core.config, replication.offset)
         self.state = advance_link(self.state, LinkEvent.FULL_SYNC)
         self._sync = offer
-        self._sync_read = self._sync_size = 0
+        self._sync_read, self._sync_size, self._sync_started_ms = 0, 0, core.now_ms
+        self.database = core.databases[0]
+        if self._session is None or self._session.raw_payload:
+            return
         temp_databases = [Database(database.index, database.clustered, core.config, database) for database in core.databases]
         self._records = RecordLoader(replication.dataset, temp_databases)
-        if self._session is not None:
-            self._session.set_bulk_loader(make_native_key_loader(temp_databases))
-        self.database = core.databases[0]
-        if core.config.repl_diskless_load == "flush-before-load":
+        self._session.set_bulk_loader(make_native_key_loader(temp_databases))
+        if core.config.repl_diskless_load in _FLUSHING_MODES:
             replication.discard_data()
             self._has_history = False
+        self._block_clients(core.config.repl_diskless_load in ("on-empty-db", *_FLUSHING_MODES))
 
     def _may_have_unique_writes(self, offer: sync_session.FullResync) -> bool:
         """Return whether this cluster node has keys of its shard from a history that `offer` may not include."""
@@ -462,6 +485,7 @@ class ReplicaSide:
         except RdbError as error:
             self._disconnect(error.reason)
             return
+        self._block_clients(False)
         replication.adopt_history(self._sync.replid, self._sync.offset)
         for database, temp_database in zip(core.databases, records.databases, strict=True):
             database.swap(temp_database)

@@ -147,7 +147,7 @@ class SyncSession:
         parsed records.
         """
         self.step = SyncStep.PING
-        self._raw_payload = raw_payload
+        self.raw_payload = raw_payload
         self._info = info
         self._buffer = b""
         self._awaited_replies: list[str] = []
@@ -336,7 +336,7 @@ class SyncSession:
             missing = payload.length - payload.read
             chunk, self._buffer = chunk[:missing], chunk[missing:]
         payload.read += len(chunk)
-        if self._raw_payload:
+        if self.raw_payload:
             self._emit_raw_payload(chunk, events)
             return
         try:

@@ -78,7 +78,7 @@ class ReplicationSettings:
     repl_diskless_sync = Bool(True)
     repl_diskless_sync_delay = Int(0)
     repl_diskless_sync_max_replicas = Int(0)
-    repl_diskless_load = Choice("disabled", "disabled on-empty-db swapdb", also="flush-before-load")
+    repl_diskless_load = Choice("disabled", "disabled on-empty-db swapdb", also="flush-before-load flushdb")
     foreign_replicas_have_modules = Bool(False)
     repl_mptcp = Bool(False, immutable=True)
     dual_channel_replication_enabled = Bool(False)

@@ -228,7 +228,7 @@ SUPPORTED = {
     "repl-disable-tcp-nodelay": "Disable TCP_NODELAY on replica connections, for fewer packets but more latency.",
     "repl-diskless-load": (
         "How a replica that has data loads a full sync: through a file, directly into memory beside the old data "
-        "(`swapdb`), or after flushing the old data (`flush-before-load`)."
+        "(`swapdb`), or after flushing the old data (`flush-before-load` or `flushdb`)."
     ),
     "repl-diskless-sync": "Stream a full sync directly to replicas instead of through a file.",
     "repl-diskless-sync-delay": "Seconds that a full sync waits for more replicas to share it.",

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.base.version import HASHSLOT_VERSION, MODULES_SINCE, is_later
 from hashslot.node.commands.server.memory_report import build_memory_report
+from hashslot.node.loading.rdb_loader import loading_info_fields
 from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.protocol.registry import Command
 from hashslot.node.protocol.resp import ReusedArray
 from hashslot.node.settings.compound_types import format_trimmed_float
-from hashslot.node.state.client import WatchedKey, list_busy_clients
+from hashslot.node.state.client import SlowPathFlags, WatchedKey, list_busy_clients
 
 try:
     import resource
@@ -227,13 +228,13 @@ def _format_memory_section(node: Node) -> str:
 
 def _format_persistence_section(node: Node) -> str:
     """Format INFO persistence: the state of loading, of RDB saves and of the AOF."""
-    saving, loading, aof = node.rdb_saver, node.loading.progress, node.aof
-    replica_side = node.replication.replica_side
+    saving, aof, loading_fields = node.rdb_saver, node.aof, _get_loading_fields(node)
+    refuses_clients = bool(node.flags.mask & SlowPathFlags.LOADING)
     rewriting_s = -1 if aof.current_rewrite is None else (node.now_ms - aof.current_rewrite.started_ms) // 1000
     since_s, written, total = saving.progress(node.now_ms)
     return (
-        f"loading:{int(loading is not None)}\r\n"
-        f"async_loading:{int(replica_side is not None and replica_side.is_loading)}\r\n"
+        f"loading:{int(refuses_clients)}\r\n"
+        f"async_loading:{int(bool(loading_fields) and not refuses_clients)}\r\n"
         "current_cow_peak:0\r\n"
         "current_cow_size:0\r\n"
         "current_cow_size_age:0\r\n"
@@ -264,8 +265,18 @@ def _format_persistence_section(node: Node) -> str:
         "module_fork_in_progress:0\r\n"
         "module_fork_last_cow_size:0\r\n"
         f"{_format_aof_fields(aof) if aof.is_enabled else ''}"
-        f"{'' if loading is None else _format_fields(loading.info(node.now_ms))}"
+        f"{_format_fields(loading_fields)}"
     )
+
+
+def _get_loading_fields(node: Node) -> dict[str, object]:
+    """Return the `loading_*` fields of the file or the full sync that is being loaded. There are none at other times."""
+    if node.loading.progress is not None:
+        return node.loading.progress.info(node.now_ms)
+    replica_side = node.replication.replica_side
+    if replica_side is None or (sync := replica_side.load_progress) is None:
+        return {}
+    return loading_info_fields(sync.started_ms, node.now_ms, sync.total_bytes, sync.loaded_bytes, sync.aux_fields)
 
 
 def _format_aof_fields(aof: AppendOnlyFile) -> str:
