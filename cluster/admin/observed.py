@@ -163,7 +163,7 @@ class ObservedNode(Struct, frozen=True):
     """Its `cluster_state`."""
     current_epoch: int = 0
     keys: int | None = None
-    """The number of keys that it holds. None if unknown."""
+    """The number of keys that it holds, in all databases. None if unknown."""
     link_status: str = ""
     """A replica's replication link: "up", "down" or "syncing". "" for a primary or if unknown."""
     offset: int = 0

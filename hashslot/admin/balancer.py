@@ -214,7 +214,7 @@ class Balancer:
     def _move(self, cluster: RemoteCluster, plan: LoadPlan) -> None:
         """Perform the moves of `plan`, checking before each that no node has begun to fail.
 
-        Raises: AdminError if one has, the keys will not fit or a move fails; Interrupted if the balancer is stopped.
+        Raises: AdminError if one has, a target cannot take its keys or a move fails; Interrupted if it is stopped.
         """
         slots = plan.slots
         busiest = max(plan.before, key=lambda node: plan.before[node] / plan.weights[node])
@@ -224,6 +224,8 @@ class Balancer:
             f"{'Would move' if self._dry_run else 'Moving'} {format_slots(slots)}, "
             f"which leaves the busiest node {after:.1%}."
         )
+        for move in plan.moves:
+            cluster.check_transfer(move.source, move.target, move.slots)
         overflows = predict_overflows(cluster, plan.moves)
         require_room(cluster, overflows)
         event = BalanceEvent(

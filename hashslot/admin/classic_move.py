@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Protocol
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
+from hashslot.admin.databases import count_slot_keys
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import KeyMover, MigrateOptions
 from hashslot.admin.memory_usage import MAKE_ROOM, estimate_total_bytes, predict_overflows, query_memory
@@ -143,12 +144,11 @@ class ClassicMove:
         Return the slots that may still be marked as migrating or importing: all of them if a command fails.
         """
         source, target = (self.cluster.connection_to(node) for node in (self.move.source, self.move.target))
-        count_commands = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]
         try:
-            empty = [slot for slot, count in zip(slots, target.execute_many(count_commands), strict=True) if count == 0]
+            empty = [slot for slot, count in zip(slots, count_slot_keys(target, slots), strict=True) if count == 0]
             send_setslot(source, empty, "STABLE")
             # Count again: a client that was redirected with ASK may have written to the target in the meantime.
-            filled = [slot for slot, count in zip(slots, target.execute_many(count_commands), strict=True) if count != 0]
+            filled = [slot for slot, count in zip(slots, count_slot_keys(target, slots), strict=True) if count != 0]
             send_setslot(source, [slot for slot in filled if slot in empty], "MIGRATING", self.move.target)
             send_setslot(target, [slot for slot in empty if slot not in filled], "STABLE")
         except AdminError:

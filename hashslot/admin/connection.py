@@ -101,9 +101,10 @@ class AdminConnection:
         self.host = host
         self._connect_options = connect_options
         self._connection: BlockingConnection | None = None
+        self._database = 0
 
-    def execute(self, *args: CommandArg) -> Any:
-        """Run one command and return its reply.
+    def execute(self, *args: CommandArg, database: int = 0) -> Any:
+        """Run one command in `database` and return its reply.
 
         LOADING errors are retried until the timeout: a node that just lost its last slot may be syncing with the new
         owner.
@@ -111,24 +112,34 @@ class AdminConnection:
         Raises: ErrorReply if the node returns an error, or NodeUnreachable if it does not answer.
         """
         deadline = time.monotonic() + self._connect_options.timeout_s
-        while isinstance(reply := self.execute_many([args])[0], ErrorReply):
+        while isinstance(reply := self.execute_many([args], database)[0], ErrorReply):
             if not reply.text.startswith("LOADING") or time.monotonic() > deadline:
                 raise reply
             time.sleep(_POLL_S)
         return reply
 
-    def execute_many(self, requests: Iterable[Sequence[CommandArg]]) -> list[Any]:
-        """Run `requests` in pipelines and return their replies.
+    def execute_many(self, requests: Iterable[Sequence[CommandArg]], database: int = 0) -> list[Any]:
+        """Run `requests` in `database`, in pipelines, and return their replies.
 
         An error is returned as an `ErrorReply` in the list, not raised.
 
-        Raises: NodeUnreachable if the connection fails.
+        Raises: NodeUnreachable if the connection fails, or ErrorReply if the node refuses to select `database`.
         """
+        self.select(database)
         pending = list(requests)
         replies: list[Any] = []
         for start in range(0, len(pending), _MAX_PIPELINE):
             replies += self._execute_pipeline(pending[start : start + _MAX_PIPELINE])
         return replies
+
+    def select(self, database: int) -> None:
+        """Select `database`, in a round trip of its own: after a refusal, requests would run in the previous one.
+
+        Raises: ErrorReply if the node refuses, or NodeUnreachable if it does not answer.
+        """
+        if database != self._database:
+            raise_first_error(self._execute_pipeline([("SELECT", database)]))
+            self._database = database
 
     def _execute_pipeline(self, requests: list[Sequence[CommandArg]]) -> list[Any]:
         """Send `requests` as one pipeline and return their replies. Closes the connection on any failure.
@@ -192,6 +203,7 @@ class AdminConnection:
 
     def close(self) -> None:
         """Close the connection. The next request reopens it."""
+        self._database = 0
         if self._connection is not None:
             self._connection.close()
             self._connection = None

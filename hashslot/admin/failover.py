@@ -24,7 +24,7 @@ def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, 
     Does nothing if `node` is already a primary. `seed` is any node of the cluster. Prints the plan and asks for
     confirmation first: `yes` skips the question, and `dry_run` stops after printing.
 
-    Raises: AdminError if the replica is not in sync or is not elected.
+    Raises: AdminError if the replica is not in sync, lacks a database of its primary or is not elected.
     """
     with RemoteCluster(seed, connect_options) as cluster:
         resharding.require_healthy(cluster)
@@ -33,6 +33,7 @@ def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, 
             display.print_line(f"{member.name} is already a primary.")
             return
         old_primary = _require_synced_primary(cluster.observed, member)
+        cluster.check_replica(member.host, old_primary)
         siblings = {replica.id for replica in cluster.observed.replicas_of(old_primary.id)} - {member.id}
         display.print_line(
             f"{member.name} replaces {old_primary.name} as the primary of "

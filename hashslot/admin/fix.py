@@ -81,11 +81,17 @@ def _build_plan(cluster: RemoteCluster, search_all_slots: bool, include_unreacha
     """Count the keys of the broken slots, or of all slots if `search_all_slots` is true, and return a repair plan.
 
     If `include_unreachable` is true, the plan also reassigns the slots of primaries that are down.
+
+    Raises: AdminError if keys would have to move to a node that lacks their database.
     """
     slots = list(range(SLOT_COUNT)) if search_all_slots else find_broken_slots(cluster.observed)
     if not slots:
         return RepairPlan(plan_meetings(cluster.observed))
-    return plan_repairs(cluster.observed, cluster.count_keys(slots), slots, reassign_unreachable=include_unreachable)
+    plan = plan_repairs(cluster.observed, cluster.count_keys(slots), slots, reassign_unreachable=include_unreachable)
+    for repair in plan.slots:
+        for source in repair.key_sources:
+            cluster.check_transfer(source, repair.new_owner, repair.slots)
+    return plan
 
 
 def _all_slots_covered(observed: ObservedCluster) -> bool:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 from contextlib import suppress
+from itertools import chain
 
 from msgspec import Struct
 
 from hashslot.admin.connection import AdminError
+from hashslot.admin.databases import list_used_databases
 from hashslot.admin.load_sampler import RATE_COUNTERS
 from hashslot.admin.memory_usage import measure_keys
 from hashslot.admin.remote_cluster import RemoteCluster
@@ -42,8 +44,13 @@ def explain_hot_slot(cluster: RemoteCluster, slot: int, share: float, by: str) -
     keys: list[bytes] = []
     key = None
     with suppress(AdminError):
-        keys = cluster.execute(owner, "CLUSTER", "GETKEYSINSLOT", slot, _MAX_KEYS)
-        key = _find_dominant_key(cluster, owner, slot, keys, by)
+        connection = cluster.connection_to(owner)
+        keys_by_database = {
+            database: connection.execute("CLUSTER", "GETKEYSINSLOT", slot, _MAX_KEYS, database=database)
+            for database in list_used_databases(connection)
+        }
+        keys = list(dict.fromkeys(chain.from_iterable(keys_by_database.values())))
+        key = _find_dominant_key(cluster, owner, slot, keys_by_database, by)
     text = (
         f"Slot {slot} on {cluster.observed.display_name(owner)} has {share:.0%} of the {METRIC_NOUNS[by]}, "
         "more than a node's share, so no move can even that out."
@@ -62,14 +69,21 @@ def explain_hot_slot(cluster: RemoteCluster, slot: int, share: float, by: str) -
     return HotSlotReport(text, "" if key is None else _format_key(key), (*advice, _LARGER_NODE))
 
 
-def _find_dominant_key(cluster: RemoteCluster, owner: NodeId, slot: int, keys: list[bytes], by: str) -> bytes | None:
-    """Return the key that causes more than half of the load of `slot`, or None. `keys` are some of the slot's keys.
+def _find_dominant_key(
+    cluster: RemoteCluster, owner: NodeId, slot: int, keys_by_database: dict[int, list[bytes]], by: str
+) -> bytes | None:
+    """Return the key that causes more than half of the load of `slot`, or None.
+
+    `keys_by_database` has some of the slot's keys. Those of the same name count as one.
 
     Raises: AdminError if the slot's `owner` does not answer or refuses a command.
     """
+    keys = list(chain.from_iterable(keys_by_database.values()))
     loads: dict[bytes, int] = {}
     if by == "memory" and len(keys) < _MAX_KEYS:
-        loads = dict(zip(keys, measure_keys(cluster.connection_to(owner), keys), strict=True))
+        for database, names in keys_by_database.items():
+            for name, size in zip(names, measure_keys(cluster.connection_to(owner), names, database), strict=True):
+                loads[name] = loads.get(name, 0) + size
     elif by in RATE_COUNTERS:
         with suppress(AdminError):  # Valkey has no HOTKEYS.
             loads = _track_keys(cluster, owner, slot, by)

@@ -64,25 +64,37 @@ class KeyMover:
         return connection
 
     def move_keys(self, source: NodeId, target: NodeId, slots: Sequence[int]) -> None:
-        """Move all keys in `slots` from `source` to `target`, and return when the source has none left.
+        """Move all keys in `slots` from `source` to `target`, and return when the source has none left in any database.
+
+        Raises: AdminError if some keys cannot be moved. If `target` lacks one of their databases, none has been.
+        """
+        # Clients may have used another database since the plan was checked. In an open slot, they cannot start to.
+        for database in (0, *self._cluster.check_transfer(source, target, slots, self.connection_to)):
+            self._move_database(source, target, slots, database)
+
+    def _move_database(self, source: NodeId, target: NodeId, slots: Sequence[int], database: int) -> None:
+        """Move the keys that `database` has in `slots` from `source` to `target`.
 
         Raises: AdminError if some keys cannot be moved.
         """
+        connection = self.connection_to(source)
         remaining = list(slots)
         idle_rounds = 0
         while remaining:
-            listed = self._execute_checked(
-                source, [("CLUSTER", "GETKEYSINSLOT", slot, self._options.pipeline) for slot in remaining]
-            )
+            requests = [("CLUSTER", "GETKEYSINSLOT", slot, self._options.pipeline) for slot in remaining]
+            listed = connection.execute_many(requests, database)
+            raise_first_error(listed)
             keys = [reply for reply in listed if reply]
             remaining = [slot for slot, reply in zip(remaining, listed, strict=True) if reply]
             if not keys:
                 return
-            replies = self.connection_to(source).execute_many([self._build_migrate_command(target, batch) for batch in keys])
+            replies = connection.execute_many(
+                [self._build_migrate_command(target, batch, database) for batch in keys], database
+            )
             moved = 0
             for batch, reply in zip(keys, replies, strict=True):
                 if isinstance(reply, ErrorReply):
-                    moved += self._retry_keys_individually(source, target, batch, reply)
+                    moved += self._retry_keys_individually(source, target, batch, database, reply)
                 elif reply != b"NOKEY":
                     moved += len(batch)
             self._on_keys(moved)
@@ -93,22 +105,14 @@ class KeyMover:
             if idle_rounds:
                 time.sleep(_IDLE_PAUSE_S)  # Expired keys are still listed until the server deletes them.
 
-    def _execute_checked(self, node: NodeId, requests: Sequence[Sequence[CommandArg]]) -> list[list[bytes]]:
-        """Run `requests` on `node` in one pipeline and return the replies.
-
-        Raises: ErrorReply for the first one that is an error.
-        """
-        replies = self.connection_to(node).execute_many(requests)
-        raise_first_error(replies)
-        return replies
-
-    def _build_migrate_command(self, target: NodeId, keys: Sequence[bytes]) -> list[CommandArg]:
-        """Return the MIGRATE command that moves `keys` to `target`, with REPLACE and credentials as configured."""
+    def _build_migrate_command(self, target: NodeId, keys: Sequence[bytes], database: int) -> list[CommandArg]:
+        """Return the MIGRATE command that moves `keys` to `database` of `target`, with any REPLACE and credentials."""
         member = self._cluster.observed.members[target]
         connect_options = self._cluster.connect_options
         timeout_ms = int(self._options.timeout_s * 1000)
         # Use the address at which the other nodes reach the target, which may differ from ours.
-        command: list[CommandArg] = ["MIGRATE", member.entry.host or member.host.name, member.entry.port, "", 0, timeout_ms]
+        host = member.entry.host or member.host.name
+        command: list[CommandArg] = ["MIGRATE", host, member.entry.port, "", database, timeout_ms]
         if self._options.on_conflict is OnConflict.SOURCE:
             command.append("REPLACE")
         if credentials := connect_options.credentials:
@@ -117,7 +121,9 @@ class KeyMover:
 
     # MIGRATE errors ---------------------------------------------------------------------------------------------------
 
-    def _retry_keys_individually(self, source: NodeId, target: NodeId, keys: Sequence[bytes], error: ErrorReply) -> int:
+    def _retry_keys_individually(
+        self, source: NodeId, target: NodeId, keys: Sequence[bytes], database: int, error: ErrorReply
+    ) -> int:
         """Migrate `keys` one at a time after their joint MIGRATE failed with `error`. Return how many left `source`.
 
         Only a BUSYKEY error is retried. A key that `target` already has is deleted from `source` instead of moved.
@@ -129,31 +135,35 @@ class KeyMover:
             raise AdminError(self._explain_migrate_error(source, target, error.text))
         moved = 0
         for key in keys:
-            reply = self.connection_to(source).execute_many([self._build_migrate_command(target, [key])])[0]
+            reply = self.connection_to(source).execute_many(
+                [self._build_migrate_command(target, [key], database)], database
+            )[0]
             if isinstance(reply, ErrorReply):
                 if "BUSYKEY" not in reply.text:
                     raise AdminError(self._explain_migrate_error(source, target, reply.text))
-                self._resolve_conflict(source, target, key)
+                self._resolve_conflict(source, target, key, database)
             moved += reply != b"NOKEY"
         return moved
 
-    def _resolve_conflict(self, source: NodeId, target: NodeId, key: bytes) -> None:
+    def _resolve_conflict(self, source: NodeId, target: NodeId, key: bytes, database: int) -> None:
         """Resolve a `key` that exists on both nodes by deleting the copy on `source` and keeping the one on `target`.
 
         Raises: AdminError, without deleting, if the values differ and --on-conflict is `stop`.
         """
         source_connection, target_connection = (self.connection_to(node) for node in (source, target))
         source_value, target_value = (
-            connection.execute_many([("ASKING",), ("DUMP", key)])[1] for connection in (source_connection, target_connection)
+            connection.execute_many([("ASKING",), ("DUMP", key)], database)[1]
+            for connection in (source_connection, target_connection)
         )
         if source_value != target_value and self._options.on_conflict is OnConflict.STOP:
             name = self._cluster.observed.display_name
+            place = f" of database {database}" if database else ""
             raise AdminError(
-                f"key {key!r} has different values at {name(source)} and {name(target)}: choose with "
+                f"key {key!r}{place} has different values at {name(source)} and {name(target)}: choose with "
                 f"--on-conflict source ({name(source)}) or --on-conflict target ({name(target)})"
             )
         # ASKING allows one command on an importing slot, which the node does not own.
-        reply = source_connection.execute_many([("ASKING",), ("DEL", key)])[1]
+        reply = source_connection.execute_many([("ASKING",), ("DEL", key)], database)[1]
         if isinstance(reply, ErrorReply):
             raise reply
 

@@ -20,7 +20,8 @@ from typing import Any
 from msgspec import Struct
 
 from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
-from hashslot.admin.memory_usage import choose_keys_per_slot, count_slot_keys, estimate_slot_bytes
+from hashslot.admin.databases import count_slot_keys
+from hashslot.admin.memory_usage import choose_keys_per_slot, estimate_slot_bytes
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import reply_to_text
 from hashslot.cluster.admin.load_coverage import CommandTimes, find_unmeasured_node

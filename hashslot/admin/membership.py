@@ -116,6 +116,7 @@ def make_replica(cluster: RemoteCluster, node: NodeId, primary: ObservedNode) ->
 
     Raises: AdminError if that fails or times out.
     """
+    cluster.check_replica(cluster.observed.members[node].host, primary)
     cluster.execute(node, "CLUSTER", "REPLICATE", primary.id)
     name = cluster.observed.display_name(node)
     cluster.wait_until(

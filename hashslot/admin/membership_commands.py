@@ -39,6 +39,8 @@ def run_add_node(
         member = membership.require_empty_node(cluster, new)
         if replica:
             primary = membership.choose_primary_for_replica(cluster.observed, member.zone)
+        if primary:
+            cluster.check_replica(new, primary)
         role = f"as a replica of {primary.name}" if primary else "as a primary without slots"
         display.print_line(
             f"{new} ({member.server}{f', in {member.zone}' if member.zone else ''}) joins the cluster {role}."
@@ -71,6 +73,8 @@ def run_del_node(
             resharding.require_healthy(cluster)
         for replica in cluster.observed.replicas_of(member.id):
             primary = membership.choose_replacement_primary(cluster.observed, member, replica.zone)
+            if replica.is_reachable:
+                cluster.check_replica(replica.host, primary)
             display.print_line(
                 f"Its replica {replica.name} moves to {primary.name}, or to the primary with the fewest replicas by then."
             )

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
+from hashslot.admin.databases import count_database_keys, count_slot_keys, list_used_databases
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.admin.capacity import NodeMemory, Overflow, find_overflows
@@ -17,30 +18,22 @@ SAMPLE_KEYS = 50_000
 _MIN_KEYS_PER_SLOT = 3
 
 
-def _execute_all(connection: AdminConnection, requests: Sequence[Sequence[CommandArg]]) -> list[Any]:
-    """Run `requests` and return the replies.
+def _execute_all(connection: AdminConnection, requests: Sequence[Sequence[CommandArg]], database: int) -> list[Any]:
+    """Run `requests` in `database` and return the replies.
 
     Raises: AdminError if the node does not answer or refuses one.
     """
-    replies = connection.execute_many(requests)
+    replies = connection.execute_many(requests, database)
     raise_first_error(replies)
     return replies
 
 
-def count_slot_keys(connection: AdminConnection, slots: Sequence[int]) -> list[int]:
-    """Return the number of keys in each of `slots`.
+def measure_keys(connection: AdminConnection, keys: Sequence[bytes], database: int) -> list[int]:
+    """Return the MEMORY USAGE of each of `keys` in `database`; 0 for a key that is gone.
 
     Raises: AdminError if the node does not answer or refuses the command.
     """
-    return _execute_all(connection, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
-
-
-def measure_keys(connection: AdminConnection, keys: Sequence[bytes]) -> list[int]:
-    """Return the MEMORY USAGE of each of `keys`; 0 for a key that is gone.
-
-    Raises: AdminError if the node does not answer or refuses the command.
-    """
-    return [size or 0 for size in _execute_all(connection, [("MEMORY", "USAGE", key) for key in keys])]
+    return [size or 0 for size in _execute_all(connection, [("MEMORY", "USAGE", key) for key in keys], database)]
 
 
 def choose_keys_per_slot(key_counts: Sequence[int], total: int = SAMPLE_KEYS) -> int:
@@ -54,15 +47,19 @@ def choose_keys_per_slot(key_counts: Sequence[int], total: int = SAMPLE_KEYS) ->
 def estimate_slot_bytes(connection: AdminConnection, key_counts: dict[int, int], per_slot: int) -> dict[int, float]:
     """Return, for each slot that has keys in `key_counts`, their number times the mean size of `per_slot` of them.
 
+    Each database is sampled separately.
+
     Raises: AdminError if the node does not answer or refuses a command.
     """
     filled = [slot for slot, count in key_counts.items() if count]
-    keys = _execute_all(connection, [("CLUSTER", "GETKEYSINSLOT", slot, per_slot) for slot in filled])
-    measured = iter(measure_keys(connection, [key for names in keys for key in names]))
-    return {
-        slot: key_counts[slot] * sum(next(measured) for _ in names) / max(1, len(names))
-        for slot, names in zip(filled, keys, strict=True)
-    }
+    sizes, databases = dict.fromkeys(filled, 0.0), list_used_databases(connection)
+    for database in databases:
+        counts = count_database_keys(connection, filled, database) if databases[1:] else map(key_counts.__getitem__, filled)
+        keys = _execute_all(connection, [("CLUSTER", "GETKEYSINSLOT", slot, per_slot) for slot in filled], database)
+        measured = iter(measure_keys(connection, [key for names in keys for key in names], database))
+        for slot, count, names in zip(filled, counts, keys, strict=True):
+            sizes[slot] += count * sum(next(measured) for _ in names) / max(1, len(names))
+    return sizes
 
 
 def estimate_total_bytes(connection: AdminConnection, slots: Sequence[int], sample_keys: int) -> float:

@@ -19,6 +19,7 @@ from typing import Any, Self
 from msgspec.structs import replace
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, NodeUnreachable
+from hashslot.admin.databases import count_slot_keys, list_other_databases, parse_keyspace, require_databases
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.cluster.admin.checks import find_conflicting_claims, find_owner_disagreements, find_uncovered_slots
@@ -62,8 +63,8 @@ def query_node(connection: AdminConnection) -> ObservedNode:
         {} if isinstance(reply, ErrorReply) else parse_info_fields(reply) for reply in (info, replication, server)
     )
     # A synchronous node that waits for others may hold these replies.
-    details = [("DBSIZE",), ("CONFIG", "GET", "cluster-announce-human-nodename")]
-    size, nodename = (None, None) if replication_info.get("sync_waiting_for") else connection.execute_many(details)
+    details = [("DBSIZE",), ("INFO", "keyspace"), ("CONFIG", "GET", "cluster-announce-human-nodename")]
+    size, keyspace, nodename = [None] * 3 if replication_info.get("sync_waiting_for") else connection.execute_many(details)
     nodename_reply = nodename if isinstance(nodename, list) and len(nodename) == 2 else [b"", b""]
     return ObservedNode(
         entry=view.nodes[view.myself],
@@ -71,7 +72,7 @@ def query_node(connection: AdminConnection) -> ObservedNode:
         view=view,
         state=state.get("cluster_state", ""),
         current_epoch=int(state.get("cluster_current_epoch", 0)),
-        keys=size if isinstance(size, int) else None,
+        keys=size + _count_keys_above_database_0(connection, keyspace) if isinstance(size, int) else None,
         link_status=_replication_link_status(replication_info),
         nodename=reply_to_text(nodename_reply[1]),
         server=_server_name_and_version(version),
@@ -81,6 +82,21 @@ def query_node(connection: AdminConnection) -> ObservedNode:
         sync_warnings=tuple(replication_info.get("sync_warnings", "").split()),
         offset=int(replication_info.get("slave_repl_offset") or replication_info.get("master_repl_offset") or 0),
     )
+
+
+def _count_keys_above_database_0(connection: AdminConnection, keyspace: Any) -> int:
+    """Return how many keys the node has outside database 0, given its reply to INFO `keyspace`.
+
+    If it lets this user find that out in no way, the result is 0, and commands that move keys will refuse to.
+    """
+    if not isinstance(keyspace, ErrorReply):
+        return sum(keys for database, keys in parse_keyspace(keyspace).items() if database)
+    try:
+        return sum(connection.execute("DBSIZE", database=database) for database in list_other_databases(connection))
+    except NodeUnreachable:
+        raise
+    except AdminError:
+        return 0
 
 
 def _replication_link_status(fields: dict[str, str]) -> str:
@@ -252,19 +268,44 @@ class RemoteCluster:
         return self._supported[key]
 
     def count_keys(self, slots: Sequence[int]) -> dict[NodeId, dict[int, int]]:
-        """Return node -> slot -> number of keys, for `slots` on every reachable primary. Counts of 0 are omitted.
+        """Return node -> slot -> number of keys in all databases, for `slots` on every reachable primary, unless it is 0.
 
         Raises: AdminError if a primary does not answer.
         """
         nodes = [member.id for member in self.observed.primaries if member.is_reachable]
-        replies = self.execute_on_each(nodes, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
-        counts: dict[NodeId, dict[int, int]] = {}
-        for node, counted in replies.items():
-            for reply in counted:
-                if isinstance(reply, AdminError):
-                    raise reply
-            counts[node] = {slot: count for slot, count in zip(slots, counted, strict=True) if count}
-        return counts
+        with ThreadPoolExecutor(_MAX_THREADS) as pool:
+            counted = pool.map(lambda node: count_slot_keys(self.connection_to(node), slots), nodes)
+            return {
+                node: {slot: count for slot, count in zip(slots, counts, strict=True) if count}
+                for node, counts in zip(nodes, counted, strict=True)
+            }
+
+    def check_transfer(
+        self,
+        source: NodeId,
+        target: NodeId,
+        slots: Sequence[int],
+        connect: Callable[[NodeId], AdminConnection] | None = None,
+    ) -> list[int]:
+        """Return the databases above 0 in which `source` has keys of `slots`, after checking that `target` can take them.
+
+        `connect` returns the connection to a node, for a thread that has its own.
+
+        Raises: AdminError if `target` or one of its reachable replicas lacks such a database.
+        """
+        connect = connect or self.connection_to
+        databases = list_other_databases(connect(source), slots)
+        shard = [target, *(replica.id for replica in self.observed.replicas_of(target) if replica.is_reachable)]
+        require_databases(self.observed.display_name(source), databases, map(connect, shard))
+        return databases
+
+    def check_replica(self, replica: HostPort, primary: ObservedNode) -> None:
+        """Check that the node at `replica` has every database in which `primary` has keys.
+
+        Raises: AdminError if it does not.
+        """
+        databases = list_other_databases(self.connection_to(primary.id))
+        require_databases(primary.name, databases, [self.connection_to_address(replica)])
 
     # Waiting ------------------------------------------------------------------------------------------------------
 

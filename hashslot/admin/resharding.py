@@ -62,8 +62,11 @@ def confirm_and_move(
     `yes` skips the question; if the user declines, the process exits with status 1. Returns True if the moves were run,
     or False if `dry_run` only printed them.
 
-    Raises: AdminError if the keys will not fit on a `noeviction` target or a move fails, or Interrupted on Ctrl-C.
+    Raises: AdminError if a target lacks a database of the keys, they will not fit on a `noeviction` target or a move
+        fails; Interrupted on Ctrl-C.
     """
+    for move in moves:
+        cluster.check_transfer(move.source, move.target, move.slots)
     keys = cluster.count_keys([slot for move in moves for slot in move.slots])
     count = sum(keys.get(move.source, {}).get(slot, 0) for move in moves for slot in move.slots)
     slots = sum(len(move.slots) for move in moves)

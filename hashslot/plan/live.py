@@ -17,8 +17,9 @@ from threading import Event
 from typing import IO
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, resolve_address
+from hashslot.admin.databases import count_database_keys, parse_keyspace
 from hashslot.admin.load_sampler import KEY_COUNT, MEMORY_BYTES
-from hashslot.admin.memory_usage import count_slot_keys, measure_keys
+from hashslot.admin.memory_usage import measure_keys
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions
@@ -131,34 +132,29 @@ def _scan_keys(
     connection: AdminConnection, limit_s: float, is_cluster: bool, notes: list[str]
 ) -> Iterator[StoredKey | SlotStatistics]:
     """Yield the keys of one server. After about `limit_s`, yield an estimate of the others from those that were measured."""
-    databases = {
-        int(name.removeprefix("db")): int(fields.partition(",")[0].removeprefix("keys="))
-        for name, fields in parse_info_fields(connection.execute("INFO", "keyspace")).items()
-    }
+    databases = parse_keyspace(connection.execute("INFO", "keyspace"))
     for database, total in sorted(databases.items()):
-        if database:
-            connection.execute("SELECT", database)
         deadline_s = time.monotonic() + limit_s / len(databases)
         counts, sizes, cursor = [0] * SLOT_COUNT, [0] * SLOT_COUNT, b""
         while cursor != b"0" and (not cursor or time.monotonic() < deadline_s):
-            cursor, keys = connection.execute("SCAN", cursor or 0, "COUNT", _SCAN_COUNT)
-            for key, size in zip(keys, measure_keys(connection, keys), strict=True):
+            cursor, keys = connection.execute("SCAN", cursor or 0, "COUNT", _SCAN_COUNT, database=database)
+            for key, size in zip(keys, measure_keys(connection, keys, database), strict=True):
                 slot = key_slot(key)
                 counts[slot] += 1
                 sizes[slot] += size
                 yield StoredKey(database, key, size)
         if cursor != b"0" and 0 < (measured := sum(counts)) < total:
             notes.append(f"{measured:,} of {total:,} keys on {connection.host} were measured. A longer --for measures more")
-            yield _estimate_unmeasured(connection, counts, sizes, total, is_cluster)
+            yield _estimate_unmeasured(connection, database, counts, sizes, total, is_cluster)
 
 
 def _estimate_unmeasured(
-    connection: AdminConnection, counts: list[int], sizes: list[int], total: int, is_cluster: bool
+    connection: AdminConnection, database: int, counts: list[int], sizes: list[int], total: int, is_cluster: bool
 ) -> SlotStatistics:
     """Return the keys and memory per slot that a scan has not reached. It found `counts` and `sizes`, of `total` keys."""
     measured = sum(counts)
     if is_cluster:  # A cluster node scans slot by slot, so its first keys say nothing about the slots of the others.
-        all_counts = count_slot_keys(connection, range(SLOT_COUNT))
+        all_counts = count_database_keys(connection, range(SLOT_COUNT), database)
         missing = [max(0, count - seen) for count, seen in zip(all_counts, counts, strict=True)]
     else:  # Rounding the running sum keeps the total.
         running = [round(count * (total / measured - 1)) for count in accumulate(counts, initial=0)]

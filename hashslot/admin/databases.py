@@ -1,0 +1,93 @@
+"""Find the keys of a node in all its databases. Performs I/O.
+
+Valkey 9 can have several databases in cluster mode. DBSIZE, COUNTKEYSINSLOT, GETKEYSINSLOT and MIGRATE see only the selected
+one, whereas a node that loses a slot deletes its keys in all of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import count, takewhile
+from typing import Any
+
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, raise_first_error
+from hashslot.client.replies import parse_info_fields
+
+
+def parse_keyspace(reply: Any) -> dict[int, int]:
+    """Return the number of keys in each database that has any, from a `reply` to INFO keyspace."""
+    return {
+        int(name.removeprefix("db")): int(fields.partition(",")[0].removeprefix("keys="))
+        for name, fields in parse_info_fields(reply).items()
+    }
+
+
+def has_database(connection: AdminConnection, database: int) -> bool:
+    """Return whether the node has `database`.
+
+    Raises: AdminError if it does not answer, or does not let this user find out.
+    """
+    try:
+        connection.select(database)
+    except ErrorReply as error:
+        if "out of range" in error.text or "not allowed in cluster mode" in error.text:
+            return False
+        raise
+    return True
+
+
+def list_used_databases(connection: AdminConnection) -> list[int]:
+    """Return 0, and the other databases in which the node has keys.
+
+    Raises: AdminError if it does not answer, or refuses both INFO and SELECT.
+    """
+    (reply,) = connection.execute_many([("INFO", "keyspace")])
+    if not isinstance(reply, ErrorReply):
+        return sorted({0, *parse_keyspace(reply)})
+    try:
+        existing = list(takewhile(lambda database: has_database(connection, database), count(1)))
+    except ErrorReply:
+        raise AdminError(f"{reply}. Allow that command, which shows the databases that have keys") from None
+    return [0, *(database for database in existing if connection.execute("DBSIZE", database=database))]
+
+
+def count_database_keys(connection: AdminConnection, slots: Sequence[int], database: int) -> list[int]:
+    """Return the number of keys that `database` has in each of `slots`.
+
+    Raises: AdminError if the node does not answer or refuses a command.
+    """
+    counts = connection.execute_many([("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots], database)
+    raise_first_error(counts)
+    return counts
+
+
+def count_slot_keys(connection: AdminConnection, slots: Sequence[int]) -> list[int]:
+    """Return the number of keys in each of `slots`, in all databases together.
+
+    Raises: AdminError if the node does not answer or refuses a command.
+    """
+    counts = [count_database_keys(connection, slots, database) for database in list_used_databases(connection)]
+    return list(map(sum, zip(*counts, strict=True)))
+
+
+def list_other_databases(connection: AdminConnection, slots: Sequence[int] | None = None) -> list[int]:
+    """Return the databases above 0 in which the node has keys of `slots` or, by default, of any slot.
+
+    Raises: AdminError if it does not answer or refuses a command.
+    """
+    others = list_used_databases(connection)[1:]
+    return [database for database in others if slots is None or any(count_database_keys(connection, slots, database))]
+
+
+def require_databases(holder: str, databases: Sequence[int], receivers: Iterable[AdminConnection]) -> None:
+    """Check that each of `receivers` has the `databases` in which the node named `holder` has keys for it.
+
+    Raises: AdminError if one does not, or does not answer.
+    """
+    for receiver in receivers:
+        for database in databases:
+            if not has_database(receiver, database):
+                raise AdminError(
+                    f"{receiver.host} has no database {database}, so it cannot take the keys that {holder} has there. "
+                    f"Move them to database 0 or delete them, or use Valkey with cluster-databases {databases[-1] + 1}"
+                )
