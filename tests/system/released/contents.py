@@ -82,3 +82,11 @@ SEARCH_AND_SERIES_QUERIES = [
     "TS.RANGE {b}raw - + AGGREGATION count 100000",
     "TS.GET {b}hourly LATEST",
 ]
+
+MIGRATED_TAGS = ("b", "f", "j", "n", "s", "w")
+"""Hash tags whose slots the first of three shards owned at first."""
+MIGRATED_STRINGS = {f"{{{tag}}}:{number}": f"{tag} {number}" for tag in MIGRATED_TAGS for number in range(6)} | {
+    key: value for _, key, value in CLUSTER
+}
+MIGRATED_STREAM, MIGRATED_STREAM_IDS = "{b}:stream", [f"{number}-1" for number in range(1, 1101)]
+"""A value so large that an atomic migration sends it as RESTORE-CHUNK."""

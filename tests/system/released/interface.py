@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
-COMMITS = ("988fe00", "bfa17184", "3203ee8d")
+COMMITS = ("988fe00", "bfa17184", "3203ee8d", "a8091a72")
 CONTAINERS_MODULE = "hashslot.containers"
 MODULES = (
     "hashslot",

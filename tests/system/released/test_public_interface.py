@@ -1,13 +1,18 @@
-"""Every flag, Redis command, setting, pytest option and public Python name of the released commits still exists.
+"""Every released flag, Redis command, setting, environment variable, pytest option and public Python name still exists.
 
-Each `interface.json` is what the functions of `interface.py` listed at its commit.
+Each `interface.json` is what the functions of `interface.py` listed at its commit. The environment variables are those of
+its manual.
 """
+
+import ast
 
 import pytest
 
 from hashslot.cli.main import main
 from hashslot.node.commands import GROUPS, TEST_ONLY_GROUPS
 from hashslot.node.settings.config import BY_NAME
+from tests.support.sources import Source
+from tests.support.tools import ROOT
 from tests.system.released import interface
 
 
@@ -37,5 +42,15 @@ def test_python_names_members_and_parameters_still_exist(released, module_name):
     assert interface.find_missing_entries(released, module_name) == []
 
 
-def test_python_names_of_the_planner_still_exist():
-    assert interface.find_missing_entries(interface.load_released("3203ee8d"), "hashslot.plan") == []
+@pytest.mark.parametrize("commit", ["3203ee8d", "a8091a72"])
+def test_python_names_of_the_planner_still_exist(commit):
+    assert interface.find_missing_entries(interface.load_released(commit), "hashslot.plan") == []
+
+
+def test_environment_variables_are_still_named_in_the_code():
+    sources = [
+        Source(path) for directory in ("hashslot", "node/native", "deploy") for path in (ROOT / directory).rglob("*.py")
+    ]
+    for name in interface.load_released("a8091a72")["environment"]:
+        nodes = (node for source in sources if name in source.text for node in ast.walk(source.tree))
+        assert any(isinstance(node, ast.Constant) and node.value == name for node in nodes), name

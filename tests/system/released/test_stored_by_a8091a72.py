@@ -1,0 +1,94 @@
+"""Cluster directories that commit a8091a72 wrote during and just after slot migrations still open, with all their keys.
+
+Each is from `hashslot up --cluster-node-timeout 3000 --port PORT --dir DIRECTORY`, whose first three nodes are the primaries
+A, B and C. It received `contents.MIGRATED_STRINGS` and `MIGRATED_STREAM`, and then all its processes got
+SIGKILL at once. Logs, locks and temporary files were left out.
+
+| Directory | State |
+|---|---|
+| migrated | {b} has moved atomically from A to B, {f} key by key to C, and {j} key by key to B and atomically back. |
+| migrated_sync | The same, with `--sync`. |
+| open_slots | {b} and {f} as above. Half of {s} is on C. {n} is on B, but only A got SETSLOT NODE. C has an fsync marker. |
+| importing | {b} is moving atomically to B, whose replica has just recorded the import. |
+| granted | A has just saved its grant of {b}, and has not sent it. |
+| accepted | B has just saved its takeover of {b}, and has not announced it. |
+
+The marker was added afterwards, with the function that a node calls. `lab.jsonl` is the first second of
+`hashslot lab --nodes 3 --load rate=100,keys=20 --record lab.jsonl`.
+"""
+
+import shutil
+from pathlib import Path
+
+import pytest
+import redis
+
+from hashslot.cluster.slots import key_slot
+from tests.support.admin_tool import run
+from tests.support.processes.polling import GiveUp, until
+from tests.support.processes.up import UpProcess
+from tests.system.released.contents import MIGRATED_STREAM, MIGRATED_STREAM_IDS, MIGRATED_STRINGS, MIGRATED_TAGS
+from tests.system.released.recordings import check_replay
+
+STORED = Path(__file__).with_name("of_a8091a72")
+A, B, C = range(3)
+DIRECTORIES = {
+    "migrated": (19347, {"b": B, "f": C, "j": A}, [b" taken ", b"RESTORE-CHUNK"]),
+    "migrated_sync": (19353, {"b": B, "f": C, "j": A}, [b" taken ", b" sync ", b"RESTORE-CHUNK"]),
+    "open_slots": (19359, {"b": B, "f": C, "n": B, "s": C}, [b" taken ", b" unclaimed ", b"->-", b"-<-", b".fsync-failed"]),
+    "importing": (19365, {}, [b" receiving ", b" mirrored "]),
+    "granted": (19371, {}, [b" granted "]),
+    "accepted": (19377, {}, [b" granted ", b" accepted ", b"RESTORE-CHUNK"]),
+}
+"""Each one's first port, the shards in which completed moves must end, and what makes its files worth keeping."""
+
+
+@pytest.mark.parametrize("name", DIRECTORIES)
+def test_stored_files_have_the_states_that_they_stand_for(name):
+    files = [path for path in (STORED / name).rglob("*") if path.is_file()]
+    stored = b"".join(path.name.encode() + path.read_bytes() for path in files)
+    assert [text for text in DIRECTORIES[name][2] if text not in stored] == []
+
+
+@pytest.mark.parametrize("name", DIRECTORIES)
+def test_cluster_serves_every_key_from_one_owner(tmp_path, name):
+    port, shards, _ = DIRECTORIES[name]
+    directory, expected = shutil.copytree(STORED / name, tmp_path / "cluster"), dict(MIGRATED_STRINGS)
+    for start in range(2):  # The second start reads what this version has made of the files.
+        with UpProcess("--dir", str(directory), port=port) as cluster:
+            until(lambda: has_values(port, expected), "serving every key", 30, details=cluster.text)
+            if name == "open_slots" and not start:
+                run("fix", f"127.0.0.1:{port}", "--yes")
+            until(lambda: has_one_copy_per_shard(cluster, len(expected) + 1), "rid of other copies", 30)
+            until(lambda: run("check", f"127.0.0.1:{port}"), "healthy", 30, interval_s=0.2)
+            with redis.RedisCluster("127.0.0.1", port) as client:
+                owners = {tag: client.nodes_manager.get_node_from_slot(key_slot(tag.encode())).port for tag in shards}
+                assert {tag: (owner - port) % 3 for tag, owner in owners.items()} == shards
+                for tag in MIGRATED_TAGS:
+                    expected[f"{{{tag}}}:new"] = str(start)
+                    until(lambda tag=tag, start=start: client.set(f"{{{tag}}}:new", start), "writable", 30)
+            assert has_values(port, expected)
+
+
+def has_values(port, strings):
+    """Return True if all keys are served. An error may pass with time, but a wrong or missing value ends the test."""
+    with redis.RedisCluster("127.0.0.1", port, decode_responses=True) as client:
+        wrong = {key: found for key, value in strings.items() if (found := client.get(key)) != value}
+        entries = client.xrange(MIGRATED_STREAM)
+    if wrong or entries != [(entry_id, {"f": "1"}) for entry_id in MIGRATED_STREAM_IDS]:
+        raise GiveUp(f"wrong values: {wrong}; the stream has {len(entries)} of {len(MIGRATED_STREAM_IDS)} entries")
+    return True
+
+
+def has_one_copy_per_shard(cluster, key_count):
+    """Assert that the primaries together hold `key_count` keys, and that the replicas do."""
+    counts = {"master": 0, "slave": 0}
+    for port in cluster.ports:
+        with cluster.connect(port) as client:
+            counts[client.info("replication")["role"]] += client.dbsize()
+    assert counts == {"master": key_count, "slave": key_count}
+    return True
+
+
+def test_lab_recording_replays_every_frame():
+    assert len(check_replay(STORED / "lab.jsonl")) == 5
