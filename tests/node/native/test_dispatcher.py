@@ -118,7 +118,7 @@ CONNECTIONS = {
         "a: CLIENT REPLY OFF; GET k; CLIENT REPLY ON; GET j\nb: CLIENT NO-TOUCH ON; GET k; CLIENT NO-TOUCH OFF; GET k"),
     "another user": ("acl|setuser auth reset set",
         "a: ACL SETUSER u on >p +get ~k\na: AUTH u p; GET k; SET k 1; RESET; SET k 1"),
-    "invalid databases": ("select readonly", "a: SELECT 16; SELECT -1; SELECT x; READONLY; GET k"),
+    "invalid databases": ("select readonly", "a: SELECT 16; SELECT -1; SELECT x; READONLY\na: GET k"),
     "invalid handshake": ("hello client|setinfo client|maint_notifications",
         "a: HELLO 4; CLIENT SETINFO LIB-NAME \x01; CLIENT SETINFO x y\n"
         "a: CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none"),
@@ -134,7 +134,7 @@ LOGINS = {
 }  # fmt: skip
 
 CLUSTER = {
-    "read-only mode": ("select", "a: READONLY; GET k\na: READONLY; READWRITE; SELECT 1\na: READONLY; SET k 1"),
+    "read-only mode": ("select ping", "a: READONLY; GET k\na: READONLY; READWRITE; SELECT 1\na: PING\na: READONLY; SET k 1"),
     "one slot": ("", "a: WATCH {t}a; MULTI; SET {t}a 1; PING; MGET {t}a {t}b; EXEC"),
     "several slots": ("exec", "a: MULTI; SET a 1; SET b 1; EXEC; GET a\na: MULTI; MGET a b; EXEC"),
     "blocking": ("", "a: BLPOP {t}a {t}b 0\nb: RPUSH {t}b x"),

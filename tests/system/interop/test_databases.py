@@ -242,7 +242,7 @@ def test_only_the_restores_directly_after_a_refused_select_are_refused(tmp_path)
 def test_atomic_import_of_another_database_fails_and_leaves_no_key(cluster):
     source, _, target = cluster.servers
     source.execute("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", cluster.ids[2])
-    until_import_has_failed(target)
+    until_import_has_failed(target, source.execute("CLUSTER", "GETSLOTMIGRATIONS")[0][b"name"])
     assert read_values(source) == VALUES and "it uses database 1" in target.log_text()
 
 
@@ -254,12 +254,15 @@ def test_atomic_import_fails_at_another_database_within_a_transaction(cluster, r
     source = redis.Connection(port=target.port, protocol=2)
     source.send_packed_command(source.pack_commands([request.split() for request in requests]))
     assert source.read_response() == b"OK"
-    until_import_has_failed(target)
+    until_import_has_failed(target, name.encode())
     source.disconnect()
 
 
-def until_import_has_failed(target):
-    target.until(lambda: target.execute("CLUSTER", "GETSLOTMIGRATIONS")[0][b"state"] == b"failed", "failed")
+def until_import_has_failed(target, name):
+    def list_states():
+        return [job[b"state"] for job in target.execute("CLUSTER", "GETSLOTMIGRATIONS") if job[b"name"] == name]
+
+    target.until(lambda: list_states() == [b"failed"], "failed")
     assert target.execute("CLUSTER", "COUNTKEYSINSLOT", SLOT) == 0
 
 
