@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hashslot.cluster.catalog import Stamp
+from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.events import Effect, ResumeWrites, RoleChanged
 from hashslot.cluster.failover.failover_state import (
     NO_LINK,
@@ -45,6 +46,8 @@ class ClusterCore:
     """This node."""
     members: dict[NodeId, Member]
     """All known nodes by ID. Nodes in handshake are listed under a temporary random ID."""
+    custody = KeyCustody()
+    """See `SavedState.custody`. A caller that has keys keeps it up to date."""
 
     def __init__(self, settings: MachineSettings, random: RandomSource, now_ms: int) -> None:
         """Create the cluster state of a node that started at `now_ms`: no slots, epoch 0 and `cluster_state` fail.

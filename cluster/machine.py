@@ -150,7 +150,7 @@ class ClusterMachine(ClusterCore):
         self.current_epoch = saved.current_epoch
         self.current_epoch = epochs.max_known_epoch(self)
         self.last_vote_epoch = saved.last_vote_epoch
-        self.catalog_stamp = saved.catalog_stamp
+        self.catalog_stamp, self.custody = saved.catalog_stamp, saved.custody
         self.rejoining = self.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
         if self.rejoining:
             self.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.
@@ -680,6 +680,7 @@ class ClusterMachine(ClusterCore):
             sync=saved_sync if sync.records else None,
             storage=self._get_storage_to_save(),
             catalog_stamp=self.catalog_stamp,
+            custody=self.custody,
         )
 
     def _build_saved_node(self, member: Member) -> SavedNode:

@@ -16,9 +16,10 @@ from functools import lru_cache
 from msgspec import Struct, field
 
 from hashslot.cluster.catalog import Stamp
+from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync, SavedVote
 from hashslot.cluster.slotmap import SlotGrant, bits_to_slots, ranges_to_bits
-from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, format_range, ranges_to_bitmap
+from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, bits_to_ranges, format_range, ranges_to_bitmap
 from hashslot.cluster.views import FLAG_NAMES, format_flags, format_open_slots
 from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of_version
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
@@ -39,6 +40,8 @@ _UNCLAIMED = "unclaimed"
 _VOTES = "votes"
 _SYNC = "sync"
 _CATALOG = "catalog"
+_DISPOSABLE = "disposable"
+_ORPHANED = "orphanedShard"
 _HEIR = "heir"
 _STORAGE = "storage"
 _OTHER_STORAGE = "otherStorage"
@@ -87,7 +90,8 @@ def _format_extra_vars(state: SavedState) -> str:
     """Return hashslot's own ` name value` pairs for the `vars` line of nodes.conf, or "" if there are none.
 
     They record unfinished slot handovers, slots that their owner has stopped claiming, unresolved failover votes, the
-    state of synchronous replication, where the data is stored, and the version of the index definitions.
+    state of synchronous replication, where the data is stored, the version of the index definitions, and which keys need
+    saving before they are dropped.
     """
     # Redis and Valkey skip variables that they do not know.
     unclaimed = bitmap_to_ranges(state.unclaimed)
@@ -104,6 +108,8 @@ def _format_extra_vars(state: SavedState) -> str:
         _STORAGE: state.storage.split()[:1],
         _OTHER_STORAGE: state.storage.split()[1:],
         _CATALOG: [":".join(map(str, state.catalog_stamp or ()))],
+        _DISPOSABLE: [_format_ranges(bits_to_ranges(state.custody.disposable))],
+        _ORPHANED: [state.custody.orphaned_shard],
     }
     return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
 
@@ -203,6 +209,7 @@ class _ParsedNodesConf(Struct):
     sync: SavedSync | None = None
     storage: str = ""
     catalog_stamp: Stamp | None = None
+    custody: KeyCustody = field(default_factory=KeyCustody)
 
 
 def parse_nodes_conf(data: bytes) -> SavedState:
@@ -248,6 +255,7 @@ def parse_nodes_conf(data: bytes) -> SavedState:
         sync=parsed.sync,
         storage=parsed.storage,
         catalog_stamp=parsed.catalog_stamp,
+        custody=parsed.custody,
     )
 
 
@@ -295,6 +303,8 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
     if _CATALOG in values:
         version, _, checksum = values[_CATALOG].partition(":")
         parsed.catalog_stamp = _parse_number(version, _CATALOG, _EPOCH_MAX), _parse_number(checksum, _CATALOG, _EPOCH_MAX)
+    disposable = ranges_to_bits(map(_parse_range, values[_DISPOSABLE].split(","))) if _DISPOSABLE in values else 0
+    parsed.custody = KeyCustody(disposable, _parse_id(values[_ORPHANED], _ORPHANED) if _ORPHANED in values else "")
     if _GRANTS in values:
         parsed.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
     if _ACCEPTED in values:

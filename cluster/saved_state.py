@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 
 from hashslot.cluster.catalog import Stamp
+from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
@@ -85,3 +86,5 @@ class SavedState(Struct, frozen=True):
     """The stamp of the last catalog of search indexes that the node has stored in this cluster, if any."""
     mirrored_imports: tuple[SlotGrant, ...] = ()
     """Unfinished imports whose keys this node has received, as the target or as its replica."""
+    custody: KeyCustody = field(default_factory=KeyCustody)
+    """Which of the node's keys it must save before it drops them."""

@@ -337,6 +337,8 @@ class ImportJob(MigrationJob):
         self._source_released = False
         self._doubt = ""
         """If a restart or a failover has left it unknown who owns the slots: the reason to give if the import fails."""
+        self.may_have_only_copy = False
+        """Whether the import was aborted in such doubt, without the source's word that it has kept the slots."""
         self._demoted = False
         self._is_abandoned = False
         """Whether this node was the target, and restarted before it took the slots."""
@@ -529,6 +531,7 @@ class ImportJob(MigrationJob):
         reason, self._doubt = self._doubt, ""
         # A source that gave up its last slots is now this node's replica, so returning them to its shard changed nothing.
         if status.is_split or not (is_ownerless or status.owned_by_myself):
+            self.may_have_only_copy = not self._has_source_kept_slots
             self.abort(Stage.FAILED, reason, now_ms)
             return
         self._enter_stage(Stage.FAILOVER_GRANTED, now_ms)

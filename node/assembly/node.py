@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from hashslot.cluster.discarded_keys import DiscardCause
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slotmap import slots_to_bits
@@ -44,6 +45,7 @@ from hashslot.node.memory.accounting import Accounting, LedgerAccounting, Stream
 from hashslot.node.memory.eviction import EvictionSampler, PoolSampler
 from hashslot.node.memory.key_access import DictAccessStore, KeyAccessTracker
 from hashslot.node.memory.limit import MemoryLimiter
+from hashslot.node.migration.discard_saver import DiscardSaver
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.migration.key_migration import KeyMigrator
 from hashslot.node.migration.setslot_batch import SetslotBatch
@@ -227,6 +229,7 @@ class Node:
             new_client=self.new_client,
             remove_client=self.remove_client,
             execute=lambda client, args: self.executor.execute(client, args),
+            is_saving_keys=lambda: self.migrations.cleaner.is_saving,
             on_following=lambda: disconnect_blocked_clients(core, self.blocking, self.reply_gate),
             on_keys_replaced=lambda: self.tracking.invalidate_all(),
             on_partial_resync=lambda: self.migrations.on_partial_resync(),
@@ -253,7 +256,8 @@ class Node:
     def _create_migrations(self, paused_slots: dict[int, int]) -> None:
         """Create the subsystems that move keys to other nodes. They keep `paused_slots` up to date."""
         core, propagator, replication = self.core, self.propagator, self.replication
-        cleaner = SlotCleaner(core, propagator, replication, self.watches, self.tracking, self.search)
+        self.discard_saver = DiscardSaver(core, replication, self.memory.transfers)
+        cleaner = SlotCleaner(core, propagator, replication, self.watches, self.tracking, self.search, self.discard_saver)
         self.migrations: SlotMigrations = SlotMigrations(
             core, cleaner, paused_slots, propagator, replication, self.aof, self.memory, self.expiry, self.blocking,
             lambda node_ids: self.catalog_keeper.announce(node_ids), self.search.encode_skip_request,
@@ -388,10 +392,8 @@ class Node:
     # Slots and data ---------------------------------------------------------------------------------------------------
 
     def drop_slots(self, slots: Sequence[int]) -> None:
-        """Make the keys of `slots`, which another node owns now, invisible to clients at once, and delete them
-        incrementally.
-        """
-        self.migrations.cleaner.clean_slots(slots)
+        """Hide the keys of `slots`, which another node owns now, and delete them, saving any that were not handed over."""
+        self.migrations.cleaner.discard_slots(slots, DiscardCause.CLAIM)
 
     def deliver_message(self, channel: bytes, message: bytes, sharded: bool) -> None:
         """Deliver a pub/sub `message` from another node to local subscribers of `channel`, a shard channel if `sharded`."""

@@ -7,7 +7,7 @@ from hashslot.node.commands.arrays import commands as array_commands
 from hashslot.node.commands.arrays import ranges as array_ranges
 from hashslot.node.commands.bitmaps import bitfields
 from hashslot.node.commands.bitmaps import commands as bitmap_commands
-from hashslot.node.commands.cluster import scan, slot_stats, trimslots
+from hashslot.node.commands.cluster import discarded, scan, slot_stats, trimslots
 from hashslot.node.commands.connection import commands as connection_commands
 from hashslot.node.commands.connection import maint_notifications
 from hashslot.node.commands.generic import commands as generic_commands
@@ -137,6 +137,7 @@ GROUPS = [
     replication.wait_group,
     slot_stats.group,
     trimslots.group,
+    discarded.group,
     scan.group,
     search_internal.group,
 ]

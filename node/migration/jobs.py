@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
+from hashslot.cluster.discarded_keys import DiscardCause
 from hashslot.cluster.failover import write_confirmation
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.resharding.migration import (
@@ -263,8 +264,7 @@ class SlotMigrations:
         log.log(NOTICE, "New slot import job created: %s.", job.display_name)
         database = core.databases[0]
         if not tracking:
-            self.cleaner.finish_slots(job.slots)
-            self.cleaner.clean_slots(slot for slot in job.slots if database.slots[slot])  # Stray keys in unowned slots.
+            self.cleaner.discard_slots(job.slots, DiscardCause.STRAY)
             self.cleaner.finish_slots(job.slots)
             self._attach_source_client(client, job)
             self.tasks.on_job_started(job)
@@ -533,11 +533,14 @@ class SlotMigrations:
             sender.wait_for_drain()
         elif effect is JobAction.PAUSE:
             self.set_writes_paused(job.slots, True)
+            self.cleaner.announce_handover(job.target, job.ranges)
         elif effect is JobAction.GRANT:
             self._core.io.apply_effects(cluster.operations.grant_slots(job.grant, self._core.io.monotonic_ms()))
         elif effect is JobAction.RESUME:
             self._core.io.apply_effects(cluster.operations.revoke_grant(job.name, self._core.io.monotonic_ms()))
             self.set_writes_paused(job.slots, False)
+            if job.stage is not Stage.SUCCESS:
+                self.cleaner.announce_handover(None, job.ranges)
         elif effect is JobAction.QUERY_TARGET and self.network is not None:
             self.network.query_peer(job)
         elif effect is JobAction.RECLAIM:
@@ -583,6 +586,8 @@ class SlotMigrations:
         assert cluster is not None
         slots = bits_to_slots(job.bits & ~cluster.slotmap.owned_or_importing_bits(cluster.myself.id))
         self._core.databases[0].hidden.update(slots)
+        if job.may_have_only_copy:
+            self.cleaner.discard_slots(slots, DiscardCause.IMPORT)
         self.cleaner.clean_slots(slots, lambda: self.step(job, migration.KeysRemoved()))
 
     def _on_job_ended(self, job: MigrationJob) -> None:

@@ -4,6 +4,10 @@ The slots are hidden at once, and each event-loop iteration then deletes a slice
 to replicas as batches of UNLINK. If a slot returns before it is empty, its remaining keys are deleted at once, before
 any client can see them.
 
+Keys that the shard has not handed over itself (`custody.py`) are saved first (`discard_saver.py`), and no deletion is
+propagated before the save has ended. So are the keys of a node that joins another shard because its own has lost all
+slots: its sync waits meanwhile. Only `clean_slots` deletes without asking, for TRIMSLOTS and imports that plainly failed.
+
 A replica remembers the slots that it has seen its shard lose, and finishes their deletion if it is promoted. It leaves
 the keys of other foreign slots alone: it may have missed that its primary took them, and then has the only copy.
 So a loss counts only if the primary has claimed the slot since the last sync or ignored SETSLOT, and only among hashslot
@@ -14,19 +18,28 @@ and KEYS, and is served again if the slot returns key by key. An atomic import, 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 
-from hashslot.cluster.failover import restarts
-from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
+from hashslot.cluster.discarded_keys import DiscardCause
+from hashslot.cluster.failover import lease, restarts
+from hashslot.cluster.slotmap import bits_to_slots, ranges_to_bits, slots_to_bits
+from hashslot.cluster.slots import SlotError, SlotRange, parse_ranges, slots_to_ranges
+from hashslot.gossip.ids import NodeId
+from hashslot.node.base.logs import log
 from hashslot.node.clients.tracking import ClientTracking
 from hashslot.node.clients.transactions import TransactionManager
+from hashslot.node.migration.custody import CustodyTracker
+from hashslot.node.migration.discard_saver import DiscardSaver
+from hashslot.node.protocol.registry import Args
 from hashslot.node.replication.propagator import Propagator
 from hashslot.node.replication.state import Replication
 from hashslot.node.search.state import SearchState
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 
+HANDOVER_OPTION = b"HANDOVER"
+_NO_TARGET = b"-"
 _REPLICA = int(SlowPathFlags.REPLICA)
 _KEYS_PER_SLICE = 512
 _KEYS_PER_COMMAND = 128
@@ -44,12 +57,24 @@ class SlotCleaner:
         watches: TransactionManager,
         tracking: ClientTracking,
         search: SearchState,
+        saver: DiscardSaver,
     ) -> None:
         """Create an idle cleaner, which deletes in the background the keys of slots that a node does not own."""
         self._core, self._propagator, self._replication, self._watches = core, propagator, replication, watches
-        self._tracking, self._search = tracking, search
+        self._tracking, self._search, self._saver = tracking, search, saver
+        self._custody = None if core.cluster is None else CustodyTracker(core.cluster, core.databases[0], core.flags)
         self._slots: dict[int, None] = {}
+        """The slots whose keys may be deleted now."""
+        self._unsaved: set[int] = set()
+        """The slots whose keys must be saved first. Invariant: none of them is in `_slots`."""
+        self._unconfirmed: set[int] = set()
+        """Those of `_unsaved` that wait until this primary knows that it has not been replaced."""
+        self._saved: set[int] = set()
+        """Those of `_slots` that have been in `_unsaved`."""
+        self._claimed_while_loading: set[int] = set()
+        self._is_saving_orphaned_data = self._has_postponed_clients = False
         self._callbacks: list[tuple[set[int], Callable[[], None]]] = []
+        self._is_replica = core.cluster is not None and core.cluster.myself.is_replica
         self._shard_bits = 0
         """The bitmask of the shard's slots at the last call of `on_slots_changed`."""
         self._forgotten_ms: int | None = None
@@ -61,57 +86,158 @@ class SlotCleaner:
 
     def __bool__(self) -> bool:
         """Return whether any slot still has keys to delete."""
-        return bool(self._slots)
+        return bool(self._slots or self._unsaved)
 
     def __contains__(self, slot: int) -> bool:
         """Return whether the keys of `slot` are still being deleted."""
-        return slot in self._slots
+        return slot in self._slots or slot in self._unsaved
 
     @property
     def slot_bitmap(self) -> int:
         """A bitmask (bit n is slot n) of the slots whose keys are still being deleted."""
-        return slots_to_bits(self._slots)
+        return ranges_to_bits(slots_to_ranges((*self._slots, *self._unsaved)))
+
+    @property
+    def custody(self) -> CustodyTracker:
+        """The record of which keys need saving. Only a cluster node has one."""
+        assert self._custody is not None
+        return self._custody
+
+    @property
+    def is_saving(self) -> bool:
+        """Whether keys are being saved, or this node has left its shard and is about to save them."""
+        return bool(self._saver) or (self._custody is not None and self._custody.has_orphaned_data)
+
+    def discard_slots(self, slots: Iterable[int], cause: DiscardCause) -> None:
+        """Hide the keys of `slots`, log and save those that the shard has not handed over, and then delete them all.
+
+        A primary that may have been replaced waits before it saves the slots of a claim. If it has been, its successor
+        may have handed them over.
+        """
+        if self._core.flags.mask & SlowPathFlags.LOADING:
+            self._claimed_while_loading.update(slots)  # Loading ends with a cleanup of its own.
+            return
+        database, custody = self._core.databases[0], self.custody
+        custody.update()
+        slots = [slot for slot in slots if database.slots[slot] and slot not in self]
+        unsaved = custody.select_slots_to_save(slots)
+        database.hidden.update(unsaved)
+        self._unsaved.update(unsaved)
+        if cause is DiscardCause.CLAIM and self._may_have_been_replaced():
+            self._unconfirmed.update(unsaved)
+        else:
+            self._save_slots(unsaved, cause)
+        self.clean_slots(slot for slot in slots if slot not in self._unsaved)
 
     def clean_slots(self, slots: Iterable[int], on_done: Callable[[], None] | None = None) -> None:
         """Hide the keys of `slots` from clients and delete them incrementally. Call `on_done` when all are gone.
 
-        The first keys may be deleted, and `on_done` called, before this returns.
+        The first keys may be deleted, and `on_done` called, before this returns. Keys that are being saved stay until then.
         """
         keys = self._core.databases[0].slots
         nonempty = [slot for slot in slots if keys[slot]]
         self._core.databases[0].hidden.update(nonempty)
-        self._slots.update(dict.fromkeys(nonempty))
+        self._slots.update(dict.fromkeys(slot for slot in nonempty if slot not in self._unsaved))
         if on_done is not None:
             self._callbacks.append((set(nonempty), on_done))
         self._core.io.scheduler.start_now(self._delete_slice)
 
-    def finish_slots(self, slots: Iterable[int]) -> None:
-        """Finish the background deletion of `slots` now, by deleting all their remaining keys.
+    def finish_slots(self, slots: Sequence[int]) -> None:
+        """Finish the background deletion of `slots` now, by saving and deleting all their remaining keys.
 
         Slots whose keys were not already being deleted are left alone.
         """
+        if not self._unsaved.isdisjoint(slots):
+            self.finish_saving()
         for slot in slots:
             if slot in self._slots:
                 self._delete_keys(slot, 1 << 62)
         self._run_due_callbacks()
 
+    def finish_saving(self) -> None:
+        """Save all keys that wait for that now, blocking until they are durable."""
+        self._save_unconfirmed_slots()
+        self._saver.finish()
+
+    def must_postpone_return(self, slots: Iterable[int]) -> bool:
+        """Return whether a request that brings `slots` back should wait, so that `finish_slots` need not stall the node.
+
+        A True result also arranges for the waiting clients to be resumed.
+        """
+        if self._unconfirmed or self._must_keep_offset():
+            return False  # The request may be what ends that wait.
+        is_busy = any(slot in self._unsaved or slot in self._saved for slot in slots)
+        self._has_postponed_clients |= is_busy
+        return is_busy
+
+    def on_data_loaded(self) -> None:
+        """After loading at startup, discard a primary's keys in slots that other nodes own, which Valkey deletes.
+
+        Keeps the keys of slots that it is importing, of which it may have the only copy. A replica gets such deletions from
+        its primary.
+        """
+        cluster, database = self._core.cluster, self._core.databases[0]
+        claimed, self._claimed_while_loading = self._claimed_while_loading, set()
+        self._save_orphaned_data()
+        if cluster is None or cluster.myself.is_replica or not len(database):
+            return
+        incoming = {*cluster.slotmap.importing, *database.hidden}
+        foreign = [
+            slot
+            for slot, keys in enumerate(database.slots)
+            if keys and slot not in incoming and cluster.slot_owner(slot) not in (None, cluster.myself)
+        ]
+        if foreign:
+            log.warning("Deleting loaded keys in %d slots that are owned by other nodes.", len(foreign))
+            self.discard_slots(claimed.intersection(foreign), DiscardCause.CLAIM)
+            self.discard_slots(foreign, DiscardCause.STARTUP)
+
+    def announce_handover(self, target: NodeId | None, ranges: Sequence[SlotRange]) -> None:
+        """Notify the replicas that this primary is about to grant `ranges` to `target`, or with None that this has failed.
+
+        They could not tell the target's claim from any other. Other servers and earlier versions see a plain GETACK.
+        """
+        cluster, replication = self._core.cluster, self._replication
+        assert cluster is not None
+        if cluster.myself.replicas and not replication.is_stream_frozen and not self._must_keep_offset():
+            slots = b" ".join(b"%d %d" % slot_range for slot_range in ranges)
+            handover = [HANDOVER_OPTION, _NO_TARGET if target is None else target.encode(), b"SLOTSRANGE", slots]
+            self._propagator.propagate_within_shard(self._core.databases[0], [b"REPLCONF", b"GETACK", b"*", *handover])
+            replication.flush()
+
+    def on_handover_announced(self, args: Args) -> None:
+        """On a replica, handle the arguments that follow HANDOVER in `announce_handover`. Malformed ones are ignored."""
+        if self._custody is None or len(args) != 3 or len(bounds := args[2].split()) % 2:
+            return
+        try:
+            bits = ranges_to_bits(parse_ranges(bounds))
+        except SlotError:
+            return
+        self._custody.on_handover_announced(None if args[0] == _NO_TARGET else NodeId(args[0].decode("latin-1")), bits)
+
     def on_slots_changed(self, shard_bits: int) -> None:
         """Note the slots that a replica's shard has lost, or empty them after a promotion. It now owns `shard_bits`."""
         cluster = self._core.cluster
         assert cluster is not None
+        self.custody.update()
+        self._save_orphaned_data()
         lost_bits, self._shard_bits = self._watched_bits & ~shard_bits, shard_bits
         self._watched_bits &= shard_bits
         self._watch_claimed_slots()
         if cluster.myself.is_replica:
             self._left_to_primary.update(bits_to_slots(lost_bits))
         self.forget_settled_slots()
+        was_replica, self._is_replica = self._is_replica, cluster.myself.is_replica
+        if was_replica and not self._is_replica:
+            self.custody.on_promoted(slots_to_bits((*self._left_to_primary, *self._slots)))
         if cluster.myself.is_primary and self._left_to_primary:
             slots, self._left_to_primary = sorted(self._left_to_primary), set()
             others = {each.id for each in cluster.members.values() if cluster.get_shard_name(each) != cluster.shard_name}
             peers = [each for each in cluster.members.values() if each.id not in others and each is not cluster.myself]
             is_loading = self._core.flags.mask & SlowPathFlags.LOADING  # Loading ends with a cleanup of its own.
             if not is_loading and all(peer.is_hashslot for peer in peers):
-                self.clean_slots(slot for slot in slots if cluster.slotmap.owner_of(slot) in others)
+                foreign = [slot for slot in slots if cluster.slotmap.owner_of(slot) in others]
+                self.discard_slots(foreign, DiscardCause.PROMOTION)
 
     def forget_losses(self) -> None:
         """Forget the slots that this replica's shard has lost, even those of which it has yet to learn."""
@@ -119,10 +245,11 @@ class SlotCleaner:
         self._watched_bits, self._forgotten_ms = 0, self._core.io.monotonic_ms()
 
     def tick(self) -> None:
-        """Update what a replica knows of its primary's slots."""
+        """Update what a replica knows of its primary's slots, and start a save that had to wait for a load."""
         if self._forgotten_ms is not None:
             self._watch_claimed_slots()
         self.forget_settled_slots()
+        self._save_orphaned_data()
 
     def _watch_claimed_slots(self) -> None:
         """Add the slots of the shard's primary to `_watched_bits`, unless its claim is older than `_forgotten_ms`."""
@@ -143,16 +270,79 @@ class SlotCleaner:
         foreign = self._left_to_primary.difference(database.hidden, core.cluster.slotmap.importing)
         self._left_to_primary = {slot for slot in foreign if database.slots[slot] and not self._shard_bits >> slot & 1}
 
+    # Saving -----------------------------------------------------------------------------------------------------------
+
+    def _save_slots(self, slots: list[int], cause: DiscardCause) -> None:
+        """Save the keys of `slots`, which are in `_unsaved`, and then delete them."""
+
+        def on_saved() -> None:
+            """Let the deletion begin."""
+            self.custody.on_keys_saved(ranges_to_bits(slots_to_ranges(slots)))
+            self._unsaved.difference_update(slots)
+            self._slots.update(dict.fromkeys(slots))
+            self._saved.update(slots)
+            self._core.io.scheduler.start(self._delete_slice)
+
+        if slots:
+            assert self._core.cluster is not None
+            self._saver.save(slots, cause, self._core.cluster.shard_name, on_saved)
+
+    def _save_unconfirmed_slots(self) -> None:
+        """Start saving the slots in `_unconfirmed`."""
+        slots, self._unconfirmed = sorted(self._unconfirmed), set()
+        self._save_slots(slots, DiscardCause.CLAIM)
+
+    def _save_orphaned_data(self) -> None:
+        """If this node has left a shard that lost all its slots, save the keys that the full sync will replace."""
+        custody, core = self._custody, self._core
+        if custody is None or not custody.has_orphaned_data:
+            return
+        if self._is_saving_orphaned_data or core.flags.mask & SlowPathFlags.LOADING:
+            return
+
+        def on_saved() -> None:
+            """Let the sync begin."""
+            self._is_saving_orphaned_data = False
+            custody.on_keys_saved(0, is_orphaned_data=True)
+
+        self._leave_to_primary()
+        keys, self._is_saving_orphaned_data = core.databases[0].slots, True
+        slots = custody.select_slots_to_save(slot for slot, each in enumerate(keys) if each and slot not in self)
+        if slots:
+            assert core.cluster is not None
+            self._saver.save(slots, custody.orphan_cause, core.cluster.custody.orphaned_shard, on_saved)
+        else:
+            on_saved()
+
+    def _may_have_been_replaced(self) -> bool:
+        """Return whether this primary has restarted or has been partitioned, and may be about to learn of a successor."""
+        cluster = self._core.cluster
+        assert cluster is not None
+        return self._must_keep_offset() or lease.may_have_been_replaced(cluster, self._core.io.monotonic_ms())
+
+    # Deleting ---------------------------------------------------------------------------------------------------------
+
+    def _leave_to_primary(self) -> None:
+        """Abandon the deletions, and the saves that have not begun, because this node has become a replica.
+
+        Only its primary may change a replica's data, and the primary cleans the same slots.
+        """
+        slots = (*self._slots, *self._unconfirmed)
+        self._core.databases[0].hidden.difference_update(slots)
+        self._left_to_primary.update(slots)
+        self._unsaved -= self._unconfirmed
+        for abandoned in (self._slots, self._unconfirmed, self._saved):
+            abandoned.clear()
+
     def _delete_slice(self) -> int | None:
         """Delete up to `_KEYS_PER_SLICE` keys from the slots being emptied. A `Job`.
 
         If this node has become a replica, abandon the deletion instead, because its primary will delete the keys.
         """
         if self._core.flags.mask & _REPLICA:
-            # Only its primary may change a replica's data, and the primary cleans the same slots.
-            self._core.databases[0].hidden.difference_update(self._slots)
-            self._left_to_primary.update(self._slots)
-            self._slots.clear()
+            self._leave_to_primary()
+        if self._unconfirmed and not self._may_have_been_replaced():
+            self._save_unconfirmed_slots()
         if (self._slots or self._callbacks) and self._must_keep_offset():
             return _FROZEN_RETRY_MS
         budget = _KEYS_PER_SLICE
@@ -160,7 +350,10 @@ class SlotCleaner:
             budget -= self._delete_keys(next(iter(self._slots)), budget)
         self._run_due_callbacks()
         self._replication.flush()
-        return 1 if self._slots else None
+        if self._has_postponed_clients and not self._saved:
+            self._has_postponed_clients = False
+            self._core.io.resume_clients()
+        return 1 if self._slots else _FROZEN_RETRY_MS if self._unconfirmed else None
 
     def _must_keep_offset(self) -> bool:
         """Return whether this node has restarted and must propagate nothing yet."""
@@ -186,6 +379,7 @@ class SlotCleaner:
             self._tracking.invalidate_migrated_keys(keys)
         if not database.slots[slot]:
             del self._slots[slot]
+            self._saved.discard(slot)
             database.hidden.discard(slot)
         return len(keys) + 4
 
@@ -194,6 +388,6 @@ class SlotCleaner:
         if self._must_keep_offset():
             return  # A callback propagates the end of an import.
         for entry in list(self._callbacks):
-            if not any(slot in self._slots for slot in entry[0]):
+            if not any(slot in self for slot in entry[0]):
                 self._callbacks.remove(entry)
                 entry[1]()

@@ -253,6 +253,8 @@ class ClusterBus:
             on_link_up=self._on_replication_link_up,
             on_replica_ack=self._on_replica_ack,
         )
+        self._custody = node.migrations.cleaner.custody
+        self._custody.attach_config_file(self._persist_if_possible)
         for name in _WATCHED_SETTINGS:
             node.config.on_change(name, self._on_setting_changed)
 
@@ -555,10 +557,17 @@ class ClusterBus:
 
     def _persist(self, effect: events.Persist) -> None:
         """Write nodes.conf atomically. Unless the effect is durable, a power loss may bring back an earlier version."""
+        self._custody.update()
         text = format_nodes_conf(self._cluster.saved_state(), tls_cluster=self._node.config.tls_cluster)
         durability = Durability.NEW if effect.durable else Durability.OLD_OR_NEW
         write_atomically(self._nodes_conf, text, durability=durability if self._needs_fsync else Durability.NONE)
         self._unsynced_ms = None if effect.durable else self._unsynced_ms or monotonic_ms()
+
+    def _persist_if_possible(self) -> None:
+        """Write nodes.conf for a change that no other node relies on, so that a failure need not stop this node."""
+        if self._failed is None:
+            with suppress(OSError):
+                self._persist(events.Persist())
 
     def _log(self, effect: events.Log) -> None:
         """Write a message from the cluster state machine to the node's log, at the level that the effect gives."""

@@ -144,6 +144,8 @@ class NodeServer:
         if config.replicaof is not None:
             self.node.replication.follow(*config.replicaof)
         remove_stale_temp_files(Path(config.dir))
+        if self.node.clustered:
+            self.node.discard_saver.directory.load()
         self.node.rdb_saver.allow_saving(False)
         loader = self._loader = self._create_loader()
         if self.bus is not None:
@@ -183,7 +185,7 @@ class NodeServer:
         if self.node.replication.synchronous is not None:
             self.node.replication.synchronous.on_loading_done(self._list_data_sources(), self.node.aof.storage)
         self._loader = None
-        self._drop_foreign_slots()
+        self.node.migrations.cleaner.on_data_loaded()
         self.node.catalog_keeper.on_data_loaded()
         self.node.replication.on_loading_done()
         gc.freeze()  # Loaded data is not garbage, so the collector need not scan it.
@@ -198,26 +200,6 @@ class NodeServer:
         if not isinstance(self._loader, RdbLoader):
             return [FSYNCED_AOF] if self.node.aof.writer.has_fsync_failed else [FSYNCED_AOF, get_written_aof_storage()]
         return [get_rdb_storage(self._loader.saved_offset)] if self.node.rdb_saver.path.exists() else []
-
-    def _drop_foreign_slots(self) -> None:
-        """On a primary, delete the keys just loaded from disk whose slots other nodes own, as Valkey does.
-
-        Keeps the keys of slots that it is importing, of which it may have the only copy. Does nothing on a replica, which
-        gets such deletions from its primary.
-        """
-        cluster = self.node.cluster
-        if cluster is None or cluster.myself.is_replica or not len(self.node.databases[0]):
-            return
-        keys = self.node.databases[0].slots
-        incoming = {*cluster.slotmap.importing, *self.node.databases[0].hidden}
-        foreign = [
-            slot
-            for slot, slot_keys in enumerate(keys)
-            if slot_keys and slot not in incoming and cluster.slot_owner(slot) not in (None, cluster.myself)
-        ]
-        if foreign:
-            log.warning("Deleting loaded keys in %d slots that are owned by other nodes.", len(foreign))
-            self.node.drop_slots(foreign)
 
     async def _create_listener(self, sock: socket.socket, encrypted: bool) -> Listener:
         """Start accepting clients on the bound socket `sock`, with TLS if `encrypted`."""
@@ -291,6 +273,7 @@ class NodeServer:
         """Close all listeners, links and client connections at shutdown."""
         log.warning("Shutting down after an error..." if self.exit_status else "User requested shutdown...")
         notify_stopping(self.config.supervised)
+        self.node.migrations.cleaner.finish_saving()
         self._listeners.close()
         if self._native is not None:
             self._native.close()

@@ -1,6 +1,7 @@
 """Set a node's files aside before a full sync replaces writes that no other node may have. Performs I/O: files.
 
-The copy is a directory of hard links, so it costs no time. Only the latest copy is kept.
+The copy is a directory of hard links, so it costs no time. Only the latest copy is kept. It shares `discarded/` with
+the sets of keys that nodes have saved (`migration/discard_files.py`), which it leaves alone.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from hashslot.node.base.logs import log
 from hashslot.node.settings.config import Config
 
 DIRECTORY_NAME = "discarded"
+SETS_SUFFIX = ".slots"
+"""Ends the names of the subdirectories that hold discarded sets."""
 
 
 def set_files_aside(config: Config, offset: int) -> None:
@@ -29,8 +32,7 @@ def set_files_aside(config: Config, offset: int) -> None:
                 link = unfinished / path.relative_to(directory)
                 link.parent.mkdir(parents=True, exist_ok=True)
                 os.link(path, link)
-            shutil.rmtree(copy, ignore_errors=True)
-            unfinished.rename(copy)
+            _replace_copy(copy, unfinished)
             outcome = f"Its files are kept in {copy.absolute()}: start a standalone node on a copy of that to read them."
     except OSError as error:
         outcome = f"Its files cannot be kept in {copy.absolute()}: {error.strerror}."
@@ -39,3 +41,16 @@ def set_files_aside(config: Config, offset: int) -> None:
         offset,
         outcome,
     )
+
+
+def _replace_copy(copy: Path, unfinished: Path) -> None:
+    """Replace the files in the directory `copy` by those in `unfinished`, and remove that. Raises: OSError."""
+    copy.mkdir(exist_ok=True)
+    for path in list(copy.iterdir()):
+        if not path.is_dir():
+            path.unlink()
+        elif not path.name.endswith(SETS_SUFFIX):
+            shutil.rmtree(path)
+    for path in list(unfinished.iterdir()):
+        path.rename(copy / path.name)
+    unfinished.rmdir()

@@ -16,6 +16,7 @@ class ReplicationHooks(Struct, frozen=True, kw_only=True):
     """How a stream's commands are run, and how clients and slot migrations learn of syncs.
 
     Attributes:
+        is_saving_keys: Returns whether keys are being saved that a sync could delete, so that none may begin.
         on_following: Called when the node starts to follow a new primary.
         on_keys_replaced: Called when a full sync has replaced or discarded all keys.
         on_partial_resync: Called on the primary after it has sent the backlog, and on the replica before it applies that.
@@ -27,6 +28,7 @@ class ReplicationHooks(Struct, frozen=True, kw_only=True):
     new_client: Callable[[], Client]
     remove_client: Callable[[Client], None]
     execute: Callable[[Client, Args], Reply]
+    is_saving_keys: Callable[[], bool]
     on_following: Callable[[], None]
     on_keys_replaced: Callable[[], None]
     on_partial_resync: Callable[[], None]

@@ -303,9 +303,12 @@ class ReplicaSide:
     def is_paused(self) -> bool:
         """Whether the replica must hold off applying its primary's commands.
 
-        It must while a script is busy, CLIENT PAUSE is active, or too much AOF data is waiting for the disk.
+        It must while a script is busy, CLIENT PAUSE is active, or too much AOF data is waiting for the disk. The
+        handshake waits while keys are being saved that the sync would delete.
         """
-        paused, recorder = self.client is not None and self._core.pause.pauses_replication, self._replication.recorder
+        replication = self._replication
+        paused = replication.hooks.is_saving_keys() if self.client is None else self._core.pause.pauses_replication
+        recorder = replication.recorder
         return paused or bool(self._core.flags.mask & _BUSY) or (recorder is not None and recorder.is_full)
 
     def drain_before_promotion(self) -> None:

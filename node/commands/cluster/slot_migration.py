@@ -6,6 +6,7 @@ target. The subcommands join the command group of `commands.py`.
 
 from __future__ import annotations
 
+from hashslot.cluster.discarded_keys import DiscardCause
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
@@ -14,6 +15,7 @@ from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.node.commands.cluster import commands as cluster_commands
 from hashslot.node.commands.cluster.commands import require_cluster, subcommand
+from hashslot.node.commands.cluster.discarded import postpone_while_discarding
 from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import Args, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
@@ -410,6 +412,9 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
         raise CommandError(SYNTAX)
     if source is not None and source.id != owner and not from_primary:
         raise CommandError("ERR Target node does not agree about current slot ownership")
+    if not from_primary:
+        migrations.cleaner.discard_slots(_expand_ranges(ranges), DiscardCause.STRAY)
+        postpone_while_discarding(ctx, args, _expand_ranges(ranges))
     migrations.start_import(ctx.client, fields[b"name"].decode(), None if source is None else source.id, ranges)
     if not from_primary:
         ctx.client.send(b"+OK\r\n")

@@ -26,6 +26,7 @@ from hashslot.node.commands.cluster.commands import (
     subcommand,
     subcommand_arity_error,
 )
+from hashslot.node.commands.cluster.discarded import postpone_while_discarding
 from hashslot.node.commands.cluster.slot_migration import check_no_atomic_migration
 from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.deferred import Deferred
@@ -112,6 +113,8 @@ def _add_or_delete_slots(ctx: Context, args: Args, *, adding: bool, ranges: bool
         slots = parse_slots(args[2:], lambda slot: cluster.slotmap.owner_of(slot) is not None, adding=adding)
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
+    if adding:
+        postpone_while_discarding(ctx, args, slots)
     operations = cluster.operations
     change = operations.add_slots if adding else operations.del_slots
     return run_cluster_operation(ctx, lambda: change(slots, ctx.node.io.monotonic_ms()))
@@ -169,6 +172,8 @@ def setslot(ctx: Context, args: Args) -> Reply:
     except SlotError as error:
         raise CommandError(f"ERR {error}") from None
     timeout_ms = _parse_setslot_timeout(args, options_index)
+    if order.action is SlotAction.IMPORTING or (order.action is SlotAction.NODE and order.node == cluster.myself.id):
+        postpone_while_discarding(ctx, args, [slot])
     is_foreign = operations.is_foreign_move(order)
     if from_primary and not is_foreign:
         return _apply_setslot_batched(ctx, order, obeying=True)

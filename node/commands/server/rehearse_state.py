@@ -10,6 +10,7 @@ replicas handle theirs at the same point of the replication stream. Each node ha
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hashslot.node.clients.disconnect import disconnect_client
@@ -91,6 +92,8 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
         _close_stateful_clients(ctx, {parse_integer(number) for number in args[3:]})
         node.fault_injection.clear_faults()
         node.catalog_keeper.cancel_exchanges()
+        with suppress(OSError):
+            node.discard_saver.delete_all()
         if node.recent_requests.is_enabled:
             node.recent_requests.restart()
             node.fault_injection.set_used(baselines.data.has_expiring_keys)  # Their TTLs must start again each time.

@@ -117,6 +117,7 @@ def test_keys_left_on_a_restarted_replica_are_not_searched_or_revived_by_an_atom
     world.advance(500)
     assert world.query(D, "CLUSTER", "COUNTKEYSINSLOT", slot) == 1
     assert [world.query(node_id, "FT.SEARCH", "index", "*", "NOCONTENT") for node_id in (B, D)] == [[0], [0]]
+    monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 1)  # The import waits for the deletion of the stray keys.
     world.query(B, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", D)
     world.advance(500)
     assert world.query(D, "EXISTS", "{f}deleted") == 0

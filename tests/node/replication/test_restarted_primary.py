@@ -13,8 +13,8 @@ def await_replica(cluster):
     cluster.ok, cluster.rejoining = False, True
 
 
-def test_keys_of_lost_slots_are_only_hidden_while_a_replica_may_be_ahead():
-    primary = Harness(clustered=True)
+def test_keys_of_lost_slots_are_only_hidden_while_a_replica_may_be_ahead(tmp_path):
+    primary = Harness(clustered=True, settings={"dir": str(tmp_path)})
     node = primary.node
     primary.run("SET", "k", 1)
     node.replication.open_backlog()

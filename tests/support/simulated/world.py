@@ -25,7 +25,6 @@ import pytest
 
 from hashslot.node.assembly.node import Node
 from hashslot.node.net import server
-from hashslot.node.persistence.encodings import MODULE_CLASSES
 from hashslot.node.persistence.payload import dump
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.deferred import Deferred
@@ -87,7 +86,7 @@ def plain(value: Any) -> Any:
         return dict(value.as_mapping()), value.expiries and value.expiries.by_field
     if isinstance(value, Set):
         return set(value.members())
-    if type(value) in MODULE_CLASSES:
+    if not isinstance(value, int | bytes | bytearray):
         return dump(value)
     return b"%d" % value if isinstance(value, int) else bytes(value)
 

@@ -1,0 +1,134 @@
+"""Track which slots a node's shard has handed over itself, because their keys alone may be deleted unsaved. No I/O.
+
+A slot is handed over if it goes to the shard to which an atomic export has granted it, or if it leaves without keys, as in
+a key-by-key migration. In any other case, and whenever the node cannot know, the keys are saved first.
+
+The result is stored in nodes.conf, in the same write as the change of owner (`KeyCustody`). Otherwise a node that restarts
+from an older RDB file would report the keys of every migration since as lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from hashslot.cluster.discarded_keys import DiscardCause, KeyCustody
+from hashslot.cluster.failover.failover_state import DataOrigin
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.slotmap import bits_to_slots, ranges_to_bits
+from hashslot.cluster.slots import slots_to_ranges
+from hashslot.gossip.ids import NodeId
+from hashslot.node.keyspace.database import Database
+from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.node_flags import NodeFlags
+
+
+class CustodyTracker:
+    """Keeps `cluster.custody` up to date."""
+
+    def __init__(self, cluster: ClusterMachine, database: Database, flags: NodeFlags) -> None:
+        """Start from the state that `cluster` has loaded from nodes.conf."""
+        self._cluster, self._database, self._flags = cluster, database, flags
+        self._save_config: Callable[[], object] = bool
+        self._primary_id, self._shard = cluster.shard_primary(cluster.myself).id, cluster.shard_name
+        self._held_bits = self._find_held_bits()
+        self._announced: dict[NodeId, int] = {}
+        """On a replica: target -> the bitmask of the slots that the primary is about to grant it."""
+        self.orphan_cause = DiscardCause.STARTUP
+        """How this node came to have orphaned data, if it has any."""
+
+    def attach_config_file(self, save: Callable[[], object]) -> None:
+        """Use `save` to write nodes.conf. It may fail silently: after a restart, the node then only saves too much."""
+        self._save_config = save
+
+    @property
+    def has_orphaned_data(self) -> bool:
+        """Whether this node has left a shard that lost all its slots, and has yet to save that shard's keys."""
+        return bool(self._cluster.custody.orphaned_shard)
+
+    def select_slots_to_save(self, slots: Iterable[int]) -> list[int]:
+        """Return those of `slots` whose keys may not be deleted without saving them."""
+        disposable = set(bits_to_slots(self._cluster.custody.disposable))
+        return [slot for slot in slots if slot not in disposable]
+
+    def update(self) -> None:
+        """Account for the changes of slots and role since the last call. Call this before nodes.conf is written."""
+        cluster = self._cluster
+        primary_id, shard = cluster.shard_primary(cluster.myself).id, cluster.shard_name
+        if shard != self._shard and not self.has_orphaned_data and self._has_left_dissolved_shard():
+            cluster.custody = KeyCustody(cluster.custody.disposable, self._shard)
+            self.orphan_cause = DiscardCause.CLAIM if self._primary_id == cluster.myself.id else DiscardCause.REPLICA
+        held_bits = self._find_held_bits()
+        left_bits, self._held_bits = self._held_bits & ~held_bits, held_bits
+        self._set_disposable(cluster.custody.disposable | self._take_handed_over(left_bits))
+        if primary_id != self._primary_id:
+            self._announced.clear()  # A failover overrides the former primary's grants.
+        self._primary_id, self._shard = primary_id, shard
+
+    def on_handover_announced(self, target: NodeId | None, bits: int) -> None:
+        """On a replica, note that the primary is about to grant the slots `bits` to `target`, or with None that it failed.
+
+        The target's claim may have arrived first.
+        """
+        self.update()
+        self._announced = {node: rest for node, old in self._announced.items() if (rest := old & ~bits)}
+        if target is not None:
+            self._announced[target] = self._announced.get(target, 0) | bits
+            self._set_disposable(self._cluster.custody.disposable | self._take_handed_over(bits & ~self._held_bits))
+
+    def on_promoted(self, lost_bits: int) -> None:
+        """Forget all handovers but those in `lost_bits`: as a replica, this node may have missed that a slot returned."""
+        if (disposable := self._cluster.custody.disposable) & ~lost_bits:
+            self._set_disposable(disposable & lost_bits)
+            self._save_config()
+
+    def on_keys_saved(self, bits: int, *, is_orphaned_data: bool = False) -> None:
+        """Record that the keys of the slots `bits` have been dealt with, so that a restart does not save them again."""
+        custody = self._cluster.custody
+        self._cluster.custody = KeyCustody(custody.disposable | bits, "" if is_orphaned_data else custody.orphaned_shard)
+        self.update()
+        self._save_config()
+
+    def _set_disposable(self, bits: int) -> None:
+        """Make the slots `bits` the disposable ones, except those that the shard holds."""
+        self._cluster.custody = KeyCustody(bits & ~self._held_bits, self._cluster.custody.orphaned_shard)
+
+    def _find_held_bits(self) -> int:
+        """Return the bitmask of the slots that the shard of this node's data owns, or imports in either way."""
+        cluster, slotmap = self._cluster, self._cluster.slotmap
+        if self.has_orphaned_data:
+            return 0
+        bits = slotmap.owned_or_importing_bits(cluster.shard_primary(cluster.myself).id)
+        for atomic_import in (*slotmap.mirrored_imports.values(), *slotmap.accepted_grants.values()):
+            bits |= atomic_import.bits
+        return bits
+
+    def _has_left_dissolved_shard(self) -> bool:
+        """Return whether this node has just joined another shard with keys that no node of its former shard serves."""
+        cluster = self._cluster
+        may_have_keys = len(self._database.data) or self._flags.mask & SlowPathFlags.LOADING
+        if not may_have_keys or cluster.history.origin is not DataOrigin.FOREIGN:
+            return False
+        return all(cluster.get_shard_name(cluster.members[node]) != self._shard for node in cluster.slotmap.owners())
+
+    def _take_handed_over(self, left_bits: int) -> int:
+        """Return which of the slots `left_bits`, which have left the shard, it has handed over. Forget their grants."""
+        if not left_bits:
+            return 0
+        cluster, bits = self._cluster, 0
+        grants = [(grant.peer, grant.bits) for grant in cluster.slotmap.grants.values()]
+        for target, granted_bits in (*grants, *self._announced.items()):
+            bits |= left_bits & granted_bits & ~self._find_bits_outside_shard_of(target)
+        self._announced = {node: rest for node, old in self._announced.items() if (rest := old & ~left_bits)}
+        if not self._flags.mask & SlowPathFlags.LOADING:
+            keys = self._database.slots
+            bits |= ranges_to_bits(slots_to_ranges(slot for slot in bits_to_slots(left_bits & ~bits) if not keys[slot]))
+        return bits
+
+    def _find_bits_outside_shard_of(self, node_id: NodeId) -> int:
+        """Return the bitmask of the slots whose owner is in another shard than the node `node_id`."""
+        cluster, bits = self._cluster, 0
+        shard = cluster.get_shard_name(cluster.members[node_id]) if node_id in cluster.members else None
+        for owner in cluster.slotmap.owners():
+            if cluster.get_shard_name(cluster.members[owner]) != shard:
+                bits |= cluster.slotmap.bits(owner)
+        return bits
