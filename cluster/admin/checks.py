@@ -75,7 +75,12 @@ def find_problems(observed: ObservedCluster, keys: KeyCounts | None = None) -> l
         *_check_zones(observed),
         *(_check_stray_keys(observed, keys) if keys is not None else ()),
     ]
-    return sorted(found, key=lambda problem: problem.severity is not Severity.ERROR)
+    return sort_problems(found)
+
+
+def sort_problems(problems: Iterable[Problem]) -> list[Problem]:
+    """Return `problems` with the errors first, and otherwise in their order."""
+    return sorted(problems, key=lambda problem: problem.severity is not Severity.ERROR)
 
 
 _BLOCKING_KINDS = {"uncovered", "two-owners", "disagreement", "open", "strangers", "failed", "down"}

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from hashslot.admin.discarded_commands import discarded_commands
 from hashslot.admin.options import (
     CLUSTER_ARGUMENT,
     OPTIONAL_CLUSTER_ARGUMENT,
@@ -44,6 +45,9 @@ def cluster() -> None:
     Exit status: 0 on success; 1 if the command was declined or failed, or `check` found errors; 2 for a usage error;
     130 if interrupted.
     """
+
+
+cluster.commands.update(discarded_commands.commands)
 
 
 # Inspecting -----------------------------------------------------------------------------------------------------------
@@ -91,26 +95,30 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
     """Check the cluster for problems.
 
     Queries every node and reports slots without exactly one owner, disagreements about owners, slots left open by
-    resharding, nodes that are down or do not know each other, broken replication links, epoch conflicts, and availability
-    zones that the cluster could not survive losing. Exits with status 1 if it finds an error.
+    resharding, nodes that are down or do not know each other, broken replication links, epoch conflicts, availability
+    zones that the cluster could not survive losing, and keys that a node has dropped because of another node's claim.
+    Exits with status 1 if it finds an error.
 
     \b
       hashslot cluster check 127.0.0.1:7000
       hashslot cluster check 127.0.0.1:7000 --search-multiple-owners --json
     """
     from hashslot.admin import display
+    from hashslot.admin.discarded_sets import list_sets, listing_to_json
     from hashslot.admin.remote_cluster import RemoteCluster
-    from hashslot.cluster.admin.checks import find_problems, has_errors
+    from hashslot.cluster.admin.checks import find_problems, has_errors, sort_problems
+    from hashslot.cluster.admin.discarded import find_discard_problems
     from hashslot.gossip.messages import SLOT_COUNT
 
     with RemoteCluster(entry, connect_options) as remote:
         remote.let_gossip_settle(wait)
         problems = find_problems(remote.observed, remote.count_keys(range(SLOT_COUNT)) if strays else None)
+        discarded = list_sets(remote)
+        problems = sort_problems([*problems, *find_discard_problems(remote.observed, discarded)])
         if as_json:
             problems_json = [display.problem_to_json(problem) for problem in problems]
-            display.print_json(
-                {"ok": not has_errors(problems), "problems": problems_json, **display.cluster_to_json(remote.observed)}
-            )
+            findings = {"ok": not has_errors(problems), "problems": problems_json, "discarded": listing_to_json(discarded)}
+            display.print_json({**findings, **display.cluster_to_json(remote.observed)})
         else:
             display.print_nodes(remote.observed)
             display.print_line(display.format_summary(remote.observed))

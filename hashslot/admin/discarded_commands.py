@@ -1,0 +1,170 @@
+"""`hashslot cluster list-discarded`, `restore-discarded` and `dismiss-discarded`. Performs I/O.
+
+Expensive imports are inside the commands, because `hashslot --help` imports this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import click
+
+from hashslot.admin.options import CLUSTER_ARGUMENT, OPTIONAL_CLUSTER_ARGUMENT, PLAN_OPTIONS, admin_command, confirm_plan
+
+if TYPE_CHECKING:
+    from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.client.options import ConnectOptions
+    from hashslot.cluster.admin.discarded import DiscardedListing, StoredSet
+    from hashslot.cluster.admin.observed import HostPort
+
+discarded_commands = click.Group()
+"""Holds the commands until `cli.py` adds them to `hashslot cluster`."""
+
+_SETS_ARGUMENT = click.argument("names", nargs=-1, metavar="[SET]...")
+
+
+@admin_command(discarded_commands, "list-discarded")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@OPTIONAL_CLUSTER_ARGUMENT
+def list_discarded(connect_options: ConnectOptions, entry: HostPort, as_json: bool) -> None:
+    """List the keys that nodes dropped because of a claim.
+
+    A node saves such keys as a set before it deletes them. The sets with the newest data come first.
+
+    \b
+      hashslot cluster list-discarded 127.0.0.1:7000
+    """
+    from hashslot.admin import display
+    from hashslot.admin.discarded_sets import list_sets, listing_to_json
+    from hashslot.admin.remote_cluster import RemoteCluster
+
+    with RemoteCluster(entry, connect_options) as remote:
+        listing = list_sets(remote)
+        if as_json:
+            display.print_json({"discarded": listing_to_json(listing), "unlisted": listing.unlisted})
+        else:
+            _print_sets(remote, listing, listing.sets)
+
+
+@admin_command(discarded_commands, "restore-discarded")
+@PLAN_OPTIONS
+@CLUSTER_ARGUMENT
+@_SETS_ARGUMENT
+def restore_discarded(
+    connect_options: ConnectOptions, entry: HostPort, names: tuple[str, ...], yes: bool, dry_run: bool
+) -> None:
+    """Bring discarded keys back to the owners of their slots.
+
+    Restores the named sets, or all, with their original expiry times. A key that exists is never changed. A key that has
+    been deleted since comes back. The sets stay until `dismiss-discarded`, so the command can be repeated.
+
+    \b
+      hashslot cluster restore-discarded 127.0.0.1:7000
+    """
+    from hashslot.admin import display
+    from hashslot.admin.connection import AdminError
+    from hashslot.admin.discarded_sets import list_sets, select_sets
+    from hashslot.admin.remote_cluster import RemoteCluster
+
+    with RemoteCluster(entry, connect_options) as remote:
+        listing = list_sets(remote)
+        chosen = select_sets(listing, names)
+        _print_sets(remote, listing, chosen)
+        _require_finished(chosen)
+        if chosen and not confirm_plan(yes, dry_run, "Restore the keys of these sets that do not exist now?"):
+            return
+        outcomes = [_restore_set(remote, each) for each in chosen]
+        if not all(outcomes) or (listing.unlisted and not names):
+            raise AdminError("some keys may still be missing; see above")
+        if chosen:
+            display.print_line("Done. Once you have checked the data, delete the sets with `dismiss-discarded`.")
+
+
+@admin_command(discarded_commands, "dismiss-discarded")
+@PLAN_OPTIONS
+@CLUSTER_ARGUMENT
+@_SETS_ARGUMENT
+def dismiss_discarded(
+    connect_options: ConnectOptions, entry: HostPort, names: tuple[str, ...], yes: bool, dry_run: bool
+) -> None:
+    """Delete sets of discarded keys for good.
+
+    Deletes the named sets, or all, so that `check` no longer reports them. Keys that have been restored stay.
+
+    \b
+      hashslot cluster dismiss-discarded 127.0.0.1:7000
+    """
+    from hashslot.admin import display
+    from hashslot.admin.discarded_sets import list_sets, select_sets
+    from hashslot.admin.remote_cluster import RemoteCluster
+
+    with RemoteCluster(entry, connect_options) as remote:
+        listing = list_sets(remote)
+        chosen = select_sets(listing, names)
+        _print_sets(remote, listing, chosen)
+        _require_finished(chosen)
+        if chosen and confirm_plan(yes, dry_run, "Delete these sets? Their keys cannot be restored afterwards."):
+            for each in chosen:
+                remote.execute(each.node, "DISCARDED", "DELETE", each.record.name)
+            display.print_line(f"Deleted {len(chosen):,} set{'s' * (len(chosen) > 1)}.")
+
+
+def _print_sets(remote: RemoteCluster, listing: DiscardedListing, sets: Sequence[StoredSet]) -> None:
+    """Print a line for each of `sets`, and for each node that is missing from `listing`."""
+    from hashslot.admin import display
+    from hashslot.cluster.admin.discarded import describe_set
+
+    for stored in sets:
+        display.print_line(describe_set(remote.observed, stored))
+    for node, reason in listing.unlisted.items():
+        display.print_line(f"{remote.observed.display_name(node)} has not listed its sets: {reason}")
+    if not sets:
+        display.print_line("No other node has discarded keys." if listing.unlisted else "No node has discarded keys.")
+
+
+def _require_finished(sets: Sequence[StoredSet]) -> None:
+    """Raise AdminError if one of `sets` is still being saved."""
+    from hashslot.admin.connection import AdminError
+    from hashslot.cluster.discarded_keys import DiscardState
+
+    for record in (each.record for each in sets):
+        if record.state is DiscardState.SAVING:
+            raise AdminError(f"the set {record.name} is still being saved: try again when it is done")
+
+
+def _restore_set(remote: RemoteCluster, stored: StoredSet) -> bool:
+    """Restore `stored` with a progress bar, print the outcome, and return whether all its keys are accounted for."""
+    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
+
+    from hashslot.admin import display
+    from hashslot.admin.discarded_restore import SetRestorer
+
+    record, restorer, console = stored.record, SetRestorer(remote, stored), display.make_console()
+    if not record.size:
+        display.print_line(f"{record.name}: no key was saved.")
+        return False
+    columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+    with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as bar:
+        task = bar.add_task("", total=record.saved_count or None)
+        if is_intact := restorer.is_file_intact():
+            restorer.run(lambda count: bar.advance(task, count))
+    if not is_intact:
+        display.print_line(f"{record.name}: its file is damaged, so no key was restored.")
+        return False
+    tally = restorer.tally
+    counts = f"{tally.restored:,} restored, {tally.kept:,} already there, {tally.expired:,} expired"
+    failures = {"refused": tally.refused, "never saved": record.key_count - record.saved_count}
+    counts += "".join(f", {count:,} {kind}" for kind, count in failures.items() if count)
+    display.print_line(f"{record.name}: {counts}.")
+    if tally.kept:
+        examples = ", ".join(map(_quote_key, tally.kept_examples)) + ", ..." * (tally.kept > len(tally.kept_examples))
+        display.print_line(f"  Left as they are: {examples}")
+    for key, reason in tally.refusals:
+        display.print_line(f"  Not restored: {_quote_key(key)}, because {reason}")
+    return not any(failures.values())
+
+
+def _quote_key(key: bytes) -> str:
+    """Return the start of `key` in quotes, with control characters and invalid UTF-8 escaped."""
+    return repr(key[:100].decode("utf-8", "backslashreplace"))

@@ -1,0 +1,55 @@
+"""List, read and delete the discarded sets of a running cluster, through the nodes' DISCARDED command. Performs I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from hashslot.admin.connection import AdminError, ErrorReply, NodeUnreachable
+from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.cluster.admin.discarded import DiscardedListing, StoredSet, sort_for_restore
+from hashslot.cluster.discarded_keys import DiscardedSet
+
+
+def list_sets(cluster: RemoteCluster) -> DiscardedListing:
+    """Ask all nodes for their sets, and return those with the newest data first. Other servers have none."""
+    members = cluster.observed.members.values()
+    unlisted = {member.id: member.error for member in members if not member.is_reachable}
+    # A synchronous node that waits for others may hold the reply.
+    unlisted |= {member.id: "it waits for other nodes" for member in members if member.sync_waiting_for}
+    sets: list[StoredSet] = []
+    asked = [member.id for member in members if member.id not in unlisted]
+    for node, [reply] in cluster.execute_on_each(asked, [("DISCARDED", "LIST")]).items():
+        if isinstance(reply, NodeUnreachable):
+            unlisted[node] = reply.reason
+        elif isinstance(reply, ErrorReply):
+            if not reply.text.startswith("unknown command"):
+                unlisted[node] = reply.text
+        else:
+            try:
+                sets += [StoredSet(node, msgspec.json.decode(text, type=DiscardedSet)) for text in reply]
+            except msgspec.DecodeError as error:
+                unlisted[node] = f"its list needs a newer version of this tool ({error})"
+    return DiscardedListing(sort_for_restore(sets), unlisted)
+
+
+def select_sets(listing: DiscardedListing, names: Sequence[str]) -> list[StoredSet]:
+    """Return the sets called `names`, or all if there are no names. Raises: AdminError if a name is unknown."""
+    if unknown := set(names) - {each.record.name for each in listing.sets}:
+        raise AdminError(f"no node that answers has the set {min(unknown)}: see `list-discarded`")
+    return [each for each in listing.sets if not names or each.record.name in names]
+
+
+def read_file(cluster: RemoteCluster, stored: StoredSet, size: int) -> Iterator[bytes]:
+    """Yield the first `size` bytes of the file of `stored` in pieces, or fewer if it is shorter. Raises: AdminError."""
+    offset = 0
+    while offset < size and (data := cluster.execute(stored.node, "DISCARDED", "READ", stored.record.name, offset)):
+        yield data[: size - offset]
+        offset += len(data)
+
+
+def listing_to_json(listing: DiscardedListing) -> list[dict[str, Any]]:
+    """Return the sets of `listing` as `--json` prints them: the fields of each record, and the ID of its node."""
+    return [{"node": each.node, **msgspec.to_builtins(each.record)} for each in listing.sets]
