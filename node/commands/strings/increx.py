@@ -61,6 +61,13 @@ class _Arithmetic(NamedTuple):
     negate: Callable[[Any], Any]
     sort_key: Callable[[Any], int]
 
+    def parse_argument(self, name: str, text: bytes) -> Any:
+        """Parse `text` as a number of this type. Raises: CommandError, which mentions `name`, if it is invalid."""
+        number = self.parse(text)
+        if number is None:
+            raise CommandError(f"ERR {name} is not {self.description}")
+        return number
+
 
 _INTEGERS = _Arithmetic(
     "an integer or out of range", "incrby", 0, LLONG_MIN, LLONG_MAX,
@@ -72,12 +79,15 @@ _FLOATS = _Arithmetic(
 )  # fmt: skip
 
 
-def _parse_options(args: Args) -> dict[bytes, bytes]:
-    """Return the options of INCREX by name. An option without a value maps to an empty string.
+def _parse_options(args: Args) -> tuple[dict[bytes, bytes], Any]:
+    """Return the options of INCREX by name, and the increment. An option without a value maps to an empty string.
 
-    Raises: CommandError if an option is unknown, repeated or conflicts with another.
+    As in Redis, the increment is checked before the options that follow it, and the other values only after all of them.
+
+    Raises: CommandError if an option is unknown, repeated or conflicts with another, or the increment is invalid.
     """
     options: dict[bytes, bytes] = {}
+    amount: Any = 1
     index = 2
     while index < len(args):
         option = args[index].upper()
@@ -91,7 +101,11 @@ def _parse_options(args: Args) -> dict[bytes, bytes]:
             options[option] = b""
         else:
             raise CommandError(SYNTAX)
-    return options
+        if option in (b"BYINT", b"BYFLOAT"):
+            amount = (_FLOATS if option == b"BYFLOAT" else _INTEGERS).parse_argument("Increment", options[option])
+            if _is_infinite(amount):
+                raise CommandError("ERR BYFLOAT increment cannot be Infinity")
+    return options, amount
 
 
 def _is_infinite(number: Any) -> bool:
@@ -109,29 +123,17 @@ class _IncrexRequest:
 
         Raises: CommandError if an option is invalid or conflicts with another.
         """
-        options = self.options = _parse_options(args)
+        options, self.amount = _parse_options(args)
+        self.options = options
+        arithmetic = self.arithmetic = _FLOATS if b"BYFLOAT" in options else _INTEGERS
+        self.low = arithmetic.parse_argument("LBOUND", options[b"LBOUND"]) if b"LBOUND" in options else arithmetic.lowest
+        self.high = arithmetic.parse_argument("UBOUND", options[b"UBOUND"]) if b"UBOUND" in options else arithmetic.highest
+        if arithmetic.sort_key(self.low) > arithmetic.sort_key(self.high):
+            raise CommandError("ERR LBOUND can't be greater than UBOUND")
         unit = next((option for option in options if option in EXPIRY_UNITS), b"")
         if b"ENX" in options and not unit:
             raise CommandError("ERR ENX flag requires an expiration")
-        arithmetic = self.arithmetic = _FLOATS if b"BYFLOAT" in options else _INTEGERS
-        self.amount = self._parse_number("Increment", options.get(b"BYFLOAT", options.get(b"BYINT", b"1")))
-        if _is_infinite(self.amount):
-            raise CommandError("ERR BYFLOAT increment cannot be Infinity")
-        self.low = self._parse_number("LBOUND", options[b"LBOUND"]) if b"LBOUND" in options else arithmetic.lowest
-        self.high = self._parse_number("UBOUND", options[b"UBOUND"]) if b"UBOUND" in options else arithmetic.highest
-        if arithmetic.sort_key(self.low) > arithmetic.sort_key(self.high):
-            raise CommandError("ERR LBOUND can't be greater than UBOUND")
         self.expires_at_ms = parse_expiry_ms(unit, options[unit], ctx.now_ms, "increx") if unit else None
-
-    def _parse_number(self, name: str, text: bytes) -> Any:
-        """Parse `text` as a long double if the request has BYFLOAT, otherwise as an integer.
-
-        Raises: CommandError, which mentions the option `name`, if it is invalid.
-        """
-        number = self.arithmetic.parse(text)
-        if number is None:
-            raise CommandError(f"ERR {name} is not {self.arithmetic.description}")
-        return number
 
     def parse_current_value(self, value: Any) -> Any:
         """Parse `value`, the string stored at the INCREX key, as an integer, or as a long double with BYFLOAT.

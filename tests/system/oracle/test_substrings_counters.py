@@ -336,3 +336,8 @@ INCREX = """
 def test_increx_replies_match(redis8: Oracle) -> None:
     check_replies(redis8, INCREX)
     redis8.check_same_state(["k", "new"])
+
+
+def test_increx_with_two_faults_reports_the_same_one(redis8: Oracle) -> None:
+    options = ["BYINT x", "BYFLOAT x", "BYFLOAT inf", "LBOUND x", "UBOUND x", "LBOUND 2 UBOUND 1", "EX 0", "ENX", "1.5"]
+    check_replies(redis8, "\n".join(f"INCREX k {first} {second}" for first in options for second in options))
