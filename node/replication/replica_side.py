@@ -177,11 +177,8 @@ class ReplicaSide:
             return
         self._send, self._close, self._read_rest = send, close, read_rest
         self.last_io_ms = self._core.io.monotonic_ms()
-        has_data = any(map(len, self._core.databases))
-        mode = self._core.config.repl_diskless_load
-        self._session = SyncSession(
-            self._build_handshake_info(), raw_payload=has_data and mode in ("disabled", "on-empty-db")
-        )
+        info, mode = self._build_handshake_info(), self._core.config.repl_diskless_load
+        self._session = SyncSession(info, raw_payload=info.has_data and mode in ("disabled", "on-empty-db"))
         send(self._session.first_request())
 
     def _build_handshake_info(self) -> HandshakeInfo:
@@ -202,6 +199,7 @@ class ReplicaSide:
             primary_id=primary.id if primary is not None and config.cluster_dynamic_addresses else "",
             shard_id=None if primary is None else primary.shard_id,
             database_count=len(self._core.databases) if self._lacks_database else 0,
+            has_data=any(map(len, self._core.databases)),
         )
 
     def on_data(self, data: bytes) -> bool:

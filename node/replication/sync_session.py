@@ -63,6 +63,8 @@ class HandshakeInfo(Struct, frozen=True):
     """The shard that the primary is expected in. A hashslot node refuses PSYNC if it has left that shard."""
     database_count: int = 0
     """If set, PSYNC is not sent while INFO keyspace shows keys beyond this many databases."""
+    has_data: bool = False
+    """If true, PSYNC also waits while that INFO is refused: a full sync that cannot be loaded would cost the data."""
 
 
 class SendToPrimary(Struct, frozen=True):
@@ -264,8 +266,8 @@ class SyncSession:
     def _on_setup_reply(self, text: str, events: list[SyncEvent]) -> None:
         """Handle the primary's reply `text` to AUTH, INFO, REPLCONF or CLUSTER MYID. After the last, add PSYNC to `events`.
 
-        An authentication error, a missing database or an unexpected node ID adds `SyncFailed` instead. Other errors are
-        ignored, as those of REPLCONF are in Redis.
+        An authentication error, a database that is or may be missing, or an unexpected node ID adds `SyncFailed` instead.
+        Other errors are ignored, as those of REPLCONF are in Redis.
         """
         if self._info.database_count and (line := _KEYSPACE_LINE.match(text)):
             if int(line[1] or 0) >= self._info.database_count:
@@ -279,6 +281,9 @@ class SyncSession:
             return
         if text.startswith("-NOAUTH"):
             self._fail(f"the primary requires a password (masterauth): {text}", events)
+            return
+        if awaited == "INFO" and text.startswith("-") and self._info.has_data:
+            self._fail(f"cannot see whether it still uses a database that this node lacks. Allow INFO: {text}", events)
             return
         if awaited == "MYID" and text != self._info.primary_id:
             self._fail(f"expected the primary {self._info.primary_id} here, but CLUSTER MYID returned: {text}", events)

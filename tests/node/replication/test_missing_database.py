@@ -66,6 +66,22 @@ def test_full_sync_with_a_missing_database_is_not_repeated_until_that_is_empty(m
     assert replica.content() == primary.content()
 
 
+@pytest.mark.parametrize("has_data", [False, True])
+def test_replica_whose_user_may_not_run_info_risks_a_full_sync_only_if_it_has_no_keys(has_data):
+    world = World()
+    primary, replica = world.node(7000), world.node(7001, databases="2", masteruser="replica", masterauth="secret")
+    run_all(primary, ["ACL SETUSER replica on >secret +psync +replconf +ping", *["SET key zero"] * has_data])
+    follow(replica, 7000)
+    world.settle()
+    content = replica.content()
+    run_all(primary, ["SELECT 5", "SET key five"])
+    world.advance(3000)
+    assert replica.content() == content and (primary.node.stats.sync_full == 1) == has_data
+    run_all(primary, ["FLUSHDB", "SELECT 0", "SET later 1", *["ACL SETUSER replica +info"] * has_data])
+    world.settle(5000)
+    assert replica.content() == primary.content()
+
+
 @pytest.mark.parametrize("source", ["full sync", "file"])
 def test_stream_that_continues_in_a_missing_database_without_select_is_not_applied(source, tmp_path):
     world = World()
