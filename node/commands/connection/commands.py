@@ -208,10 +208,13 @@ def reset(ctx: Context, args: Args) -> Reply:
     summary="Selects the database for this connection.",
 )
 def select(ctx: Context, args: Args) -> Reply:
-    index = parse_int32(args[1])
-    if index >= len(ctx.node.databases) and ctx.may_block:  # In a transaction or script, it is no part of a MIGRATE.
-        ctx.client.set_slow_path_flag(SlowPathFlags.SELECT_REFUSED, True)
-    if ctx.node.clustered and index:
-        raise CommandError("ERR SELECT is not allowed in cluster mode")
-    ctx.client.database = get_database(ctx.node, index)
+    try:
+        index = parse_int32(args[1])
+        if ctx.node.clustered and index:
+            raise CommandError("ERR SELECT is not allowed in cluster mode")
+        ctx.client.database = get_database(ctx.node, index)
+    except CommandError:
+        if ctx.may_block:  # In a transaction or script, it is no part of a MIGRATE.
+            ctx.client.set_slow_path_flag(SlowPathFlags.SELECT_REFUSED, True)
+        raise
     return OK

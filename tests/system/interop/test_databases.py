@@ -234,6 +234,7 @@ def test_only_the_restores_directly_after_a_refused_select_are_refused(tmp_path)
             return [isinstance(reply, Exception) for reply in pipeline.execute(raise_on_error=False)]
 
         assert list_errors(["SELECT", 2], restore, restore, ["EXISTS", "copy"], restore) == [True, True, True, False, False]
+        assert list_errors(["SELECT", -2], restore, ["SELECT", 2**31], restore, ["PING"]) == [True] * 4 + [False]
         assert list_errors(["EVAL", "return redis.call('SELECT', 2)", 0], restore) == [True, False]
         node.execute("ACL", "SETUSER", "default", "db=0")
         assert list_errors(["SELECT", 1], restore, ["SELECT", 0], restore) == [True, True, False, False]
