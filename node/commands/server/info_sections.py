@@ -230,11 +230,13 @@ def _format_persistence_section(node: Node) -> str:
     """Format INFO persistence: the state of loading, of RDB saves and of the AOF."""
     saving, aof, loading_fields = node.rdb_saver, node.aof, _get_loading_fields(node)
     refuses_clients = bool(node.flags.mask & SlowPathFlags.LOADING)
+    # Readiness checks wait for loading:0, which must not pass on a replica that has no data yet.
+    serves_old_data = bool(loading_fields) and not refuses_clients and any(map(len, node.databases))
     rewriting_s = -1 if aof.current_rewrite is None else (node.now_ms - aof.current_rewrite.started_ms) // 1000
     since_s, written, total = saving.progress(node.now_ms)
     return (
-        f"loading:{int(refuses_clients)}\r\n"
-        f"async_loading:{int(bool(loading_fields) and not refuses_clients)}\r\n"
+        f"loading:{int((refuses_clients or bool(loading_fields)) and not serves_old_data)}\r\n"
+        f"async_loading:{int(serves_old_data)}\r\n"
         "current_cow_peak:0\r\n"
         "current_cow_size:0\r\n"
         "current_cow_size_age:0\r\n"

@@ -9,6 +9,7 @@ from hashslot.node.protocol.errors import CommandError
 from tests.support.simulated.world import World, follow
 
 SERVING, REFUSING, LOADING_ASIDE = ("0", "0", False), ("1", "0", True), ("0", "1", False)
+LOADING_EMPTY = ("1", "0", False)
 """`loading`, `async_loading`, and whether a read gets a LOADING error."""
 
 
@@ -44,8 +45,8 @@ def start_sync(world, mode, has_data):
         ("flushdb", True, REFUSING),
         # They refuse here too, unless a replica with swapdb already has the primary's replication ID.
         ("swapdb", True, LOADING_ASIDE),
-        ("swapdb", False, LOADING_ASIDE),
-        ("disabled", False, LOADING_ASIDE),
+        ("swapdb", False, LOADING_EMPTY),
+        ("disabled", False, LOADING_EMPTY),
     ],
 )
 def test_info_says_whether_a_loading_replica_serves(mode, has_data, expected, monkeypatch):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -166,16 +165,6 @@ def test_active_expiry_is_counted_separately() -> None:
     reported = get_info_fields(redis, "stats")
     assert (reported["expired_keys"], reported["expired_keys_active"]) == ("3", "2")
     assert (reported["expired_subkeys"], reported["expired_subkeys_active"]) == ("2", "1")
-
-
-def test_replica_reports_async_loading_during_a_full_sync() -> None:
-    redis = Harness(settings={"port": "7001"})
-    redis.run("REPLICAOF", "10.0.0.1", 7000)
-    assert get_info_fields(redis, "persistence")["async_loading"] == "0"
-    following = redis.node.replication.replica_side
-    assert following is not None
-    following._disk_load = SimpleNamespace(is_loading=True)  # type: ignore[assignment]
-    assert get_info_fields(redis, "persistence")["async_loading"] == "1"
 
 
 def test_cluster_link_buffers_count_as_memory() -> None:
