@@ -18,7 +18,9 @@ The marker was added afterwards, with the function that a node calls. `lab.jsonl
 """
 
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from threading import Lock
 
 import pytest
 import redis
@@ -41,6 +43,7 @@ DIRECTORIES = {
     "accepted": (19377, {}, [b" granted ", b" accepted ", b"RESTORE-CHUNK"]),
 }
 """Each one's first port, the shards in which completed moves must end, and what makes its files worth keeping."""
+_TOOL_LOCK = Lock()
 
 
 @pytest.mark.parametrize("name", DIRECTORIES)
@@ -50,31 +53,53 @@ def test_stored_files_have_the_states_that_they_stand_for(name):
     assert [text for text in DIRECTORIES[name][2] if text not in stored] == []
 
 
+@pytest.fixture(scope="module")
+def outcomes(tmp_path_factory):
+    """Check all directories at the same time, because a restarted cluster spends most of its start waiting."""
+    parent = tmp_path_factory.mktemp("stored")
+    with ThreadPoolExecutor(len(DIRECTORIES)) as pool:
+        return {name: pool.submit(check_directory, name, parent / name) for name in DIRECTORIES}
+
+
 @pytest.mark.parametrize("name", DIRECTORIES)
-def test_cluster_serves_every_key_from_one_owner(tmp_path, name):
+def test_cluster_serves_every_key_from_one_owner(outcomes, name):
+    outcomes[name].result()
+
+
+def check_directory(name, directory):
+    """Start a copy of the stored cluster `name` in `directory` twice, and check its keys, owners and health."""
     port, shards, _ = DIRECTORIES[name]
-    directory, expected = shutil.copytree(STORED / name, tmp_path / "cluster"), dict(MIGRATED_STRINGS)
+    shutil.copytree(STORED / name, directory)
+    expected = dict(MIGRATED_STRINGS)
     for start in range(2):  # The second start reads what this version has made of the files.
-        with UpProcess("--dir", str(directory), port=port) as cluster:
-            until(lambda: has_values(port, expected), "serving every key", 30, details=cluster.text)
+        with (
+            UpProcess("--dir", str(directory), port=port) as cluster,
+            until(lambda: redis.RedisCluster("127.0.0.1", port, decode_responses=True), "connected", 30) as client,
+        ):
+            until(lambda: has_values(client, expected), "serving every key", 30, details=cluster.text)
             if name == "open_slots" and not start:
-                run("fix", f"127.0.0.1:{port}", "--yes")
+                run_alone("fix", f"127.0.0.1:{port}", "--yes")
             until(lambda: has_one_copy_per_shard(cluster, len(expected) + 1), "rid of other copies", 30)
-            until(lambda: run("check", f"127.0.0.1:{port}"), "healthy", 30, interval_s=0.2)
-            with redis.RedisCluster("127.0.0.1", port) as client:
-                owners = {tag: client.nodes_manager.get_node_from_slot(key_slot(tag.encode())).port for tag in shards}
-                assert {tag: (owner - port) % 3 for tag, owner in owners.items()} == shards
-                for tag in MIGRATED_TAGS:
-                    expected[f"{{{tag}}}:new"] = str(start)
-                    until(lambda tag=tag, start=start: client.set(f"{{{tag}}}:new", start), "writable", 30)
-            assert has_values(port, expected)
+            until(lambda: run_alone("check", f"127.0.0.1:{port}"), "healthy", 30, interval_s=0.5)
+            client.nodes_manager.initialize()
+            owners = {tag: client.nodes_manager.get_node_from_slot(key_slot(tag.encode())).port for tag in shards}
+            assert {tag: (owner - port) % 3 for tag, owner in owners.items()} == shards
+            for tag in MIGRATED_TAGS:
+                expected[f"{{{tag}}}:new"] = str(start)
+                until(lambda tag=tag, start=start: client.set(f"{{{tag}}}:new", start), "writable", 30)
+            assert has_values(client, expected)
 
 
-def has_values(port, strings):
+def run_alone(*args):
+    """Run `hashslot cluster` in one thread at a time, because capturing its output replaces `sys.stdout`."""
+    with _TOOL_LOCK:
+        return run(*args)
+
+
+def has_values(client, strings):
     """Return True if all keys are served. An error may pass with time, but a wrong or missing value ends the test."""
-    with redis.RedisCluster("127.0.0.1", port, decode_responses=True) as client:
-        wrong = {key: found for key, value in strings.items() if (found := client.get(key)) != value}
-        entries = client.xrange(MIGRATED_STREAM)
+    wrong = {key: found for key, value in strings.items() if (found := client.get(key)) != value}
+    entries = client.xrange(MIGRATED_STREAM)
     if wrong or entries != [(entry_id, {"f": "1"}) for entry_id in MIGRATED_STREAM_IDS]:
         raise GiveUp(f"wrong values: {wrong}; the stream has {len(entries)} of {len(MIGRATED_STREAM_IDS)} entries")
     return True
