@@ -95,9 +95,9 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
     """Check the cluster for problems.
 
     Queries every node and reports slots without exactly one owner, disagreements about owners, slots left open by
-    resharding, nodes that are down or do not know each other, broken replication links, epoch conflicts, availability
-    zones that the cluster could not survive losing, and keys that a node has dropped because of another node's claim.
-    Exits with status 1 if it finds an error.
+    resharding, nodes that are down or do not know each other, broken replication links, replicas that lack a database,
+    epoch conflicts, availability zones that the cluster could not survive losing, and keys that a node has dropped
+    because of another node's claim. Exits with status 1 if it finds an error.
 
     \b
       hashslot cluster check 127.0.0.1:7000
@@ -106,13 +106,12 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
     from hashslot.admin import display
     from hashslot.admin.discarded_sets import list_sets, listing_to_json
     from hashslot.admin.remote_cluster import RemoteCluster
-    from hashslot.cluster.admin.checks import find_problems, has_errors, sort_problems
+    from hashslot.cluster.admin.checks import has_errors, sort_problems
     from hashslot.cluster.admin.discarded import find_discard_problems
-    from hashslot.gossip.messages import SLOT_COUNT
 
     with RemoteCluster(entry, connect_options) as remote:
         remote.let_gossip_settle(wait)
-        problems = find_problems(remote.observed, remote.count_keys(range(SLOT_COUNT)) if strays else None)
+        problems = remote.find_problems(strays=strays)
         discarded = list_sets(remote)
         problems = sort_problems([*problems, *find_discard_problems(remote.observed, discarded)])
         if as_json:

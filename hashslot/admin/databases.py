@@ -6,12 +6,15 @@ one, whereas a node that loses a slot deletes its keys in all of them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import count, takewhile
 from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, raise_first_error
 from hashslot.client.replies import parse_info_fields
+from hashslot.cluster.admin.checks import Problem, Severity
+from hashslot.cluster.admin.observed import ObservedNode
+from hashslot.gossip.ids import NodeId
 
 
 def parse_keyspace(reply: Any) -> dict[int, int]:
@@ -77,6 +80,29 @@ def list_other_databases(connection: AdminConnection, slots: Sequence[int] | Non
     """
     others = list_used_databases(connection)[1:]
     return [database for database in others if slots is None or any(count_database_keys(connection, slots, database))]
+
+
+def check_replica_databases(
+    primary: ObservedNode, replicas: Iterable[ObservedNode], connect: Callable[[NodeId], AdminConnection]
+) -> Iterator[Problem]:
+    """Yield an error for each of `replicas` that lacks a database in which `primary` has keys.
+
+    If a node does not reveal that, yield a warning instead. `connect` returns the connection to a node.
+    """
+    try:
+        databases = list_other_databases(connect(primary.id))
+        for replica in replicas:
+            if missing := [database for database in databases if not has_database(connect(replica.id), database)]:
+                yield Problem(
+                    "missing-database",
+                    f"{replica.name} has no database {missing[0]}, in which its primary {primary.name} has keys",
+                    "a failover to it would lose data: empty the databases that it lacks, "
+                    "or use a Valkey replica with the primary's cluster-databases",
+                    nodes=(replica.id, primary.id),
+                )
+    except AdminError as error:
+        text = f"cannot check that the replicas of {primary.name} have all its databases: {error}"
+        yield Problem("unchecked-databases", text, "", Severity.WARNING, nodes=(primary.id,))
 
 
 def require_databases(holder: str, databases: Sequence[int], receivers: Iterable[AdminConnection]) -> None:

@@ -12,7 +12,7 @@ from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.admin.repairer import Repairer, introduce_nodes
 from hashslot.client.options import ConnectOptions
-from hashslot.cluster.admin.checks import find_problems, has_errors
+from hashslot.cluster.admin.checks import has_errors
 from hashslot.cluster.admin.observed import HostPort, ObservedCluster
 from hashslot.cluster.admin.repairs import RepairPlan, find_broken_slots, plan_meetings, plan_repairs
 from hashslot.gossip.messages import SLOT_COUNT
@@ -66,7 +66,7 @@ def fix_cluster(
             Repairer(cluster, migrate_options, bars, interrupt).run(plan.slots)
         cluster.refresh()
         cluster.let_gossip_settle(_SETTLE_S)
-        problems = find_problems(cluster.observed, cluster.count_keys(range(SLOT_COUNT)) if strays else None)
+        problems = cluster.find_problems(strays=strays)
         if has_errors(problems):
             display.print_problems(problems)
             raise AdminError("the repairs are done, but the problems above remain")
@@ -104,7 +104,7 @@ def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
 
     Raises: AdminError if the cluster has errors that `fix` skipped or cannot repair.
     """
-    problems = find_problems(cluster.observed)
+    problems = cluster.find_problems()
     if has_errors(problems):
         display.print_problems(problems)
         _raise_unfixable(plan)

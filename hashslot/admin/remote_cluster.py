@@ -19,10 +19,23 @@ from typing import Any, Self
 from msgspec.structs import replace
 
 from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, NodeUnreachable
-from hashslot.admin.databases import count_slot_keys, list_other_databases, parse_keyspace, require_databases
+from hashslot.admin.databases import (
+    check_replica_databases,
+    count_slot_keys,
+    list_other_databases,
+    parse_keyspace,
+    require_databases,
+)
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields, reply_to_text
-from hashslot.cluster.admin.checks import find_conflicting_claims, find_owner_disagreements, find_uncovered_slots
+from hashslot.cluster.admin.checks import (
+    Problem,
+    Severity,
+    find_conflicting_claims,
+    find_owner_disagreements,
+    find_problems,
+    find_uncovered_slots,
+)
 from hashslot.cluster.admin.observed import (
     HostPort,
     NodeEntry,
@@ -32,6 +45,7 @@ from hashslot.cluster.admin.observed import (
     parse_nodes_reply,
 )
 from hashslot.gossip.ids import NodeId
+from hashslot.gossip.messages import SLOT_COUNT
 
 SETTLE_TIMEOUT_S = 30.0
 _POLL_S = 0.1
@@ -279,6 +293,20 @@ class RemoteCluster:
                 node: {slot: count for slot, count in zip(slots, counts, strict=True) if count}
                 for node, counts in zip(nodes, counted, strict=True)
             }
+
+    def find_problems(self, *, strays: bool = False) -> list[Problem]:
+        """Return the problems of `observed` and those of the nodes' databases, errors first.
+
+        With `strays`, also search all slots for keys outside their owner.
+
+        Raises: AdminError if a primary does not answer that search.
+        """
+        problems = find_problems(self.observed, self.count_keys(range(SLOT_COUNT)) if strays else None)
+        for primary in self.observed.primaries:
+            replicas = [replica for replica in self.observed.replicas_of(primary.id) if replica.is_reachable]
+            if primary.keys is not None and replicas:
+                problems += check_replica_databases(primary, replicas, self.connection_to)
+        return sorted(problems, key=lambda problem: problem.severity is not Severity.ERROR)
 
     def check_transfer(
         self,

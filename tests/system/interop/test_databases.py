@@ -180,7 +180,12 @@ def test_membership_commands_keep_every_database(tmp_path):
         run(*add_small, second.address)
         reshard = "reshard", first.address, "--to", second.address, "--ranges", SLOT, "--yes"
         assert f"{small.address} has no database 1" in run(*reshard, status=1).output
+        run("check", first.address, "--wait", "10s")
         execute(second, 1, "SET c lost")
+        assert f"{small.address} has no database 1, in which its primary" in run("check", first.address, status=1).output
+        second.execute("ACL", "SETUSER", "default", "-info", "-select")
+        assert "cannot check that the replicas of" in run("check", first.address).output
+        second.execute("ACL", "SETUSER", "default", "+@all")
         assert "has no database 1" in run("failover", first.address, small.address, "--yes", status=1).output
         run("del-node", first.address, small.address, "--yes")
         run("reshard", first.address, "--to", third.address, "--ranges", "0-3279,3320-5460", "--yes")
