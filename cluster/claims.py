@@ -19,7 +19,7 @@ from operator import and_, or_
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, SlotsLost
-from hashslot.cluster.failover import lease
+from hashslot.cluster.failover import lease, restarts
 from hashslot.cluster.slotmap import bits_to_slots, slots_to_bits
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import verification
@@ -208,12 +208,13 @@ def _slots_migrating_to(core: ClusterCore, claimant: Member) -> int:
 def _slots_imported_from(core: ClusterCore, claimant: Member) -> int:
     """Return a bitmask of the slots that this shard recently took with SETSLOT NODE from the shard of `claimant`.
 
-    The claimant may not know yet that it has lost them. Migrating slots that it may have regained are excluded.
+    The claimant may not know yet that it has lost them. Migrating slots that it may have regained are excluded. So are,
+    on a replica, those that it has given up before: only the primary knows whether they have returned to it.
     """
     bits = 0
     for source, recent in core.slotmap.recent_imports.items():
         if _is_source_or_successor(core, claimant, source):
-            bits |= recent.bits
+            bits |= recent.bits & ~recent.given_up if core.myself.is_replica else recent.bits
     return bits and bits & ~slots_to_bits(
         slot for slot in core.slotmap.migrating if _may_have_regained(core, claimant, slot)
     )
@@ -327,7 +328,7 @@ def expire_recent_imports(core: ClusterCore, now_ms: int) -> None:
     slotmap, timeout_ms, myself = core.slotmap, core.settings.node_timeout_ms, core.myself
     if slotmap.recent_imports and myself.primary is not None:
         _drop_imports_unclaimed_by_primary(core, myself.primary)
-    if not slotmap.recent_imports:
+    if not slotmap.recent_imports or restarts.must_keep_offset(core):
         return
     known_ms = lease.expiry_ms(core) - timeout_ms if lease.is_needed(core) else now_ms - timeout_ms
     for source_id, recent in list(slotmap.recent_imports.items()):
