@@ -66,9 +66,11 @@ def _differs_from_slot_map(core: ClusterCore, shard_primary: Member, header: Bus
     """Return whether the slots claimed in `header` differ from those that this node has recorded for `shard_primary`.
 
     Also true if some of the recorded slots are flagged as no longer claimed by `shard_primary`, because `header` may
-    claim them again.
+    claim them again. And true if a replica has missed its primary's config epoch, without which it gets no votes.
     """
     slotmap = core.slotmap
+    if header.primary is not None and header.config_epoch < shard_primary.config_epoch:
+        return True
     unclaimed = slotmap.unclaimed and slotmap.unclaimed & slotmap.bits(shard_primary.id)
     return slotmap.bitmap(shard_primary.id) != header.slots or bool(unclaimed)
 
@@ -136,11 +138,11 @@ def apply_claim(core: ClusterCore, claimant: Member, epoch: int, claimed: int, n
         contested &= ~defended
     migrated = contested & newly_claimed & _slots_migrating_to(core, claimant)
     won = migrated | _slots_won_by(core, claimant, epoch, contested & ~migrated)
-    _retarget_open_slots(core, claimant, won)
     lost = won & slotmap.bits(myself.id)
     won_from_own_shard = (won & slotmap.bits(own_primary.id)).bit_count()
     slotmap.record_export(won & _slots_migrating_to(core, claimant), claimant.id)
     core.assign_slots(won, claimant)
+    roles.retarget_open_slots(core)
     if core.myself.shard_id == claimant.shard_id:
         for slot in [slot for slot in slotmap.importing if won >> slot & 1]:
             slotmap.close_slot(slot)  # The import is over: this node's shard has received the slot.
@@ -402,21 +404,6 @@ def _drop_imports_unclaimed_by_primary(core: ClusterCore, primary: Member) -> No
             )
             slotmap.forget_imports(unclaimed)
             core.outbox.mark_changed(update_state=False, durable=False)
-
-
-def _retarget_open_slots(core: ClusterCore, claimant: Member, won: int) -> None:
-    """After a failover, point slots that are migrating to or importing from the old primary at its successor.
-
-    The successor is `claimant`, and `won` is a bitmask of the slots that it has just won. The old primary is any node
-    of the claimant's shard that owned some of those slots.
-    """
-    slotmap = core.slotmap
-    if not won or not (slotmap.migrating or slotmap.importing):
-        return
-    for node in slotmap.owners():
-        former = core.members[node]
-        if former.shard_id is not None and former.shard_id == claimant.shard_id and slotmap.bits(node) & won:
-            slotmap.retarget_open_slots(node, claimant.id)
 
 
 def _find_owner_in_own_shard(core: ClusterCore) -> Member | None:

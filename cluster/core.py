@@ -186,6 +186,14 @@ class ClusterCore:
         """Return the primary of `member` if it is a replica whose primary is known, and otherwise `member` itself."""
         return member.primary if member.primary is not None and member.is_replica else member
 
+    def find_current_primary(self, member: Member) -> Member:
+        """Return the primary that leads the shard of `member`, which may have been replaced without saying so yet."""
+        primary = self.shard_primary(member)
+        if primary.slot_count or primary.shard_id is None:
+            return primary
+        owners = (self.members[node] for node in self.slotmap.owners())
+        return next((owner for owner in owners if owner.shard_id == primary.shard_id), primary)
+
     # Changes ------------------------------------------------------------------------------------------------------
 
     def raise_current_epoch(self, epoch: int) -> None:
@@ -304,6 +312,8 @@ class ClusterCore:
             extra_flags |= MessageFlag.RECOVERING
         if self.lease.withholds_leases:
             extra_flags |= MessageFlag.NO_LEASE
+        if self.lease.is_isolated:
+            extra_flags |= MessageFlag.NO_MAJORITY
         myself, slotmap = self.myself, self.slotmap
         shard_primary = self.shard_primary(myself)
         address, offset = myself.address, self.advertised_offset

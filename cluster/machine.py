@@ -13,6 +13,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
 from hashslot.cluster.failover import (
     elections,
+    isolated_primary,
     lease,
     manual_failover,
     primary_link,
@@ -127,6 +128,7 @@ class ClusterMachine(ClusterCore):
             self.myself.shard_id = shard_primary.shard_id
         self.slotmap.migrating.update(saved.migrating)
         self.slotmap.importing.update(saved.importing)
+        roles.retarget_open_slots(self)
         for source, slots in saved.recent_imports.items():
             bits = int.from_bytes(slots, "little") & self.slotmap.bits(shard_primary.id)
             if bits and source in self.members:
@@ -230,6 +232,7 @@ class ClusterMachine(ClusterCore):
         restarts.tick(self, now_ms)
         voting.tick(self, now_ms)
         lease.check_and_renew(self, now_ms)
+        isolated_primary.announce_isolation(self, now_ms)
         write_confirmation.request_confirmation(self, now_ms)
         pacing.tick(self, now_ms)
         claims.expire_recent_imports(self, now_ms)

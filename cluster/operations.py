@@ -580,7 +580,9 @@ class ClusterOperations:
     def bump_epoch(self, now_ms: int) -> tuple[bool, int, list[Effect]]:
         """CLUSTER BUMPEPOCH: return whether a new config epoch was taken, the resulting config epoch, and the effects."""
         # A restarted primary may not know yet that it has been replaced, and would take its slots back with older data.
-        may_bump = self._core.can_bump_epoch and not restarts.must_keep_offset(self._core)
+        # Nor may one without a lease.
+        may_be_replaced = restarts.must_keep_offset(self._core) or lease.has_expired(self._core, now_ms)
+        may_bump = self._core.can_bump_epoch and not may_be_replaced
         bumped = may_bump and epochs.bump_config_epoch_if_needed(self._core)
         return bumped, self._core.myself.config_epoch, self._finish_step(now_ms)
 

@@ -47,7 +47,21 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
         if primary.shard_id is not None:
             set_shard(sender, primary.shard_id)
         core.outbox.mark_changed(update_state=False)
+    retarget_open_slots(core)
     _follow_new_primary(core, sender)
+
+
+def retarget_open_slots(core: ClusterCore) -> None:
+    """Make each migrating or importing mark name the current primary of its peer's shard.
+
+    Otherwise ASK would send clients to a replica, which sends them back with MOVED.
+    """
+    slotmap = core.slotmap
+    for node in {*slotmap.migrating.values(), *slotmap.importing.values()}:
+        peer = core.members.get(node)
+        if peer is not None and (successor := core.find_current_primary(peer)) is not peer:
+            slotmap.retarget_open_slots(node, successor.id)
+            core.outbox.mark_changed(update_state=False, durable=False)
 
 
 def _is_from_other_shard(replica: Member, primary: Member) -> bool:

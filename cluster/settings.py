@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from hashslot.cluster.views import EndpointType
+from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.ids import ClientAddress
+
+MIN_NODE_TIMEOUT_MS = 3 * TICK_MS
+"""A shorter node timeout counts as this one. A lease lasts one node timeout, and is renewed only on a tick."""
 
 
 class MachineSettings(Struct, frozen=True):
@@ -49,6 +54,10 @@ class MachineSettings(Struct, frozen=True):
     link_sendbuf_limit: int = 0
     blacklist_ttl_s: int = 60
     """How long a node is banned after CLUSTER FORGET."""
+
+    def __post_init__(self) -> None:
+        """Raise the node timeout to `MIN_NODE_TIMEOUT_MS`."""
+        force_setattr(self, "node_timeout_ms", max(self.node_timeout_ms, MIN_NODE_TIMEOUT_MS))
 
     @property
     def advertised_port(self) -> int:

@@ -266,6 +266,7 @@ class GossipCore:
         assert member is not self.myself, "a node never flags itself as failed"
         member.flags = member.flags & ~PFAIL | FAIL
         member.fail_since_ms = now_ms
+        member.reached_by.clear()
         self.outbox.mark_changed()
 
     def mark_failing_if_needed(self, member: Member, now_ms: int) -> None:

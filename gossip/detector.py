@@ -3,6 +3,11 @@
 PFAIL is one node's local suspicion after the node timeout. It becomes FAIL when a majority of the voters report it
 within the lifetime of a report. These are Redis's rules (`cluster_legacy.c`, and "Failure detection" in the cluster
 specification), except that only primaries that own slots are counted, both as reporters and for the size of the quorum.
+
+In a partial partition, the majority's view overrides this node's own where that decides whether slots are served:
+
+- A replica marks its primary as FAIL while a majority reports it, although it answers the replica.
+- A node that still cannot reach a failed voter lowers FAIL to PFAIL once a majority reaches that voter again.
 """
 
 from __future__ import annotations
@@ -50,9 +55,21 @@ def should_mark_failed(member: Member, myself: Member, voters: int, now_ms: int,
     `timeout_ms`, the node timeout.
     """
     if member.flags & (PFAIL | FAIL) != PFAIL:
-        return False
+        return not member.is_failed and is_own_primary_reported(member, myself, voters, now_ms, timeout_ms)
     needed = quorum(voters) - myself.is_voter
     return len(member.failure_reports) >= needed and count_reports(member, now_ms, timeout_ms) >= needed
+
+
+def is_own_primary_reported(member: Member, myself: Member, voters: int, now_ms: int, timeout_ms: int) -> bool:
+    """Return whether `member` is the primary of `myself`, and a majority has reported it within the node timeout."""
+    if member is not myself.primary:
+        return False
+    return sum(now_ms - at_ms <= timeout_ms for at_ms in member.failure_reports.values()) >= quorum(voters)
+
+
+def has_recovered_for_majority(member: Member, voters: int) -> bool:
+    """Return whether the failed voter `member` forms a majority with the voters that reach it again."""
+    return member.is_voter and 1 + len(member.reached_by) >= quorum(voters)
 
 
 def can_clear_fail(member: Member, now_ms: int, timeout_ms: int) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from hashslot.gossip import handshake
 from hashslot.gossip.core import GossipCore
-from hashslot.gossip.detector import add_report, count_reports, withdraw_report
+from hashslot.gossip.detector import add_report, can_clear_fail, count_reports, has_recovered_for_majority, withdraw_report
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.members import (
@@ -52,7 +52,7 @@ def process_gossip(gossip: GossipCore, sender: Member, entries: Iterable[GossipE
         if member is myself:
             continue
         is_down = int(entry.flags) & _DOWN
-        if is_voter and (is_down or member.failure_reports):
+        if is_voter and (is_down or member.failure_reports or member.flags & FAIL):
             _process_failure_report(gossip, sender, member, bool(is_down), now_ms)
         if is_down:
             continue
@@ -66,16 +66,24 @@ def process_gossip(gossip: GossipCore, sender: Member, entries: Iterable[GossipE
 def _process_failure_report(gossip: GossipCore, sender: Member, member: Member, is_down: bool, now_ms: int) -> None:
     """Record that the voter `sender` reports `member` as down, or withdraw that report if `is_down` is false.
 
-    Marks `member` as FAIL if a majority now agrees.
+    Marks `member` as FAIL if a majority now agrees, and as PFAIL again if a majority now disagrees.
     """
     if is_down:
+        member.reached_by.discard(sender.id)
         if add_report(member, sender.id, now_ms):
             gossip.outbox.log(
                 Level.VERBOSE, f"Node {sender.display_name} reported node {member.display_name} as not reachable."
             )
         gossip.mark_failing_if_needed(member, now_ms)
-    elif withdraw_report(member, sender.id):
+        return
+    if withdraw_report(member, sender.id):
         gossip.outbox.log(Level.VERBOSE, f"Node {sender.display_name} reported node {member.display_name} is back online.")
+    if member.is_failed and member.ping_sent_ms and can_clear_fail(member, now_ms, gossip.timeout_ms):
+        member.reached_by.add(sender.id)
+        if has_recovered_for_majority(member, gossip.cluster.voter_count()):
+            gossip.outbox.log(Level.NOTICE, f"Clear FAIL state for node {member.display_name}: a majority reaches it again.")
+            member.flags = member.flags & ~FAIL | PFAIL
+            gossip.outbox.mark_changed()
 
 
 def process_liveness_only(gossip: GossipCore, entries: Iterable[GossipEntry], now_ms: int) -> None:

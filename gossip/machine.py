@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from hashslot.gossip import cron, gossip_section, handshake, inbound, verification
 from hashslot.gossip.core import GossipCore
-from hashslot.gossip.detector import can_clear_fail
+from hashslot.gossip.detector import can_clear_fail, is_own_primary_reported
 from hashslot.gossip.events import GossipEvent, Level, LinkAccepted, LinkClosed, LinkId, LinkOpened, MessageReceived, Tick
 from hashslot.gossip.ids import Address
 from hashslot.gossip.link_rules import TREATMENTS, Treatment
@@ -319,6 +319,8 @@ class Gossip(GossipCore):
             member.flags &= ~PFAIL
             self.outbox.mark_changed()
         elif member.flags & FAIL and can_clear_fail(member, now_ms, self.timeout_ms):
+            if is_own_primary_reported(member, self.myself, self.cluster.voter_count(), now_ms, self.timeout_ms):
+                return
             if member.flags & REPLICA or not member.slot_count:
                 kind = "replica" if member.flags & REPLICA else "master without slots"
                 reason = f"{kind} is reachable again."

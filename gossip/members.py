@@ -5,7 +5,7 @@ Flags are stored as plain ints, because they are tested for every member ten tim
     HANDSHAKE  set when a node is met; cleared by its first PONG, or the member is removed after the timeout
     MEET       set with HANDSHAKE by CLUSTER MEET; cleared with it, so that each new link repeats the MEET
     PFAIL      set when this node's ping times out (`cron.py`); cleared by a PONG, or replaced by FAIL
-    FAIL       set by a quorum or a FAIL message; cleared by a PONG if `detector.can_clear_fail` allows it
+    FAIL       set by a quorum or a FAIL message; cleared by a PONG, or lowered to PFAIL by a quorum (`detector.py`)
     NOADDR     set when a different node answers at the address; cleared when a new address is learned
 """
 
@@ -136,6 +136,8 @@ class Member(Struct, eq=False):
     """When the FAIL flag was set."""
     failure_reports: dict[NodeId, int] = field(default_factory=dict)
     """Voter that cannot reach this member -> when it last reported that."""
+    reached_by: set[NodeId] = field(default_factory=set)
+    """The voters that have reported it as healthy since its FAIL flag could have been cleared."""
     slot_count: int = 0
     """The number of slots that it owns. The cluster layer keeps this equal to its count in the slot map."""
     offset: int = 0

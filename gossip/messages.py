@@ -65,14 +65,16 @@ def node_flags(value: int) -> NodeFlag:
 class MessageFlag(IntFlag):
     """The first of the header's three message-flag bytes.
 
-    The last three are specific to hashslot, and other servers ignore them. HASHSLOT marks a sender that understands the sync
-    status and RECOVERING. In `cluster/failover/`, `restarts.py` explains RECOVERING, and `hidden_majority.py` NO_LEASE.
+    The last four are specific to hashslot, and other servers ignore them. HASHSLOT marks a sender that understands the sync
+    status and RECOVERING. In `cluster/failover/`, `restarts.py` explains RECOVERING, `hidden_majority.py` NO_LEASE, and
+    `isolated_primary.py` NO_MAJORITY.
     """
 
     NONE = 0
     PAUSED = 1
     FORCE_VOTE = 2
     EXTENSIONS = 4
+    NO_MAJORITY = 16
     NO_LEASE = 32
     HASHSLOT = 64
     RECOVERING = 128

@@ -68,6 +68,8 @@ def build_gossip_section(
 ) -> tuple[GossipEntry, ...]:
     """Return the gossip entries for a ping to `receiver` (None if not known yet): a random sample, plus all PFAIL members.
 
+    A replica also gets the entry of its primary if that has failed.
+
     Args:
         suspects: The members that may be PFAIL.
         wall_ahead_ms: The wall clock minus the clock of the members' times.
@@ -80,6 +82,9 @@ def build_gossip_section(
         chosen += [
             suspect for suspect in suspects if suspect.flags & (PFAIL | HANDSHAKE) == PFAIL and suspect is not receiver
         ]
+    primary = None if receiver is None else receiver.primary
+    if primary is not None and primary.is_failed and primary not in chosen:
+        chosen.append(primary)
     return tuple([build_gossip_entry(member, wall_ahead_ms) for member in chosen])
 
 

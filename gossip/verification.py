@@ -11,7 +11,8 @@ connection to a member's bus port does lead to that member. So:
   accepted only while that epoch is recent, because a candidate has just taken it.
 - An UPDATE makes this node ping the owner that it names. Only the owner's own claim is applied.
 - A FAIL is applied once the member that it names has left this node's own pings unanswered for half the node timeout.
-  Until then it is held, and an answer refutes it.
+  Until then it is held, and an answer refutes it. A replica may reach its primary although the voters do not, so it asks
+  them too, and believes a majority (`detector.py`).
 - A member's new address is probed. It is accepted if the member answers there, and either announced the address itself
   or has stopped answering at the old one. So a member that announces an unreachable address keeps its old one until it
   announces a working one.
@@ -55,7 +56,7 @@ VERIFY_RETRY_MS = 1000
 LOG_INTERVAL_MS = 1000
 
 _DOWN = PFAIL | FAIL
-_STATE_FLAGS = int(MessageFlag.PAUSED | MessageFlag.RECOVERING | MessageFlag.NO_LEASE)
+_STATE_FLAGS = int(MessageFlag.PAUSED | MessageFlag.RECOVERING | MessageFlag.NO_LEASE | MessageFlag.NO_MAJORITY)
 _ROLE_FLAGS = int(PRIMARY | REPLICA | SELF_REPORTED_FLAGS)
 
 
@@ -185,6 +186,9 @@ def on_fail_message(gossip: GossipCore, link: BusLink, sender: Member, message: 
     elif member.id not in gossip.pending_fails:
         gossip.pending_fails[member.id] = (sender, message, link, now_ms)
         request_verification(gossip, member, now_ms)
+        if member is gossip.myself.primary:
+            for voter in [each for each in gossip.members.others() if each.is_voter and each is not member]:
+                request_verification(gossip, voter, now_ms)
 
 
 def tick(gossip: GossipCore, now_ms: int) -> None:

@@ -27,7 +27,7 @@ from __future__ import annotations
 from hashslot.cluster import epochs, health, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
-from hashslot.cluster.failover import lease, restarts, voting
+from hashslot.cluster.failover import isolated_primary, lease, restarts, voting
 from hashslot.cluster.failover.failover_state import DataOrigin, Election, ElectionStage, FailoverObstacle
 from hashslot.cluster.synchronous import sync_epochs, sync_queries
 from hashslot.gossip.cron import TICK_MS
@@ -56,7 +56,7 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
     """Drive this replica's failover election: schedule it, request votes when due, or retry. Called after every event.
 
     An election runs if the primary has failed, if a manual failover may start, or if the primary has restarted with
-    less data. Otherwise the election state is reset.
+    less data or is isolated. Otherwise the election state is reset.
     """
     election, myself, manual = core.election, core.myself, core.manual_failover
     primary = myself.primary
@@ -64,11 +64,14 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
         reset_election(core)
         return
     is_manual = manual.can_start
-    if not (primary.is_failed or is_manual or core.challenge.is_open):
+    overrides_lease = isolated_primary.should_replace(core, primary, now_ms) or core.challenge.is_open
+    if not (primary.is_failed or is_manual or overrides_lease):
         reset_election(core)
         return
     if election.primary != primary.id:
         core.election = election = Election(primary.id)
+    # Votes that were requested in this way may still arrive, so it lasts until the end of the attempt.
+    election.overrides_lease = overrides_lease or (election.overrides_lease and bool(election.epoch))
     if core.settings.replica_no_failover and not is_manual:
         return
     if obstacle := find_data_obstacle(core, now_ms):
@@ -243,13 +246,13 @@ def _next_retry_ms(core: ClusterCore, now_ms: int) -> int:
 def _build_vote_request(core: ClusterCore) -> FailoverAuthRequest:
     """Return the FAILOVER_AUTH_REQUEST message for the current election.
 
-    For a manual failover, or if the primary restarted with less data, it has the FORCE_VOTE flag, which asks for votes
+    For a manual failover, or to replace a running primary, it has the FORCE_VOTE flag, which asks for votes
     even though the primary is not marked FAIL.
     """
     flags = MessageFlag.NONE
     if core.election.is_manual:
         flags = MessageFlag.FORCE_VOTE
-    elif core.challenge.is_open:
+    elif core.election.overrides_lease:
         flags = MessageFlag.FORCE_VOTE | MessageFlag.RECOVERING
     return FailoverAuthRequest(core.build_header(flags))
 
@@ -375,7 +378,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     bits = core.slotmap.bits(primary.id)
     # A manual failover pauses only writes, and in a synchronous shard the former primary's reads must not be stale.
     is_synchronous = bool(sync_queries.get_required_epoch(core, core.myself))
-    former_may_serve = not is_takeover and (is_synchronous if core.election.is_manual else core.challenge.is_open)
+    former_may_serve = not is_takeover and (is_synchronous if core.election.is_manual else core.election.overrides_lease)
     roles.become_primary(core, new_shard=False)
     core.assign_slots(bits, core.myself)
     for member in core.members.values():

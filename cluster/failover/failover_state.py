@@ -4,6 +4,7 @@
 - `voting.py`: the voters' side.
 - `manual_failover.py`: CLUSTER FAILOVER.
 - `restarts.py`: a primary that restarts with less data than its replicas.
+- `isolated_primary.py`: a primary that is running, but reaches no majority.
 - `roles.py`: changes of role, and what they mean for the data.
 - `replica_migration.py`: a replica that moves to a primary without replicas.
 
@@ -62,6 +63,8 @@ class PrimaryHealth(Struct):
     """Since when it has been flagged PFAIL or FAIL, or 0."""
     is_failed: bool = False
     has_restarted: bool = False
+    isolated_since_ms: int = 0
+    """Since when it has lacked a majority that this replica reaches, or 0. See `isolated_primary.py`."""
 
 
 class DataOrigin(Enum):
@@ -143,6 +146,8 @@ class Election(Struct):
     """When to repeat the request or give up the epoch."""
     is_manual: bool = False
     """This is a manual failover, so voters do not require the primary to have failed."""
+    overrides_lease: bool = False
+    """The primary needs to be replaced although it is running, so voters do not wait for its lease to end."""
     obstacle: FailoverObstacle | None = None
     """The last obstacle that was logged, at `obstacle_logged_ms`."""
     obstacle_logged_ms: int = 0

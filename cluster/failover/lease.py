@@ -44,7 +44,7 @@ CONTEST_WAIT_DIVISOR = 2
 SUCCESSOR_WAIT_DIVISOR = 4
 """Clients wait for a successor, in this shard or in others, for at most the node timeout divided by this."""
 SUSPEND_THRESHOLD_MS = 300
-"""A longer gap between two ticks means that this process was suspended, not merely busy."""
+"""A longer gap between two ticks, or one of half the node timeout, means that this process was suspended."""
 
 
 def is_needed(core: ClusterCore) -> bool:
@@ -75,6 +75,13 @@ def _find_majority_time(core: ClusterCore, voters: list[Member]) -> int:
     acked_times = sorted((voter.acked_ping_ms for voter in voters if not voter.withholds_leases), reverse=True)
     others_needed = quorum(core.slotmap.owner_count) - 1
     return acked_times[others_needed - 1] if len(acked_times) >= others_needed else 0
+
+
+def has_reached_majority(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether a majority has answered this primary within the node timeout, whether or not that renewed its lease."""
+    since_ms = now_ms - core.settings.node_timeout_ms
+    answers = 1 + sum(voter.acked_ping_ms >= since_ms for voter in other_voters(core))
+    return answers >= quorum(core.slotmap.owner_count) or max(core.lease.granted_ms, core.started_ms) >= since_ms
 
 
 def has_expired(core: ClusterCore, now_ms: int) -> bool:
@@ -127,13 +134,24 @@ def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
 def may_vote_in_other_shards(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this primary is sure enough that it has no successor, which would vote as well.
 
+    Without a majority, it can still know that from its replicas, the only possible successors.
     One of two primaries may repeat the vote that has just ended its lease, since no successor wins without its own vote.
     With more primaries, the winner of that vote could have helped to elect one.
     """
     if not may_have_been_replaced(core, now_ms):
         return True
-    is_irreplaceable = core.slotmap.owner_count == 2 and now_ms >= core.myself.lease_blocked_until_ms
-    return is_irreplaceable and _is_valid_but_for_recent_votes(core, now_ms)
+    if now_ms < core.myself.lease_blocked_until_ms:
+        return False
+    if any(voter.lease_blocked_until_ms for voter in other_voters(core)):
+        return core.slotmap.owner_count == 2 and _is_valid_but_for_recent_votes(core, now_ms)
+    return _is_followed_by_whole_shard(core, now_ms)
+
+
+def _is_followed_by_whole_shard(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether every other node of this primary's shard has answered as its replica within the node timeout."""
+    since_ms, shard = now_ms - core.settings.node_timeout_ms, core.shard_name
+    peers = [member for member in core.gossip.members.others() if core.get_shard_name(member) == shard]
+    return all(peer.primary is core.myself and peer.acked_ping_ms >= since_ms for peer in peers)
 
 
 def serves_until_ms(core: ClusterCore) -> int | None:
@@ -187,9 +205,8 @@ def check_and_renew(core: ClusterCore, now_ms: int) -> None:
         lease.until_ms = None
         return
     suspended_ms = gap_ms + wall_jump_ms
-    suspended_past_lease = (
-        suspended_ms > SUSPEND_THRESHOLD_MS and lease.until_ms is not None and now_ms + wall_jump_ms > lease.until_ms
-    )
+    was_suspended = suspended_ms > min(SUSPEND_THRESHOLD_MS, core.settings.node_timeout_ms // 2)
+    suspended_past_lease = was_suspended and lease.until_ms is not None and now_ms + wall_jump_ms > lease.until_ms
     if core.ok and not lease.revalidating_since_ms and suspended_past_lease:
         _begin_revalidation(core, suspended_ms, now_ms)
     elif not lease.revalidating_since_ms:

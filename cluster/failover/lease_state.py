@@ -23,6 +23,8 @@ class Lease(Struct):
     """`Gossip.wall_ahead_ms` at `checked_ms`, kept to detect jumps of the wall clock."""
     withholds_leases: bool = False
     """This voter's PONGs renew no other primary's lease (`hidden_majority.py`)."""
+    is_isolated: bool = False
+    """No majority answers this primary, and its messages say so (`isolated_primary.py`)."""
     handover_until_ms: int = 0
     """After winning a manual failover: until when clients wait, instead of getting errors, while the state is fail. Or 0."""
     revalidating_since_ms: int = 0
@@ -52,6 +54,8 @@ class WriteConfirmation(Struct):
     """When the machine last finished such a step."""
     unconfirmed_since_ms: int | None = None
     """When the oldest unconfirmed write was acknowledged. None if all writes are confirmed."""
+    first_write_ms: int = 0
+    """When the first write ran since all were confirmed. `unconfirmed_since_ms` is earlier if the majority was silent."""
     getack_sent_ms: int = 0
     """When the last REPLCONF GETACK was sent."""
     required_offset: int | None = None

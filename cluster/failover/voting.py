@@ -16,8 +16,8 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
   it has.
 - While the candidate may have a majority beyond a partition (`hidden_majority.py`), the vote binds without a time limit,
   and this node votes for no other replica and renews no lease.
-- A primary that no majority has answered for two node timeouts votes only on its own replacement. A successor may have
-  been elected, and would vote as well.
+- A primary that no majority has answered for two node timeouts votes only on its own replacement, unless all its replicas
+  still follow it. Otherwise a successor may have been elected, and would vote as well.
 - Replicas record vote requests. A replica that replaces a voter is bound by the votes that this voter may have granted.
 - A replica gets no vote while this node knows of a live sibling with more data. That sibling will request votes itself.
   The refusal ends `grace_period_ms` after the failure in case the sibling never wins, since losing some data is better

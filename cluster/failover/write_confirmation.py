@@ -172,6 +172,7 @@ def on_writes(core: ClusterCore, now_ms: int) -> None:
             basis = confirmation.basis = _build_basis(core, now_ms)
         if basis is not None:
             confirmation.unconfirmed_since_ms = basis.majority_ms if basis.majority_ms < silent_ms else now_ms
+            confirmation.first_write_ms = now_ms
     request_confirmation(core, now_ms)
 
 
@@ -231,7 +232,9 @@ def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
         ping_all, max_wait_ms = age_ms >= window_ms(core), window_ms(core) // PING_WAIT_DIVISOR
         if lease.ping_voters(core, now_ms, acked_since_ms=now_ms + 1, max_wait_ms=max_wait_ms, everyone=ping_all):
             confirmation.voters_pinged_ms, confirmation.voters_pinged_offset = now_ms, core.stream_end
-    if age_ms >= 2 * window_ms(core) and core.ok and not confirmation.stalled:
+    # While the majority is silent, a write is overdue from the start. The replicas may still confirm it in time.
+    has_waited = now_ms - confirmation.first_write_ms >= window_ms(core)
+    if age_ms >= 2 * window_ms(core) and has_waited and core.ok and not confirmation.stalled:
         confirmation.stalled = True
         core.outbox.log(
             Level.WARNING, f"Writes unconfirmed by replicas or a majority for {age_ms} ms; withholding write replies."

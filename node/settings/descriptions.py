@@ -100,7 +100,7 @@ SUPPORTED = {
     ),
     "cluster-node-timeout": (
         "Milliseconds without a response after which a node is considered failing. A failover takes slightly longer than "
-        "this."
+        "this. A value below 300 counts as 300."
     ),
     "cluster-port": "Port of the cluster bus. 0: the client port plus 10000.",
     "cluster-preferred-endpoint-type": (

@@ -64,9 +64,10 @@ E = NodeId("e" * 40)
 T = SETTINGS.node_timeout_ms
 
 
-def make_voter(**settings: object) -> ClusterMachine:
+def make_voter(*more_nodes, **settings: object) -> ClusterMachine:
     """Return the machine of the voter ME. ME, B and C own a third each; B has failed, and D and E are its replicas."""
-    state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, B), replica(E, B))
+    nodes = primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, B), replica(E, B)
+    state = make_saved_state(*nodes, *more_nodes)
     cluster = ClusterMachine.from_saved(state, replace(SETTINGS, **settings), Random(1), now_ms=NOW)  # type: ignore[arg-type]
     mark_failed(cluster, B)
     for node in (D, E):
@@ -409,9 +410,11 @@ def test_only_replicas_of_failed_primaries_get_votes_unless_forced() -> None:
 
 def test_possibly_replaced_primary_does_not_vote_in_other_shards() -> None:
     denial = f"Failover auth denied to {D} (): this node may have been replaced by a failover"
-    assert request_vote(make_voter(), D, NOW + 2 * T, alone=True)[0], "the primary may just be busy"
-    assert request_vote(make_voter(), D, NOW + 2 * T + 1, alone=True) == (False, denial)
-    assert request_vote(make_voter(), D, NOW + 2 * T + 1)[0]
+    silent = replica(NodeId("1" * 40), ME)
+    assert request_vote(make_voter(silent), D, NOW + 2 * T, alone=True)[0], "the primary may just be busy"
+    assert request_vote(make_voter(silent), D, NOW + 2 * T + 1, alone=True) == (False, denial)
+    assert request_vote(make_voter(silent), D, NOW + 2 * T + 1)[0]
+    assert request_vote(make_voter(), D, NOW + 2 * T + 1, alone=True)[0], "no node could have replaced it"
 
 
 def test_a_replica_and_a_primary_without_slots_have_no_vote() -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import BUS_PORT_OFFSET
+from hashslot.node.protocol.errors import CommandError
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.simulated.shards import PORTS, Shards
 
@@ -54,3 +55,22 @@ def test_primary_that_restarts_empty_after_an_import_does_not_outbid_its_success
     world.nodes[ME] = world.node(PORTS[ME], **world.nodes[ME].settings)
     world.advance(10_000)
     assert [world.query(node_id, "KEYS", "*") for node_id in (ME, D)] == [[b"b"]] * 2
+
+
+def test_ask_names_the_successor_of_a_target_that_announces_its_demotion_first() -> None:
+    world = Shards()
+    world.advance(3000)
+    world.query(C, "SET", "a", 1)
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", C)
+    world.query(C, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", ME)
+    world.query(C, "MIGRATE", "127.0.0.1", PORTS[ME], "a", 0, 1000)
+    world.nodes[C].loop.close()
+    world.query(D, "CLUSTER", "FAILOVER")
+    world.advance(500)
+    world.nodes[D].loop.suspend()
+    world.nodes[C] = world.node(PORTS[C], **world.nodes[C].settings)
+    world.advance(500)
+    world.nodes[D].loop.resume()
+    world.advance(3000)
+    with pytest.raises(CommandError, match=f"ASK {SLOT} 127.0.0.1:{PORTS[D]}"):
+        world.query(C, "GET", "a")

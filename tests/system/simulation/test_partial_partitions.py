@@ -1,0 +1,83 @@
+"""The slots are served while a partial partition lasts, if a majority and a node of every shard reach each other."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.failover import isolated_primary
+from tests.system.simulation.shards import TIMEOUT_MS, Shard
+
+BOTH_MODES = pytest.mark.parametrize("sync", [False, True], ids=["default", "sync"])
+
+
+def separate(shard, host, *others):
+    shard.world.network.partition({host.name}, {other.name for other in others})
+
+
+def check_that_replica_takes_over(shard, timeouts):
+    shard.world.run_until(lambda: shard.replica.cluster.myself.is_voter and shard.replica.cluster.ok, timeouts * TIMEOUT_MS)
+    assert shard.write(shard.replica, TIMEOUT_MS) and shard.has_all_acknowledged(shard.replica)
+    assert not shard.write(shard.primary)
+
+
+@BOTH_MODES
+def test_replica_replaces_a_primary_that_only_the_voters_cannot_reach(sync, monkeypatch):
+    monkeypatch.setattr(isolated_primary, "announce_isolation", lambda *_: None)  # As with a Redis or Valkey primary.
+    shard = Shard(sync_eligible=sync)
+    separate(shard, shard.primary, *shard.voters)
+    check_that_replica_takes_over(shard, 2)
+
+
+@BOTH_MODES
+def test_replica_replaces_a_primary_that_reaches_exactly_half_of_the_voters(sync):
+    shard = Shard(shards=4, sync_eligible=sync)
+    separate(shard, shard.primary, *shard.voters[:2])
+    check_that_replica_takes_over(shard, 3)
+
+
+def test_primary_that_is_isolated_together_with_its_replica_keeps_its_role():
+    shard = Shard(sync_eligible=False)
+    shard.isolate(shard.primary, shard.replica)
+    shard.world.run(10 * TIMEOUT_MS)
+    shard.world.network.heal()
+    shard.world.run_until(shard.world.has_converged, 5 * TIMEOUT_MS)
+    assert shard.primary.cluster.myself.is_voter and shard.write(shard.primary)
+
+
+def test_failed_primary_that_reaches_a_majority_again_stops_no_other_shard():
+    shard = Shard(sync_eligible=False)
+    shard.replica.kill()
+    shard.isolate(shard.primary)
+    shard.world.run(2 * TIMEOUT_MS)
+    shard.world.network.heal()
+    separate(shard, shard.primary, shard.voters[0])
+    shard.world.run_until(lambda: all(host.cluster.ok for host in (shard.primary, *shard.voters)), 3 * TIMEOUT_MS)
+
+
+def test_primary_without_a_majority_votes_while_its_replicas_follow_it():
+    shard = Shard(sync_eligible=False)
+    separate(shard, *shard.voters)
+    shard.replica.pause()
+    shard.primary.kill()
+    shard.world.run(3 * TIMEOUT_MS)
+    shard.replica.resume()
+    check_that_replica_takes_over(shard, 4)
+
+
+def test_replica_that_missed_its_primarys_epoch_is_elected():
+    shard = Shard(sync_eligible=False)
+    separate(shard, shard.replica, shard.primary, *shard.others)
+    is_bumped, epoch, effects = shard.primary.cluster.operations.bump_epoch(shard.primary.now_ms)
+    shard.primary.apply_effects(effects)
+    shard.world.run_until(lambda: all(v.cluster.members[shard.primary.id].config_epoch == epoch for v in shard.voters), 2000)
+    shard.primary.kill()
+    shard.world.network.heal()
+    assert is_bumped and shard.replica.cluster.myself.primary.config_epoch < epoch
+    check_that_replica_takes_over(shard, 2)
+
+
+def test_primary_logs_no_stall_while_its_replica_confirms_each_write():
+    shard = Shard(sync_eligible=False)
+    separate(shard, shard.primary, *shard.voters)
+    assert all(shard.write(shard.primary, 50) for _ in range(30))
+    assert not [line for line in shard.primary.logs if line.startswith("Writes")]
