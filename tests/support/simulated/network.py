@@ -9,17 +9,29 @@ import socket
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from random import Random
 from typing import Any
 
 from tests.support.simulated.loop import Scheduler, SimulatedLoop
 
 Address = tuple[str, int]
+Route = tuple[str, str, str]
+"""The addresses of a packet's sender, of its receiver, and of the one of them that has opened the connection."""
+_FIRST_SOURCE_PORT = 30_000
 _WINDOW_BYTES = 1 << 17
 """What the socket buffers of both ends hold together."""
 _SEGMENT_BYTES = 1 << 15
 _END = b""
 """The segment that ends a stream."""
+PARTITION_KINDS: dict[str, Callable[[str, str, str, str], bool]] = {
+    "all packets": lambda host, sender, receiver, opener: True,
+    "outgoing packets": lambda host, sender, receiver, opener: sender == host,
+    "incoming packets": lambda host, sender, receiver, opener: receiver == host,
+    "outgoing connections": lambda host, sender, receiver, opener: opener == host,
+    "incoming connections": lambda host, sender, receiver, opener: opener != host,
+}
+"""Whether each kind of partition of a host drops the packets of a route."""
 
 
 class Network:
@@ -30,23 +42,35 @@ class Network:
         self.listeners: dict[Address, tuple[NetworkLoop, Callable[[], Any]]] = {}
         self.names: dict[str, str] = {}
         self.get_extra_delay_ms: Callable[[Socket], int] = lambda sender: 0
-        self._partitioned: list[set[str]] = []
+        self._blocked: list[Route] = []
         self._unplugged: set[str] = set()
-        self._stalled: list[tuple[str, str, Callable[[], None]]] = []
+        self._stalled: list[tuple[Route, Callable[[], None]]] = []
 
     def create_sockets(self, loop: NetworkLoop, own: Address, remote: Address) -> tuple[Socket, Socket]:
         """Return both ends of a new connection from `own` to the listener at `remote`."""
         return Socket(loop, own, remote), Socket(self.listeners[remote][0], remote, own)
 
     @contextmanager
-    def partition(self, ip: str, other_ips: list[str]) -> Iterator[None]:
-        """Drop all packets between `ip` and `other_ips`, and retransmit them afterwards. Partitions may overlap."""
-        pairs = [{ip, other} for other in other_ips]
-        self._partitioned += pairs
+    def partition(self, ip: str, other_ips: list[str], kind: str = "all packets") -> Iterator[None]:
+        """Drop packets between `ip` and `other_ips`, and retransmit them afterwards. Partitions may overlap."""
+        routes = [
+            route
+            for other in other_ips
+            for route in ((ip, other, ip), (ip, other, other), (other, ip, ip), (other, ip, other))
+            if PARTITION_KINDS[kind](ip, *route)
+        ]
+        self._blocked += routes
         yield
-        for pair in pairs:
-            self._partitioned.remove(pair)
+        for route in routes:
+            self._blocked.remove(route)
         self._retransmit()
+
+    def can_connect(self, ip: str, other_ip: str) -> bool:
+        """Return whether a connection that `ip` opens to `other_ip` works in both directions."""
+        return self._is_open((ip, other_ip, ip)) and self._is_open((other_ip, ip, ip))
+
+    def _is_open(self, route: Route) -> bool:
+        return route not in self._blocked and self._unplugged.isdisjoint(route)
 
     def unplug(self, ip: str) -> None:
         """Drop all packets from and to `ip`, until `plug_in`."""
@@ -61,13 +85,12 @@ class Network:
         for packet in stalled:
             self.run_when_reachable(*packet)
 
-    def run_when_reachable(self, one_ip: str, other_ip: str, action: Callable[[], None]) -> None:
-        """Call `action` now, or as soon as the two addresses reach each other."""
-        pair = {one_ip, other_ip}
-        if pair in self._partitioned or pair & self._unplugged:
-            self._stalled.append((one_ip, other_ip, action))
-        else:
+    def run_when_reachable(self, route: Route, action: Callable[[], None]) -> None:
+        """Call `action` now, or as soon as packets pass on `route`."""
+        if self._is_open(route):
             action()
+        else:
+            self._stalled.append((route, action))
 
 
 class BoundPort:
@@ -92,7 +115,7 @@ class NetworkLoop(SimulatedLoop):
         self.network, self.ip = network, ip
         self.sockets: dict[Socket, None] = {}
         self._ports: list[BoundPort] = []
-        self._source_ports = itertools.count(30_000)
+        self._source_ports = itertools.count(_FIRST_SOURCE_PORT)
 
     async def create_server(self, protocol_factory, *, sock, backlog):
         self.network.listeners[sock.address] = (self, protocol_factory)
@@ -109,7 +132,10 @@ class NetworkLoop(SimulatedLoop):
         network, answered = self.network, self.create_future()
         own, remote = (self.ip, next(self._source_ports)), (network.names.get(host, host), port)
         await asyncio.sleep(0.0003)
-        network.run_when_reachable(self.ip, remote[0], lambda: answered.done() or answered.set_result(None))
+        answer = partial(
+            network.run_when_reachable, (remote[0], self.ip, self.ip), lambda: answered.done() or answered.set_result(None)
+        )
+        network.run_when_reachable((self.ip, remote[0], self.ip), answer)
         await answered
         if remote not in network.listeners:
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
@@ -143,6 +169,7 @@ class Socket(asyncio.Transport):
         super().__init__({"sockname": own, "peername": remote})
         self.loop, self.own, self.remote = loop, own, remote
         self.opened_ns = self.loop.scheduler.now_ns
+        self._route = own[0], remote[0], own[0] if own[1] >= _FIRST_SOURCE_PORT else remote[0]
         self.peer: Socket
         self._random = Random(f"{loop.network.seed} {own} {remote}")
         self._protocol: Any = None
@@ -204,9 +231,7 @@ class Socket(asyncio.Transport):
         self._unread_bytes += len(segment)
         self._last_arrival_ns = max(self._last_arrival_ns, self.loop.scheduler.now_ns + delay_ns)
         self._in_transit.append(segment)
-        self.loop.scheduler.add(
-            self._last_arrival_ns, None, lambda: network.run_when_reachable(self.own[0], self.remote[0], self._deliver)
-        )
+        self.loop.scheduler.add(self._last_arrival_ns, None, lambda: network.run_when_reachable(self._route, self._deliver))
 
     def drop_undelivered(self) -> None:
         """Lose what the kernel has accepted and the peer has not received."""
@@ -278,4 +303,4 @@ class Socket(asyncio.Transport):
     def _notify_blocked_peer(self) -> None:
         """Reset the connection of a peer that waits for this end to read."""
         peer = self.peer
-        self.loop.network.run_when_reachable(self.own[0], self.remote[0], lambda: peer.loop.call_later(0.001, peer.abort))
+        self.loop.network.run_when_reachable(self._route, lambda: peer.loop.call_later(0.001, peer.abort))

@@ -44,6 +44,10 @@ class SimulatedPlatform(logging.Handler):
         self._starts = itertools.count()
         self._nodes: dict[Host, tuple[NetworkLoop, SimulatedServer]] = {}
         self._log: list[str] = []
+        self._get_data_delay_ms: Callable[[Socket], int] = lambda sender: 0
+        self.bus_delays_ms: dict[frozenset[str], int] = {}
+        """The delay of the bus links between each pair of addresses."""
+        self.network.get_extra_delay_ms = self._get_extra_delay_ms
         install_simulation(self._scheduler)
         # As with real processes, the bus ignores the frozen wall clock. It would take each large step for a suspension.
         bus.get_wall_clock_offset_ms = lambda: 0
@@ -121,13 +125,13 @@ class SimulatedPlatform(logging.Handler):
 
     def delay_data_links(self, delay_ms: int, *, only_new: bool) -> None:
         since_ns = self._scheduler.now_ns if only_new else 0
+        self._get_data_delay_ms = lambda sender: delay_ms if sender.opened_ns >= since_ns else 0
 
-        def get_delay_ms(sender: Socket) -> int:
-            ips, ports = zip(sender.own, sender.remote, strict=True)
-            is_data_link = _CLIENTS_IP not in ips and _PORT + BUS_PORT_OFFSET not in ports
-            return delay_ms if is_data_link and sender.opened_ns >= since_ns else 0
-
-        self.network.get_extra_delay_ms = get_delay_ms
+    def _get_extra_delay_ms(self, sender: Socket) -> int:
+        ips, ports = zip(sender.own, sender.remote, strict=True)
+        if _PORT + BUS_PORT_OFFSET in ports:
+            return self.bus_delays_ms.get(frozenset(ips), 0)
+        return 0 if _CLIENTS_IP in ips else self._get_data_delay_ms(sender)
 
     def read_log(self) -> list[str]:
         return self._log

@@ -133,6 +133,18 @@ class Operations(Operator):
     def migrate_key_by_key(self) -> bool:
         return self._reshard("classic")
 
+    def move_there_and_back(self) -> bool:
+        """Move slots away and back by any two methods, and then take the node in the middle out of service."""
+        if (move := self._choose_move()) is None or len(move[2]) == len(self.list_owned_slots(move[0])):
+            return False
+        source, middle, slots = move
+        for first, second in ((source, middle), (middle, source)):
+            method = self.random.choice(("atomic", "classic"))
+            self.run_tool("reshard", first, "--to", second, "--ranges", ",".join(map(str, slots)), "--method", method)
+        if self._survives_kill(middle) and self._begin_fault():
+            return self._restart([middle], signal.SIGKILL)
+        return self._restart([middle])
+
     def import_atomically(self) -> bool:
         """Move slots with the command of Redis 8, which the target receives."""
         if (move := self._choose_move()) is None:

@@ -1,61 +1,63 @@
-"""The steps of a plan whose faults overlap. Each runs as an actor, starts on the cluster as it is, and ends its own fault.
+"""The faults of an overlapping plan. Each runs as an actor, starts on the cluster as it is, and ends by itself.
 
 A step that does not apply returns False. Steps look inside the nodes to choose their targets.
 """
 
 from __future__ import annotations
 
+import itertools
 import signal
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from random import Random
-from typing import Any
 
-from hashslot.cluster.slots import key_slot
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
+from tests.support.simulated.network import PARTITION_KINDS
 from tests.support.simulated.platform import SimulatedPlatform
-from tests.system.generated.connection import ConnectionLost, ErrorReply
-from tests.system.generated.promises import FaultRecord, KeyMigration, SlowDisk
-from tests.system.generated.recorded_clients import KEYS, REPLY_TIMEOUT_S
-from tests.system.generated.world import PASSWORD, World
-
-_KEYS_MOVED_ONE_BY_ONE, _KEYS_MOVED_ATOMICALLY = KEYS[:3], KEYS[3:]
+from tests.system.generated.promises import FaultRecord, Outage, SlowDisk
+from tests.system.generated.world import World
 
 
 class OverlappingFaults:
-    """The steps, by the names that plans use."""
+    """The faults, by the names that plans use."""
 
     def __init__(self, world: World, platform: SimulatedPlatform, record: FaultRecord) -> None:
         self._world, self._platform, self._record = world, platform, record
-        self._involved: Sequence[Host] = ()
+        self.involved: Sequence[Host] = ()
         """The hosts of the latest operation, which faults prefer."""
-        self._unmoved_keys = list(_KEYS_MOVED_ONE_BY_ONE)
+        self.paused: list[Host] = []
+        self.is_frozen = False
+        """While this is set, no crash, pause or partition ends."""
 
-    def _choose_victims(self, random: Random) -> list[Host]:
+    def choose_victims(self, random: Random) -> list[Host]:
         """Return one running host, or none if all are down."""
         running = self._world.list_members()
-        involved = [host for host in self._involved if host.is_running]
+        involved = [host for host in self.involved if host.is_running]
         return [random.choice(involved if involved and random.random() < 0.7 else running)] if running else []
+
+    def list_shard(self, host: Host) -> list[Host]:
+        return [other for other in self._world.hosts if self._record.shards[other.name] == self._record.shards[host.name]]
 
     def _wait_during_fault(self, random: Random) -> None:
         self._world.actors.sleep(random.uniform(0.3, 1) * random.choice((0.1, 1, 2, 4)) * self._world.node_timeout_s)
 
-    def _send(self, host: Host, *request: bytes | str | int) -> bool:
-        """Send an operator's request once, and return whether it is known to have succeeded."""
-        reply: Any
-        try:
-            with closing(self._world.connect(host, "admin", timeout_s=REPLY_TIMEOUT_S)) as connection:
-                (reply,) = connection.call_many([request])
-        except ConnectionLost as error:
-            reply = error
-        self._world.note(f"{host.name} answered {' '.join(str(part)[:12] for part in request)} with {str(reply)[:80]}")
-        return not isinstance(reply, ErrorReply | ConnectionLost)
+    def _wait_while_frozen(self) -> None:
+        while self.is_frozen:
+            self._world.actors.sleep(0.1)
+
+    @contextmanager
+    def record_outage(self, *, is_crash: bool = False) -> Iterator[None]:
+        """Record that a node is out of reach, or without its data, for the duration of the context."""
+        self._record.outages.append(outage := Outage(is_crash, self._world.now_s))
+        yield
+        outage.end_s = self._world.now_s
 
     # Crashes ----------------------------------------------------------------------------------------------------------
 
     def _crash(self, hosts: list[Host], random: Random, *, loses_power: bool) -> bool:
-        world, platform = self._world, self._platform
+        world, platform, outages = self._world, self._platform, {host: Outage(True, self._world.now_s) for host in hosts}
+        self._record.outages += outages.values()
         for host in hosts:
             world.note(f"{'power off' if loses_power else 'kill'} {host.name}")
             host.is_running = False
@@ -67,47 +69,77 @@ class OverlappingFaults:
                 platform.send_signal(host, signal.SIGKILL)
         self._wait_during_fault(random)
         for host in random.sample(hosts, len(hosts)):
+            self._wait_while_frozen()
             world.start(host)
+            outages[host].end_s = world.now_s
             if (node_id := platform.get_cluster_view(host).myself.id) != host.node_id:
                 raise Finding("lost node ID", f"{host.name} was {host.node_id}, and has restarted as {node_id}")
             world.actors.sleep(random.choice((0, 0, 0.3, 2)))
         return bool(hosts)
 
     def kill_process(self, random: Random) -> bool:
-        return self._crash(self._choose_victims(random), random, loses_power=False)
+        return self._crash(self.choose_victims(random), random, loses_power=False)
 
     def power_off_host(self, random: Random) -> bool:
-        return self._crash(self._choose_victims(random), random, loses_power=True)
+        return self._crash(self.choose_victims(random), random, loses_power=True)
 
     def power_off_all_hosts(self, random: Random) -> bool:
         return self._crash(self._world.list_members(), random, loses_power=True)
 
+    # Partitions. The clients reach all hosts. ---------------------------------------------------------------------------
+
+    def _partition(self, host: Host, others: list[Host], random: Random) -> None:
+        world, kind = self._world, random.choice(("all packets",) * 3 + tuple(PARTITION_KINDS))
+        world.note(f"partition {host.name} from {' '.join(other.name for other in others)}: drop {kind}")
+        with self.record_outage(), self._platform.network.partition(host.ip, [other.ip for other in others], kind):
+            self._wait_during_fault(random)
+            self._wait_while_frozen()
+        world.note(f"heal the partition of {host.name}")
+
+    def partition_host(self, random: Random) -> bool:
+        """Separate one host from some or all others."""
+        share = random.choice((0.4, 1))
+        for host in (hosts := self.choose_victims(random)):
+            self._partition(
+                host, [each for each in self._world.hosts if each is not host and random.random() < share], random
+            )
+        return bool(hosts)
+
+    def partition_link(self, random: Random) -> bool:
+        """Separate two hosts."""
+        for host in (hosts := self.choose_victims(random) * (len(self._world.hosts) > 1)):
+            self._partition(host, [random.choice([each for each in self._world.hosts if each is not host])], random)
+        return bool(hosts)
+
+    def partition_from_other_shards(self, random: Random) -> bool:
+        """Leave one host only its own shard, and perhaps the other shards' replicas."""
+        spares_replicas = random.random() < 0.5
+        for host in (hosts := self.choose_victims(random)):
+            others = [each for each in self._world.hosts if each not in self.list_shard(host)]
+            primaries = [each for each in others if self._platform.get_cluster_view(each).myself.is_primary]
+            self._partition(host, primaries if spares_replicas else others, random)
+        return bool(hosts)
+
     # Delays -----------------------------------------------------------------------------------------------------------
 
     def pause_process(self, random: Random) -> bool:
-        for host in (hosts := self._choose_victims(random)):
+        for host in (hosts := self.choose_victims(random)):
             self._world.note(f"pause {host.name}")
             self._record.halts.append((self._world.now_s, host.name))
             self._platform.send_signal(host, signal.SIGSTOP)
-            self._wait_during_fault(random)
+            self.paused.append(host)
+            with self.record_outage():
+                self._wait_during_fault(random)
+                if random.random() < 0.5:  # Otherwise progress is checked with a node that has missed the latest news.
+                    self._wait_while_frozen()
             self._world.note(f"resume {host.name}")
+            self.paused.remove(host)
             self._platform.send_signal(host, signal.SIGCONT)
         return bool(hosts)
 
-    def partition_host(self, random: Random) -> bool:
-        """Separate one host from some or all others. The clients reach all hosts."""
-        world, network, share = self._world, self._platform.network, random.choice((0.4, 1))
-        for host in (hosts := self._choose_victims(random)):
-            others = [other for other in world.hosts if other is not host and random.random() < share]
-            world.note(f"partition {host.name} from {' '.join(other.name for other in others)}")
-            with network.partition(host.ip, [other.ip for other in others]):
-                self._wait_during_fault(random)
-            world.note(f"heal the partition of {host.name}")
-        return bool(hosts)
-
     def slow_down_disk(self, random: Random) -> bool:
-        for host in (hosts := self._choose_victims(random)):
-            disk, self._involved = self._platform.disks[host.name], hosts
+        for host in (hosts := self.choose_victims(random)):
+            disk, self.involved = self._platform.disks[host.name], hosts
             disk.extra_delay_s = random.choice((0.05, 0.3, 1.5))
             self._world.note(f"the disk jobs of {host.name} take {disk.extra_delay_s} s")
             self._record.slow_disks.append(slow := SlowDisk(host.name, disk.extra_delay_s, self._world.now_s))
@@ -122,67 +154,13 @@ class OverlappingFaults:
         self._platform.delay_data_links(0, only_new=False)
         return True
 
-    # Operations for the faults to interrupt ---------------------------------------------------------------------------
-
-    def _choose_replica(self, random: Random) -> Sequence[Host]:
-        """Return a running replica and its primary, or nothing."""
-        pairs = [
-            (replica, primary)
-            for primary in self._world.hosts
-            for replica in self._world.list_members()
-            if any(each.id == replica.node_id for each in self._platform.get_cluster_view(primary).myself.replicas)
-        ]
-        self._involved = random.choice(pairs) if pairs else ()
-        return self._involved
-
-    def start_failover(self, random: Random) -> bool:
-        return bool(pair := self._choose_replica(random)) and self._send(pair[0], "CLUSTER", "FAILOVER")
-
-    def start_full_sync(self, random: Random) -> bool:
-        if not (pair := self._choose_replica(random)):
-            return False
-        return self._send(pair[1], "DEBUG", "CHANGE-REPL-ID") and self._send(pair[1], "CLIENT", "KILL", "TYPE", "replica")
-
-    def start_rewrite(self, random: Random) -> bool:
-        self._involved = hosts = self._choose_victims(random)
-        return bool(hosts) and self._send(hosts[0], "BGREWRITEAOF")
-
-    def _choose_move(self, slot: int, random: Random) -> Sequence[Host]:
-        """Return a running host that claims `slot` and one that claims only other slots, or nothing."""
-        views = {host: self._platform.get_cluster_view(host) for host in self._world.list_members()}
-        sources = [host for host, view in views.items() if view.slot_owner(slot) is view.myself]
-        targets = [host for host, view in views.items() if view.myself.is_voter and host not in sources]
-        self._involved = (random.choice(sources), random.choice(targets)) if sources and targets else ()
-        return self._involved
-
-    def start_atomic_migration(self, random: Random) -> bool:
-        """Move the slot of a key, or slot 0, whose owner changes the indexes."""
-        slot = random.choice([0, *(key_slot(key.encode()) for key in _KEYS_MOVED_ATOMICALLY)])
-        if not (move := self._choose_move(slot, random)):
-            return False
-        return self._send(move[0], "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", move[1].node_id)
-
-    def start_key_migration(self, random: Random) -> bool:
-        """Move a slot key by key, and leave it open at the first error, as the tools do."""
-        if not self._unmoved_keys:
-            return False
-        world, key = self._world, random.choice(self._unmoved_keys)
-        if not (move := self._choose_move(slot := key_slot(key.encode()), random)):
-            return False
-        (source, target), setslot = move, ("CLUSTER", "SETSLOT", slot)
-        self._unmoved_keys.remove(key)
-        migration = KeyMigration([self._record.shards[host.name] for host in move], world.now_s)
-        self._record.key_migrations[key] = migration
-        login = ("AUTH2", "admin", PASSWORD) * world.features.acl
-        for host, *request in (
-            (target, *setslot, "IMPORTING", source.node_id),
-            (source, *setslot, "MIGRATING", target.node_id),
-            (source, "MIGRATE", target.ip, target.port, key, 0, 1000, *login),
-            (target, *setslot, "NODE", target.node_id),
-            (source, *setslot, "NODE", target.node_id),
-        ):
-            if not self._send(host, *request):
-                return True
-            world.actors.sleep(random.choice((0, 0.02, 0.3)))
-        migration.end_s = world.now_s
+    def slow_down_bus_links(self, random: Random) -> bool:
+        """Give each pair of hosts its own delay, so that news overtakes other news. No ping times out for that."""
+        longest_ms = int(self._world.node_timeout_s * 1000 / random.choice((10, 30)))
+        self._world.note(f"bus links are delayed by up to {longest_ms} ms")
+        pairs = itertools.combinations([host.ip for host in self._world.hosts], 2)
+        self._platform.bus_delays_ms = delays = {frozenset(pair): random.randint(0, longest_ms) for pair in pairs}
+        for _ in range(4):
+            self._wait_during_fault(random)
+        delays.clear()
         return True

@@ -5,14 +5,18 @@ from __future__ import annotations
 from functools import partial
 from random import Random
 
+from greenlet import greenlet
+
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.history import Action, Operation
 from tests.support.simulated.actors import Finding
 from tests.system.generated.connection import PATIENCE_S
+from tests.system.generated.interrupted_operations import BAN_S, InterruptedOperations
 from tests.system.generated.operations import Operations
 from tests.system.generated.overlapping_faults import OverlappingFaults
 from tests.system.generated.plan import INTERRUPTED_OPERATIONS, Plan, Step
-from tests.system.generated.promises import UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
+from tests.system.generated.progress import ProgressChecker
+from tests.system.generated.promises import RESYNC_S, UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
 from tests.system.generated.recorded_clients import KEYS, RecordedClient
 from tests.system.generated.world import World
 
@@ -25,7 +29,10 @@ class OverlappingRun:
         self._history, self._record = History(), FaultRecord()
         self._promises = Promises(plan.features, self._record, self._history)
         self._faults = OverlappingFaults(world, world.platform, self._record)
+        self._operations = InterruptedOperations(world, world.platform, self._record, self._faults)
         self._client = RecordedClient(world, self._history, Random(plan.seed))
+        self._checker = ProgressChecker(world, world.platform, self._faults, self._client)
+        self._steps: list[greenlet] = []
 
     def play(self) -> None:
         world = self._world
@@ -35,7 +42,9 @@ class OverlappingRun:
             for step in self._plan.clients
         ]
         world.actors.sleep(0.5)
-        world.actors.join([self._start_step(step) for step in self._plan.operations], PATIENCE_S)
+        for step in self._plan.operations:
+            self._take_step(step)
+        world.actors.join(self._steps, 4 * PATIENCE_S)
         world.note("all faults have ended")
         world.actors.sleep(2 * world.node_timeout_s)
         world.is_ending = True
@@ -47,6 +56,8 @@ class OverlappingRun:
             self._check_history(self._history.operations)
             self._check_indexes()
             self._check_replicas()
+            self._checker.check_redirects()
+            self._checker.check_rest()
         else:
             world.counts["shards that wait for an operator"] += 1
             self._check_history(end_at_last_reads(self._history.operations))
@@ -54,7 +65,7 @@ class OverlappingRun:
     def _create_cluster(self) -> None:
         """Create a cluster whose hosts stay in their shards, with lists and an index that are on all disks."""
         world, operator, record = self._world, self._operator, self._record
-        world.settings["cluster-allow-replica-migration"] = "no"
+        world.settings |= {"cluster-allow-replica-migration": "no", "cluster-blacklist-ttl": str(BAN_S)}
         operator.create_cluster()
         for number, primary in enumerate(operator.list_primaries()):
             record.shards |= {host.name: number for host in (primary, *operator.list_replicas(primary))}
@@ -65,13 +76,23 @@ class OverlappingRun:
         record.began_s = world.now_s
         world.platform.on_promotion = lambda name: record.promotions.append((world.now_s, name))
 
-    def _start_step(self, step: Step) -> object:
-        """Start `step`, and return its actor when the next one is due. That is soon after an operation, to interrupt it."""
+    def _take_step(self, step: Step) -> None:
+        """Start `step`, and return when the next one is due. That is soon after an operation, to interrupt it."""
         world, random = self._world, Random(step.seed)
-        gaps_s = (0.01, 0.05, 0.3, 1) if step.name in INTERRUPTED_OPERATIONS else (0.05, 1, 4, 12)
-        actor = world.actors.spawn(lambda: world.counts.update({step.name: int(getattr(self._faults, step.name)(random))}))
-        world.actors.sleep(random.random() * random.choice(gaps_s))
-        return actor
+        if step.name == "check_progress":
+            self._checker.check_progress()
+        elif step.name == "wait_for_recovery":
+            world.actors.poll(lambda: all(actor.dead for actor in self._steps), 5 * world.node_timeout_s, 0.1)
+            world.actors.sleep(RESYNC_S)
+        else:
+            is_operation = step.name in INTERRUPTED_OPERATIONS
+            act = getattr(self._operations if is_operation else self._faults, step.name)
+            self._steps.append(actor := world.actors.spawn(lambda: world.counts.update({step.name: int(act(random))})))
+            gaps_s = (0.01, 0.05, 0.3, 1) if is_operation else (0.02, 0.5, 2)
+            pause_s = random.random() * random.choice(gaps_s) * (1 if is_operation else world.node_timeout_s)
+            if step.name == "move_slot_back_and_forth" and random.random() < 0.6:
+                world.actors.poll(lambda: actor.dead, 5)
+            world.actors.sleep(pause_s)
 
     def _recover(self) -> bool:
         """Wait for the cluster to recover, and close open slots. Return False if a shard waits as the manual says."""
@@ -83,6 +104,7 @@ class OverlappingRun:
             if fenced and all(self._promises.may_wait_for_operator(host.name) for host in fenced):
                 return False
             raise
+        self._checker.check_redirects()
         if self._record.key_migrations:
             operator.run_tool("fix", world.hosts[0], "--on-conflict", "source")
             operator.wait_until_healthy()

@@ -40,6 +40,10 @@ class Features(Struct, frozen=True):
     keyspace_events: bool = False
     module_defaults: bool = False
     """Whether the nodes and the oracle start with `ts-*`, `bf-*` and `cf-*` settings that are not the built-in ones."""
+    node_timeout_ms: int = 0
+    """The node timeout, or 0 for the platform's usual one."""
+    moving_keys: int = 9
+    """How many slots the migrations of an overlapping plan choose from."""
 
 
 class Step(Struct, frozen=True):
@@ -83,7 +87,7 @@ class Result(Struct, frozen=True):
 
 _OPTIONAL_FEATURES = (
     "tls", "acl", "maxmemory_policy", "hostnames", "small_encodings", "small_thresholds", "resp3", "sync", "rehearse",
-    "module_defaults", "native",
+    "module_defaults", "node_timeout_ms", "native",
 )  # fmt: skip
 LISTENERS = ("subscribe", "subscribe_to_shard", "track_keys", "block_on_keys", "read_slowly")
 SEARCHERS = ("query_time_series", "search_documents")
@@ -96,14 +100,19 @@ PLANNED_OPERATIONS = {
 """The operations of every cluster, with their weights."""
 FAULTS = {"kill_node": 3, "kill_all_nodes": 1, "pause_node": 2, "kill_during_handover": 3}
 """These lose writes unless the cluster is synchronous."""
-OCCASIONAL_OPERATIONS = {"add_used_primary": 0.25, "reach_maxmemory": 0.2, "restart_primary": 0.1, "lose_flush": 0.7}
+OCCASIONAL_OPERATIONS = {
+    "add_used_primary": 0.25, "reach_maxmemory": 0.2, "restart_primary": 0.1, "lose_flush": 0.7,
+}  # fmt: skip
 """A plan has each of these at most once, with the given chance. `lose_flush` is a fault that needs a partition."""
 OVERLAPPING_FAULTS = {
-    "kill_process": 3, "power_off_host": 5, "power_off_all_hosts": 2, "pause_process": 2, "partition_host": 3,
-    "slow_down_disk": 2, "slow_down_data_links": 1,
+    "kill_process": 4, "power_off_host": 4, "power_off_all_hosts": 1, "pause_process": 3, "partition_host": 2,
+    "partition_link": 2, "partition_from_other_shards": 2, "slow_down_disk": 1, "slow_down_data_links": 1,
+    "slow_down_bus_links": 2,
 }  # fmt: skip
 INTERRUPTED_OPERATIONS = {
-    "start_atomic_migration": 4, "start_key_migration": 3, "start_failover": 2, "start_full_sync": 1, "start_rewrite": 2,
+    "start_atomic_migration": 4, "start_key_migration": 3, "move_slot_back_and_forth": 4, "start_failover": 2,
+    "start_full_sync": 1, "start_rewrite": 1, "bump_epoch": 2, "send_misleading_setslot": 1, "override_owner": 1,
+    "forget_replica": 1,
 }  # fmt: skip
 
 
@@ -154,6 +163,8 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
     if flip(0.3) and not upgrade_from:
         features = replace(features, module_defaults=flip(0.7))
         client_steps += to_steps(["write_under_other_defaults"])
+    if flip(0.3) and not upgrade_from:
+        steps += to_steps(["move_there_and_back"])
     return Plan(seed, features, client_steps, steps)
 
 
@@ -163,20 +174,32 @@ def generate_overlapping_plan(seed: int, *, native: bool = True) -> Plan:
     sync = random.random() < 0.5
     features = Features(
         native=random.random() < 0.7 and native,
-        shards=random.choice((1, 2, 3, 3, 3, 3)),
-        replicas=random.choice((0, 1, 1, 1, 1, 2)),
+        shards=random.choice((1, 2, 3, 3, 3, 3, 3, 4)),
+        replicas=random.choice((0, 1, 1, 1, 1, 1, 2)),
         acl=random.random() < 0.2,
-        appendfsync="always" if random.random() < (0.75 if sync else 0.5) else "everysec",
+        appendfsync=random.choice(("always", "always", "always" if sync else "everysec", "everysec", "")),
         sync=sync,
         small_encodings=random.random() < 0.5,
         small_thresholds=random.random() < 0.5,
+        node_timeout_ms=random.choice((0, 0, 0, 50, 500, 1000)),
+        moving_keys=random.choice((1, 2, 3, 9)),
     )
+    # A plan with few kinds of steps repeats them, and so reaches the combinations that a mix of all kinds rarely does.
+    share = random.choice((0.25, 0.5, 1))
+    operations, faults = (_choose_kinds(random, weights, share) for weights in (INTERRUPTED_OPERATIONS, OVERLAPPING_FAULTS))
     names: list[str] = []
     for _ in range(random.randint(4, 12)):
-        for weights, count in ((INTERRUPTED_OPERATIONS, random.choice((0, 1, 1, 2))), (OVERLAPPING_FAULTS, 1)):
+        for weights, count in ((operations, random.choice((0, 1, 1, 2))), (faults, random.choice((1, 1, 2)))):
             names += random.choices(list(weights), list(weights.values()), k=count)
-    clients = ["append_and_read"] * 3 + ["append_and_wait_for_disks", "change_indexes"]
+        names += ["check_progress"] * (random.random() < 0.3) + ["wait_for_recovery"] * (random.random() < 0.4)
+    clients = ["append_and_read"] * 3 + ["append_and_wait_for_copies", "change_indexes"]
     return Plan(seed, features, _create_steps(random, clients), _create_steps(random, names), is_overlapping=True)
+
+
+def _choose_kinds(random: Random, weights: dict[str, int], share: float) -> dict[str, int]:
+    """Return about a `share` of the `weights`, but at least two, preferring the heavy ones."""
+    order = sorted(weights, key=lambda name: -(random.random() ** (1 / weights[name])))
+    return {name: weights[name] for name in order[: max(2, round(share * len(weights)))]}
 
 
 def _create_steps(random: Random, names: list[str]) -> tuple[Step, ...]:

@@ -15,6 +15,10 @@ from tests.system.generated.plan import Features
 
 UNSYNCED_S = 2.0
 """How far the disk may be behind with `appendfsync everysec`."""
+CONFIRMATION_S = 0.2
+"""The timeout of the WAITAOF or WAIT that confirms a write."""
+RESYNC_S = 6.0
+"""How long after an outage a node may still lack its shard's data."""
 
 
 @dataclass
@@ -22,8 +26,8 @@ class History:
     """The results that the clients received."""
 
     operations: list[Operation] = field(default_factory=list)
-    values_on_all_disks: set[int] = field(default_factory=set)
-    """The appends that WAITAOF has confirmed for every node of their shard."""
+    values_on_all_nodes: set[int] = field(default_factory=set)
+    """The appends that WAITAOF, or WAIT if there is no AOF, has confirmed for every node of their shard."""
     indexes: dict[str, tuple[bool, float, float]] = field(default_factory=dict)
     """For each index whose last change was acknowledged: whether it exists, and the start and end of that change."""
     numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
@@ -34,6 +38,15 @@ class KeyMigration:
     """The key-by-key migration of one slot between two `shards`. It has no end if one of its commands failed."""
 
     shards: Collection[int]
+    start_s: float
+    end_s: float = math.inf
+
+
+@dataclass
+class Outage:
+    """A period in which a node is down, out of reach, or replacing its data."""
+
+    is_crash: bool
     start_s: float
     end_s: float = math.inf
 
@@ -61,7 +74,8 @@ class FaultRecord:
     power_losses: list[tuple[float, str]] = field(default_factory=list)
     promotions: list[tuple[float, str]] = field(default_factory=list)
     slow_disks: list[SlowDisk] = field(default_factory=list)
-    key_migrations: dict[str, KeyMigration] = field(default_factory=dict)
+    outages: list[Outage] = field(default_factory=list)
+    key_migrations: dict[str, list[KeyMigration]] = field(default_factory=dict)
 
 
 @dataclass
@@ -77,11 +91,11 @@ class Promises:
         operation = violation.evidence[0]
         if violation.anomaly in (Anomaly.DUPLICATED, Anomaly.UNEXPECTED):
             return False
-        if self._was_key_migration_interrupted(operation.key):
+        if self._was_key_migration_interrupted(operation.key) or self._may_lose_last_copy():
             return True
         if violation.anomaly is Anomaly.STALE:
             return self._may_lack_writes_that_return(operation)
-        if violation.anomaly is not Anomaly.LOST or operation.value in self.history.values_on_all_disks:
+        if violation.anomaly is not Anomaly.LOST or operation.value in self.history.values_on_all_nodes:
             return False
         shown = operation if operation.outcome is Outcome.OK else violation.evidence[1]
         return self._may_lose_write(self.record.shards[operation.node], operation.start_s, shown.end_s)
@@ -93,12 +107,31 @@ class Promises:
             for name, (exists, *period_s) in self.history.indexes.items()
             if exists != (name in listed)
             and not all(self._may_lose_write(shard, *period_s) for shard in self.record.shards.values())
+            and not self._may_lose_last_copy()
         ]
 
     def may_wait_for_operator(self, primary: str) -> bool:
         """Return whether `primary` may have lost its place in the in-sync set, so that its shard can be left without one."""
         has_lost_power = any(host == primary for _, host in self.record.power_losses)
-        return self.features.sync and self.features.appendfsync != "always" and has_lost_power
+        has_lost_files = has_lost_power and self.features.appendfsync != "always"
+        return self.features.sync and (has_lost_files or self._has_crashed_without_spare_copy())
+
+    def _may_lose_last_copy(self) -> bool:
+        """Return whether a shard may have gone on with none of its data. A synchronous one waits instead."""
+        return not self.features.sync and self._has_crashed_without_spare_copy()
+
+    def _has_crashed_without_spare_copy(self) -> bool:
+        """Return whether a node without an AOF has crashed, and had no replica or another outage came near that."""
+        outages = self.record.outages
+        return not self.features.appendfsync and any(
+            not self.features.replicas
+            or any(
+                other is not crash and other.start_s < crash.end_s + RESYNC_S and crash.start_s < other.end_s + RESYNC_S
+                for other in outages
+            )
+            for crash in outages
+            if crash.is_crash
+        )
 
     def _may_lack_writes_that_return(self, read: Operation) -> bool:
         """Return whether earlier faults explain every write that `read` lacks, and a later failover can bring some back."""
@@ -112,7 +145,7 @@ class Promises:
                 for value in (each.value,) if each.is_write else each.elements:
                     shown_s[value] = min(each.end_s, shown_s.get(value, math.inf))
         missing = shown_s.keys() - read.elements
-        return not missing & history.values_on_all_disks and all(
+        return not missing & history.values_on_all_nodes and all(
             self._may_lose_write(shards[each.node], each.start_s, shown_s[each.value], before_s=read.end_s)
             for each in operations
             if each.value in missing
@@ -156,12 +189,18 @@ class Promises:
 
     def _was_key_migration_interrupted(self, key: str) -> bool:
         """Return whether a failover interrupted a key-by-key migration of `key`, or its commands may have been lost."""
-        if (move := self.record.key_migrations.get(key)) is None:
-            return False
-        period_s = move.start_s, move.end_s
         return any(
-            self._has_failed_over(shard, *period_s) or self._may_lose_write(shard, *period_s) for shard in move.shards
+            self._has_failed_over(shard, move.start_s, move.end_s)
+            or self._may_lose_write(shard, move.start_s, move.end_s, before_s=self._find_safe_time_s(key, move))
+            for move in self.record.key_migrations.get(key, ())
+            for shard in move.shards
         )
+
+    def _find_safe_time_s(self, key: str, move: KeyMigration) -> float:
+        """Return when all nodes of a shard had confirmed a write to `key` that followed `move`, and so had the key."""
+        confirmed = self.history.values_on_all_nodes
+        later = (each for each in self.history.operations if each.key == key and each.start_s > move.end_s)
+        return min((each.end_s + CONFIRMATION_S for each in later if each.value in confirmed), default=math.inf)
 
 
 def end_at_last_reads(operations: list[Operation]) -> list[Operation]:

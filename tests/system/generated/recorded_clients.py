@@ -38,7 +38,7 @@ class RecordedClient:
         self._world.counts["requests"] += 1
         return Outcome.OK, reply
 
-    def attempt(self, action: Action, key: str, *, waits_for_disks: bool = False) -> bool:
+    def attempt(self, action: Action, key: str, *, waits_for_copies: bool = False) -> bool:
         """Append to a list or read it, following up to two redirects. Return whether that was acknowledged."""
         world, history, began_s = self._world, self._history, self._world.now_s
         value = next(history.numbers) if action is Action.APPEND else NIL
@@ -55,13 +55,15 @@ class RecordedClient:
         history.operations.append(Operation(action, key, outcome, began_s, world.now_s, value, elements, host.name))
         if outcome is Outcome.OK:
             self._owners[key] = owner
-            if waits_for_disks and self._wait_for_all_disks(host):
-                history.values_on_all_disks.add(value)
+            if waits_for_copies and self._wait_for_all_copies(host):
+                history.values_on_all_nodes.add(value)
         return outcome is Outcome.OK
 
-    def _wait_for_all_disks(self, host: Host) -> bool:
-        """Return whether `host` and all its replicas have fsynced this client's last write."""
+    def _wait_for_all_copies(self, host: Host) -> bool:
+        """Return whether `host` and all its replicas have this client's last write, and have fsynced any AOF."""
         replicas, is_connected = self._world.features.replicas, not self._connections[host].is_closed
+        if not self._world.features.appendfsync:
+            return is_connected and self._send(host, ("WAIT", replicas, 200))[1] == replicas
         return is_connected and self._send(host, ("WAITAOF", 1, replicas, 200))[1] == [1, replicas]
 
     def create_index(self, name: str) -> bool:
@@ -82,9 +84,9 @@ class RecordedClient:
         for _ in self._world.take_turns(self._random.choice((0.03, 0.1))):
             self.attempt(Action.APPEND if self._random.random() < 0.8 else Action.READ_LIST, self._random.choice(KEYS))
 
-    def append_and_wait_for_disks(self) -> None:
+    def append_and_wait_for_copies(self) -> None:
         for _ in self._world.take_turns(self._random.choice((0.1, 1.0))):
-            self.attempt(Action.APPEND, self._random.choice(KEYS), waits_for_disks=True)
+            self.attempt(Action.APPEND, self._random.choice(KEYS), waits_for_copies=True)
 
     def change_indexes(self) -> None:
         """Create indexes with new names, and drop some of them."""

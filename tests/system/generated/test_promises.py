@@ -9,7 +9,7 @@ import pytest
 from hashslot.verify.checker import check_history
 from hashslot.verify.history import Action, Operation, Outcome
 from tests.system.generated.plan import Features
-from tests.system.generated.promises import FaultRecord, History, KeyMigration, Promises, SlowDisk, end_at_last_reads
+from tests.system.generated.promises import FaultRecord, History, KeyMigration, Outage, Promises, SlowDisk, end_at_last_reads
 
 ALWAYS, EVERYSEC = Features(appendfsync="always"), Features(appendfsync="everysec")
 SYNC = Features(appendfsync="always", sync=True)
@@ -35,10 +35,13 @@ def lose_power(at_s: float, *hosts: str) -> dict[str, Any]:
         (EVERYSEC, lose_power(13, "a"), False),
         (EVERYSEC, lose_power(11, "b"), False),
         (EVERYSEC, {"halts": [(11, "a")]}, False),
+        (Features(), {"outages": [Outage(True, 11, 12), Outage(False, 30, 31)]}, False),
+        (Features(), {"outages": [Outage(True, 11, 12), Outage(False, 13, 14)]}, True),
+        (ALWAYS, {"outages": [Outage(True, 11, 12), Outage(True, 11, 12)]}, False),
         (SYNC, FAILOVER | lose_power(11, "a"), False),
-        (SYNC, FAILOVER | {"key_migrations": {"k": KeyMigration((0, 1), 12)}}, True),
-        (SYNC, FAILOVER | {"key_migrations": {"k": KeyMigration((0, 1), 12, 13)}}, False),
-        (SYNC, lose_power(13, "a") | {"key_migrations": {"k": KeyMigration((0, 1), 12)}}, False),
+        (SYNC, FAILOVER | {"key_migrations": {"k": [KeyMigration((0, 1), 12)]}}, True),
+        (SYNC, FAILOVER | {"key_migrations": {"k": [KeyMigration((0, 1), 12, 13)]}}, False),
+        (SYNC, lose_power(13, "a") | {"key_migrations": {"k": [KeyMigration((0, 1), 12)]}}, False),
     ],
 )
 def test_lost_write_needs_a_fault_that_explains_it(features: Features, faults: dict[str, Any], is_allowed: bool) -> None:
@@ -65,7 +68,7 @@ def test_slow_disk_may_lose_only_the_last_two_seconds_of_writes(
 
 
 def test_write_on_all_disks_must_survive_a_failover() -> None:
-    promises = Promises(ALWAYS, FaultRecord(SHARDS, **FAILOVER), History(values_on_all_disks={1}))
+    promises = Promises(ALWAYS, FaultRecord(SHARDS, **FAILOVER), History(values_on_all_nodes={1}))
     assert not promises.allows(*check_history(LOSS))
 
 

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from hashslot.cluster.settings import MIN_NODE_TIMEOUT_MS
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from tests.support.certificates import CertificateSet
 from tests.support.engines.fake_time import START_MS
@@ -60,7 +61,8 @@ class World:
         self.key_migrated_s: dict[int, float] = {}
         """Slot -> when a MIGRATE of the tool last succeeded."""
         self.wall_ms = START_MS
-        self.node_timeout_s = 5 if features.processes else 2
+        self._node_timeout_ms = features.node_timeout_ms or (5000 if features.processes else 2000)
+        self.node_timeout_s = max(self._node_timeout_ms, MIN_NODE_TIMEOUT_MS) / 1000
         self.settings = self._choose_settings()
         """The settings of each node that starts from now on."""
         self._directory, self._certificates = directory, certificates
@@ -78,7 +80,7 @@ class World:
         features = self.features
         settings = {
             "cluster-enabled": "yes",
-            "cluster-node-timeout": str(self.node_timeout_s * 1000),
+            "cluster-node-timeout": str(self._node_timeout_ms),
             "save": "3600 1",
             "repl-backlog-size": "256kb",
             "client-output-buffer-limit": f"normal {OUTPUT_LIMIT_BYTES} 0 0",

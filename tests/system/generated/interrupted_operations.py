@@ -1,0 +1,223 @@
+"""The operator's commands in an overlapping plan, for its faults to interrupt. Each runs as an actor.
+
+A step that does not apply returns False. Steps look inside the nodes to choose their targets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+from random import Random
+from typing import Any
+
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.slots import key_slot
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
+from tests.support.simulated.platform import SimulatedPlatform
+from tests.system.generated.connection import ConnectionLost, ErrorReply
+from tests.system.generated.overlapping_faults import OverlappingFaults
+from tests.system.generated.promises import FaultRecord, KeyMigration
+from tests.system.generated.recorded_clients import KEYS, REPLY_TIMEOUT_S
+from tests.system.generated.world import PASSWORD, World
+
+SPARE_KEY = "spare"
+"""A key that no client uses. An operator may take its slot by force."""
+BAN_S = 3
+_REJOIN_S = 300
+
+
+class InterruptedOperations:
+    """The operations, by the names that plans use."""
+
+    def __init__(self, world: World, platform: SimulatedPlatform, record: FaultRecord, faults: OverlappingFaults) -> None:
+        self._world, self._platform, self._record, self._faults = world, platform, record, faults
+        self._busy_slots: set[int] = set()
+        """The slots that a step is moving. Two tools that move one slot at once are not supported."""
+        self.forgotten: Host | None = None
+
+    def _send(self, host: Host, *request: bytes | str | int) -> bool:
+        """Send an operator's request once, and return whether it is known to have succeeded."""
+        reply: Any
+        try:
+            with closing(self._world.connect(host, "admin", timeout_s=REPLY_TIMEOUT_S)) as connection:
+                (reply,) = connection.call_many([request])
+        except ConnectionLost as error:
+            reply = error
+        self._world.note(f"{host.name} answered {' '.join(str(part)[:12] for part in request)} with {str(reply)[:80]}")
+        return not isinstance(reply, ErrorReply | ConnectionLost)
+
+    def _get_views(self) -> dict[Host, ClusterMachine]:
+        return {host: self._platform.get_cluster_view(host) for host in self._world.list_members()}
+
+    # Replicas and files -----------------------------------------------------------------------------------------------
+
+    def _choose_replica(self, random: Random) -> Sequence[Host]:
+        """Return a running replica and its primary, or nothing."""
+        pairs = [
+            (replica, primary)
+            for primary in self._world.hosts
+            for replica in self._world.list_members()
+            if any(each.id == replica.node_id for each in self._platform.get_cluster_view(primary).myself.replicas)
+        ]
+        self._faults.involved = random.choice(pairs) if pairs else ()
+        return self._faults.involved
+
+    def start_failover(self, random: Random) -> bool:
+        return bool(pair := self._choose_replica(random)) and self._send(pair[0], "CLUSTER", "FAILOVER")
+
+    def start_full_sync(self, random: Random) -> bool:
+        if not (pair := self._choose_replica(random)):
+            return False
+        with self._faults.record_outage():
+            return self._send(pair[1], "DEBUG", "CHANGE-REPL-ID") and self._send(
+                pair[1], "CLIENT", "KILL", "TYPE", "replica"
+            )
+
+    def start_rewrite(self, random: Random) -> bool:
+        self._faults.involved = hosts = self._faults.choose_victims(random) * bool(self._world.features.appendfsync)
+        return bool(hosts) and self._send(hosts[0], "BGREWRITEAOF")
+
+    def bump_epoch(self, random: Random) -> bool:
+        """Send BUMPEPOCH to a primary, preferably one whose replica is paused and so misses it."""
+        primaries = [host for host, view in self._get_views().items() if view.myself.is_primary]
+        unheard = [host for host in primaries if set(self._faults.list_shard(host)) & set(self._faults.paused) - {host}]
+        if not primaries:
+            return False
+        self._faults.involved = [host := random.choice(unheard or primaries)]
+        return self._send(host, "CLUSTER", "BUMPEPOCH")
+
+    def forget_replica(self, random: Random) -> bool:
+        """Remove a replica from the cluster, perhaps reset it, and add it again."""
+        if self.forgotten is not None or not (pair := self._choose_replica(random)):
+            return False
+        world, self.forgotten = self._world, pair[0]
+        with self._faults.record_outage():
+            if self._platform.get_cluster_view(pair[0]).myself.is_replica and random.random() < 0.5:
+                self._send(pair[0], "CLUSTER", "RESET", "SOFT")
+            for host in world.list_members():
+                if not self._platform.get_cluster_view(pair[0]).myself.is_voter and random.random() < 0.7:
+                    self._send(host, "CLUSTER", "FORGET", pair[0].node_id)
+            world.actors.sleep(BAN_S + world.node_timeout_s)
+            if not world.actors.poll(lambda: self._add_again(pair[0]), _REJOIN_S, 1):
+                raise Finding("no recovery", f"{pair[0].name} cannot be added again")
+        self.forgotten = None
+        return True
+
+    def _add_again(self, host: Host) -> bool:
+        """Take the next step to make `host` a member of its shard again. Return whether it is one."""
+        views, own = self._get_views(), self._platform.get_cluster_view(host)
+        strangers = [other for other in self._world.hosts if other.node_id not in own.members]
+        strangers += [other for other, view in views.items() if host.node_id not in view.members]
+        primaries = [other for other in self._faults.list_shard(host) if other in views and views[other].myself.is_voter]
+        if strangers:
+            self._send(host, "CLUSTER", "MEET", strangers[0].ip, strangers[0].port)
+        elif own.myself.is_voter or own.myself.primary is not None:
+            return len(views) == len(self._world.hosts)
+        elif primaries:
+            self._send(host, "CLUSTER", "REPLICATE", primaries[0].node_id)
+        return False
+
+    # Slots ------------------------------------------------------------------------------------------------------------
+
+    def _choose_key(self, random: Random) -> str:
+        return random.choice(KEYS[: self._world.features.moving_keys])
+
+    def _choose_move(self, slot: int, random: Random, preferred: Host | None = None) -> Sequence[Host]:
+        """Return a running host that claims `slot` and one that claims only other slots, or nothing if the slot is open."""
+        views = self._get_views()
+        sources = [host for host, view in views.items() if view.slot_owner(slot) is view.myself]
+        targets = [host for host, view in views.items() if view.myself.is_voter and host not in sources]
+        slotmaps = [self._platform.get_cluster_view(host).slotmap for host in self._world.hosts]
+        if slot in self._busy_slots or any(slot in each.migrating or slot in each.importing for each in slotmaps):
+            return ()
+        if not (sources and targets):
+            return ()
+        self._faults.involved = random.choice(sources), preferred if preferred in targets else random.choice(targets)
+        return self._faults.involved
+
+    def _move_atomically(self, slot: int, source: Host, target: Host) -> bool:
+        return self._send(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
+
+    def start_atomic_migration(self, random: Random) -> bool:
+        """Move the slot of a key, or slot 0, whose owner changes the indexes."""
+        slot = 0 if random.random() < 0.15 else key_slot(self._choose_key(random).encode())
+        return bool(move := self._choose_move(slot, random)) and self._move_atomically(slot, *move)
+
+    def _move_key_by_key(self, key: str, source: Host, target: Host, random: Random) -> bool:
+        """Move the slot of `key`, and leave it open at the first error, as the tools do. Return whether it has moved."""
+        world, slot = self._world, key_slot(key.encode())
+        migration = KeyMigration([self._record.shards[host.name] for host in (source, target)], world.now_s)
+        self._record.key_migrations.setdefault(key, []).append(migration)
+        setslot, login = ("CLUSTER", "SETSLOT", slot), ("AUTH2", "admin", PASSWORD) * world.features.acl
+        gaps_s = random.choice(((0,), (0, 0.02, 0.3)))
+        self._busy_slots.add(slot)
+        for number, (host, *request) in enumerate(
+            (
+                (target, *setslot, "IMPORTING", source.node_id),
+                (source, *setslot, "MIGRATING", target.node_id),
+                (source, "MIGRATE", target.ip, target.port, key, 0, 1000, *login),
+                (target, *setslot, "NODE", target.node_id),
+                (source, *setslot, "NODE", target.node_id),
+            )
+        ):
+            world.actors.sleep(random.choice(gaps_s) * bool(number))
+            if not self._send(host, *request):
+                self._busy_slots.remove(slot)
+                return False
+        migration.end_s = world.now_s
+        self._busy_slots.remove(slot)
+        for host, view in self._get_views().items():
+            if view.myself.is_primary and host not in (source, target) and random.random() < 0.5:
+                self._send(host, *setslot, "NODE", target.node_id)
+        return True
+
+    def start_key_migration(self, random: Random) -> bool:
+        key = self._choose_key(random)
+        if move := self._choose_move(key_slot(key.encode()), random):
+            self._move_key_by_key(key, *move, random)
+        return bool(move)
+
+    def move_slot_back_and_forth(self, random: Random) -> bool:
+        """Move one slot several times in quick succession, by either method, and mostly back to where it came from."""
+        key, previous = self._choose_key(random), None
+        slot = key_slot(key.encode())
+        for count in range(random.randint(2, 4)):
+            if not (move := self._choose_move(slot, random, previous if random.random() < 0.7 else None)):
+                return count > 0
+            previous, target = move
+            if random.random() < 0.5:
+                self._move_key_by_key(key, *move, random)
+            elif self._move_atomically(slot, *move):
+                self._world.actors.poll(lambda to=target: self._platform.get_cluster_view(to).served_slots[slot], 2)
+            self._world.actors.sleep(random.choice((0, 0.01, 0.2)))
+        return True
+
+    def send_misleading_setslot(self, random: Random) -> bool:
+        """Give a primary a wrong owner for a slot of another shard, as a tool with an outdated view does."""
+        slot = key_slot(self._choose_key(random).encode())
+        if not (move := self._choose_move(slot, random)):
+            return False
+        involved = {self._record.shards[host.name] for host in move}
+        views = self._get_views()
+        others = [host for host in views if self._record.shards[host.name] not in involved and views[host].myself.is_voter]
+        self._busy_slots.add(slot)
+        is_sent = bool(others) and self._send(random.choice(others), "CLUSTER", "SETSLOT", slot, "NODE", move[1].node_id)
+        self._busy_slots.remove(slot)
+        return is_sent
+
+    def override_owner(self, random: Random) -> bool:
+        """Let primaries take a slot without keys from each other, without a migration."""
+        slot, previous = key_slot(SPARE_KEY.encode()), None
+        for count in range(random.randint(1, 3)):
+            if not (move := self._choose_move(slot, random, previous)):
+                return count > 0
+            previous, taker = move
+            if random.random() < 0.5:
+                self._send(taker, "CLUSTER", "SETSLOT", slot, "NODE", taker.node_id)
+            elif self._send(taker, "CLUSTER", "DELSLOTS", slot):
+                self._send(taker, "CLUSTER", "ADDSLOTS", slot)
+            if random.random() < 0.7:
+                self._send(taker, "CLUSTER", "BUMPEPOCH")
+            self._world.actors.sleep(random.choice((0, 0.01, 0.3)))
+        return True

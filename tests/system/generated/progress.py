@@ -1,0 +1,155 @@
+"""Checks that a cluster serves while faults last, and that it comes to rest after them. These look inside the nodes."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection
+from contextlib import closing
+
+from hashslot.cluster.failover import elections
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.slots import key_slot
+from hashslot.cluster.synchronous import sync_waits
+from hashslot.gossip.detector import quorum
+from hashslot.gossip.sync_status import SyncStage
+from hashslot.verify.history import Action
+from tests.support.simulated.actors import Finding
+from tests.support.simulated.hosts import Host
+from tests.support.simulated.platform import SimulatedPlatform
+from tests.system.generated.connection import ErrorReply
+from tests.system.generated.interrupted_operations import SPARE_KEY
+from tests.system.generated.overlapping_faults import OverlappingFaults
+from tests.system.generated.recorded_clients import KEYS, RecordedClient
+from tests.system.generated.world import World
+
+DETECTION_TIMEOUTS = 2.5
+"""After this many node timeouts, a fault has ended every lease that it is going to end."""
+PROGRESS_TIMEOUTS = 10
+"""All slots are served within this many node timeouts, of at least a second each. See docs/internals/rules.md."""
+_MAX_REDIRECTS = 3
+
+
+class ProgressChecker:
+    """Checks one cluster on the simulated platform."""
+
+    def __init__(self, world: World, platform: SimulatedPlatform, faults: OverlappingFaults, client: RecordedClient) -> None:
+        self._world, self._platform, self._faults, self._client = world, platform, faults, client
+        self._get_view = platform.get_cluster_view
+
+    # While faults last ------------------------------------------------------------------------------------------------
+
+    def check_progress(self) -> None:
+        """Keep the current faults in place, and require that all keys can be written unless a listed wait applies."""
+        world, self._faults.is_frozen = self._world, True
+        world.note("the faults stay until the cluster serves")
+        deadline_s = world.now_s + (4 + PROGRESS_TIMEOUTS) * max(world.node_timeout_s, 1)  # Some pauses end within 4.
+        world.actors.sleep(DETECTION_TIMEOUTS * world.node_timeout_s)
+        unserved = list(KEYS)
+        while unserved := [key for key in unserved if not self._client.attempt(Action.APPEND, key)]:
+            if excuse := self._find_excuse(unserved):
+                break
+            if world.now_s > deadline_s:
+                raise Finding("no progress", "\n".join([f"{unserved} are not served", *map(self._describe, world.hosts)]))
+            world.actors.sleep(0.2)
+        outcome = f"waits for {excuse}" if unserved else "serves"
+        world.note(f"the cluster {outcome}")
+        world.counts[f"during a fault, the cluster {outcome}"] += 1
+        self._faults.is_frozen = False
+
+    def _find_excuse(self, unserved: list[str]) -> str:
+        """Return the wait that explains why the keys `unserved` are not served, or ""."""
+        views = {host: self._get_view(host) for host in self._world.list_members() if host not in self._faults.paused}
+        if not self._has_connected_core(views):
+            return "a majority, or an eligible node of a shard"
+        if any(
+            vote.is_extended and view.members[node].lease_blocked_until_ms
+            for view in views.values()
+            for node, vote in view.votes.items()
+        ):
+            return "the outcome of a vote"
+        if any(self._waits_for_unreachable_nodes(host, views) for host in views):
+            return "a majority of the synchronous shards"
+        if all(self._is_slot_open(key_slot(key.encode())) for key in unserved):
+            return "the end of a migration"
+        return ""
+
+    def _has_connected_core(self, views: dict[Host, ClusterMachine]) -> bool:
+        """Return whether a majority of the primaries and an eligible node of every shard reach each other."""
+        shards = {frozenset(self._faults.list_shard(host)) for host in self._world.hosts}
+        choices = [[host for host in shard if host in views and self._is_eligible(host, views)] for shard in shards]
+        return any(
+            sum(views[host].myself.is_voter for host in core) >= quorum(len(shards)) and self._are_connected(core)
+            for core in itertools.product(*choices)
+        )
+
+    def _are_connected(self, hosts: Collection[Host]) -> bool:
+        return all(self._platform.network.can_connect(one.ip, other.ip) for one, other in itertools.permutations(hosts, 2))
+
+    def _is_eligible(self, host: Host, views: dict[Host, ClusterMachine]) -> bool:
+        """Return whether `host` has its shard's data, and is either its primary or may replace that."""
+        view = views[host]
+        if view.myself.is_voter:
+            shard = [self._get_view(other).myself for other in self._faults.list_shard(host)]
+            is_replaced = any(other.is_voter and other.config_epoch > view.myself.config_epoch for other in shard)
+            return not (is_replaced or view.recovery.lacks_data or view.sync.stage is SyncStage.FENCED)
+        is_known = all(host.node_id in other.members for other in views.values())
+        return is_known and view.myself.primary is not None and not elections.find_data_obstacle(view, view.gossip.ticked_ms)
+
+    def _waits_for_unreachable_nodes(self, host: Host, views: dict[Host, ClusterMachine]) -> bool:
+        awaited = {member.id for member in sync_waits.list_awaited_nodes(views[host])}
+        hosts = [other for other in self._world.hosts if other.node_id in awaited]
+        has_new_voters = sum(view.myself.is_voter and not view.sync.is_established for view in views.values()) > 1
+        return has_new_voters and any(other not in views or not self._are_connected((host, other)) for other in hosts)
+
+    def _is_slot_open(self, slot: int) -> bool:
+        """Return whether a node has `slot` marked as migrating, or waits for the other side of its atomic migration."""
+        slotmaps = [self._get_view(host).slotmap for host in self._world.hosts]
+        grants = [grant for each in slotmaps for grant in (*each.grants.values(), *each.accepted_grants.values())]
+        return any(slot in each.migrating for each in slotmaps) or any(grant.bits >> slot & 1 for grant in grants)
+
+    def _describe(self, host: Host) -> str:
+        view = self._get_view(host)
+        names = {other.node_id: other.name for other in self._world.hosts}
+        members = [
+            f"{names.get(each.id, '?')}:{each.slot_count}@{each.config_epoch}{'!' * each.is_failed}"
+            for each in view.members.values()
+            if each.slot_count
+        ]
+        state = "down" if not host.is_running else "paused" if host in self._faults.paused else "ok" if view.ok else "fail"
+        role = "primary" if view.myself.is_primary else "replica"
+        return f"{host.name} {host.node_id[:4]} {role} {state} {view.sync.stage.name} sees {' '.join(sorted(members))}"
+
+    # At rest ----------------------------------------------------------------------------------------------------------
+
+    def check_redirects(self) -> None:
+        """Require that the redirects from every node end at one and the same node, for each key."""
+        for key in (*KEYS, SPARE_KEY):
+            ends = {self._follow_redirects(host, key) for host in self._world.hosts}
+            if len(ends - {None}) > 1:
+                raise Finding("two owners", f"{key} is served by {[host and host.name for host in ends]}")
+
+    def _follow_redirects(self, host: Host, key: str) -> Host | None:
+        """Return the node that serves `key`, or None if the target of its open slot is a primary that is not importing."""
+        world, path, is_asking = self._world, [], False
+        while len(path) <= _MAX_REDIRECTS:
+            with closing(world.connect(host)) as connection:
+                reply = connection.call_many([("ASKING",)] * is_asking + [("EXISTS", key)])[-1]
+            if not isinstance(reply, ErrorReply):
+                return host
+            if is_asking and self._get_view(host).myself.is_primary:
+                return None
+            path.append(f"{host.name}: {reply}")
+            if reply.code not in ("MOVED", "ASK"):
+                break
+            name, _, port = str(reply).split()[-1].rpartition(":")
+            host, is_asking = world.find_host(name, int(port)), reply.code == "ASK"
+        raise Finding("endless redirects", f"{key}: {path}")
+
+    def check_rest(self) -> None:
+        """Require that no epoch grows and nothing is logged for several node timeouts."""
+        world, log = self._world, self._platform.read_log()
+        world.actors.sleep(max(2 * world.node_timeout_s, 1))
+        epochs, start = [self._get_view(host).current_epoch for host in world.hosts], len(log)
+        world.actors.sleep(3 * world.node_timeout_s)
+        if epochs != [self._get_view(host).current_epoch for host in world.hosts] or log[start:]:
+            raise Finding("no rest", "\n".join([f"The epochs were {epochs}.", *log[start : start + 20]]))
