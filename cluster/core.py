@@ -1,6 +1,6 @@
 """The state shared by all parts of a node's cluster state machine, and the operations that keep it consistent.
 
-`machine.py` is the state machine itself. Its rules are functions of this state in `claims.py`, `epochs.py`, `roles.py`,
+`machine.py` is the state machine itself. Its rules are functions of this state in `ownership/`, `epochs.py`, `roles.py`,
 `health.py` and the modules listed in `failover_state.py`, `lease_state.py` and `sync_state.py`.
 `operations.py` implements the administrative CLUSTER subcommands.
 """
@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.discarded_keys import KeyCustody
-from hashslot.cluster.events import Effect, ResumeWrites, RoleChanged
+from hashslot.cluster.events import Effect, ResumeWrites, RoleChanged, SlotsClosed
 from hashslot.cluster.failover.failover_state import (
     NO_LINK,
     Challenge,
@@ -27,6 +27,7 @@ from hashslot.cluster.failover.failover_state import (
     Vote,
 )
 from hashslot.cluster.failover.lease_state import Lease, WriteConfirmation
+from hashslot.cluster.ownership.numbers import Handovers
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import SlotMap
 from hashslot.cluster.synchronous.sync_state import SyncState
@@ -35,7 +36,6 @@ from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member
 from hashslot.gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT, BusHeader, MessageFlag, message_flags, node_flags
 from hashslot.gossip.outbox import Outbox
-from hashslot.gossip.sync_status import SyncStage
 
 
 class ClusterCore:
@@ -58,6 +58,7 @@ class ClusterCore:
         self.random = random
         self.outbox: Outbox[Effect] = Outbox()
         self.slotmap = SlotMap()
+        self.handovers = Handovers()
         self.current_epoch = 0
         """The highest epoch seen. Only CLUSTER RESET HARD lowers it."""
         self.last_vote_epoch = 0
@@ -66,8 +67,10 @@ class ClusterCore:
         """The replication offset in bytes. Messages carry `advertised_offset` instead."""
         self.stream_end = 0
         """The replication offset at this very moment. The caller keeps it up to date."""
-        self.has_unsent_keys: Callable[[int], bool] = lambda slot: False
-        """Returns whether a slot holds a key that no MIGRATE has sent. A caller that has keys replaces it."""
+        self.is_slot_idle: Callable[[int], bool] = lambda slot: True
+        """Returns whether a slot has no keys, and is not being exported. A caller that has keys replaces it."""
+        self.is_confirmed = True
+        """False while this primary may lack data. Invariant: it then changes neither its offset, slots nor epoch."""
         self.ok = False
         """Whether `cluster_state` is ok."""
         self.step_count = 0
@@ -92,7 +95,7 @@ class ClusterCore:
         self.history = DataHistory()
         self.catalog_stamp: Stamp | None = None
         """See `SavedState.catalog_stamp`."""
-        self.capabilities = int(MessageFlag.EXTENSIONS | MessageFlag.HASHSLOT)
+        self.capabilities = int(MessageFlag.EXTENSIONS | MessageFlag.HASHSLOT | MessageFlag.NUMBERED)
         """The flags that every message carries."""
         self.election = Election()
         self.manual_failover = ManualFailover()
@@ -107,12 +110,7 @@ class ClusterCore:
         self.votes: dict[NodeId, Vote] = {}
         """Failed primary -> this node's latest vote for one of its replicas."""
         self.inherited_votes: dict[NodeId, Vote] = {}
-        """On a replica: like `votes`, for the votes that its primary may have granted.
-
-        They bind this node if it is promoted.
-        """
-        self.unowned_since_ms: dict[int, int] = {}
-        """Slot that was being migrated and that no node claims -> since when."""
+        """On a replica: like `votes`, for the votes that its primary may have granted. They bind it if it is promoted."""
         self.orphaned_since_ms: dict[NodeId, int] = {}
         """Primary with slots and no working replica -> since when."""
         self._served_cache_key: tuple[int, bool, bool, NodeId | None] | None = None
@@ -171,28 +169,14 @@ class ClusterCore:
         """Whether this primary has accepted a replica's CLUSTER FAILOVER request that is still in progress."""
         return self.manual_failover.replica is not None
 
-    @property
-    def can_bump_epoch(self) -> bool:
-        """Whether this node may take a new config epoch without an election.
-
-        It may not during a manual failover, while a migration target may be taking over some of its slots, or while it
-        is checking that it still owns its slots after its process was suspended. The new epoch could override the other
-        node's claim. Nor may a primary that is known to lack acknowledged writes.
-        """
-        is_in_doubt = self.is_failing_over or self.lease.revalidating_since_ms or self.slotmap.grants
-        return not is_in_doubt and self.sync.stage is not SyncStage.FENCED
-
     def shard_primary(self, member: Member) -> Member:
         """Return the primary of `member` if it is a replica whose primary is known, and otherwise `member` itself."""
         return member.primary if member.primary is not None and member.is_replica else member
 
-    def find_current_primary(self, member: Member) -> Member:
-        """Return the primary that leads the shard of `member`, which may have been replaced without saying so yet."""
-        primary = self.shard_primary(member)
-        if primary.slot_count or primary.shard_id is None:
-            return primary
-        owners = (self.members[node] for node in self.slotmap.owners())
-        return next((owner for owner in owners if owner.shard_id == primary.shard_id), primary)
+    def find_shard_primary(self, shard: str) -> Member | None:
+        """Return the primary of the shard named `shard`, or None. A replaced one may not have said so yet."""
+        primaries = [each for each in self.members.values() if each.is_primary and (each.shard_id or each.id) == shard]
+        return max(primaries, key=lambda primary: (primary.slot_count > 0, primary.config_epoch), default=None)
 
     # Changes ------------------------------------------------------------------------------------------------------
 
@@ -227,10 +211,11 @@ class ClusterCore:
         # primary's open slots.
         is_own_shard = member is not None and member in (self.myself, self.shard_primary(self.myself))
         open_slots = self.slotmap.importing if is_own_shard else self.slotmap.migrating
-        for slot in [slot for slot in open_slots if bits >> slot & 1]:
+        closed = tuple(slot for slot in open_slots if bits >> slot & 1)
+        for slot in closed:
             del open_slots[slot]
-        if self.slotmap.recent_imports and not is_own_shard:
-            self.slotmap.forget_imports(bits)
+        if closed and self.myself.is_primary and (is_own_shard or member is None or member.shard_id != self.myself.shard_id):
+            self.outbox.put(SlotsClosed(closed))
         if (
             is_first_slot
             and member is not None
@@ -255,7 +240,6 @@ class ClusterCore:
     def start_replicating(self, primary: Member) -> None:
         """Emit the effect that makes the replication layer connect to `primary`."""
         self.primary_health = PrimaryHealth()
-        self.slotmap.opened_as_primary = 0
         self.outbox.put(RoleChanged(primary.id, primary.address))
 
     def end_manual_failover(self) -> None:
@@ -319,11 +303,9 @@ class ClusterCore:
         address, offset = myself.address, self.advertised_offset
         primary = None if myself.primary is None else myself.primary.id
         slots = slotmap.bitmap(shard_primary.id)
-        if slotmap.recent_imports and shard_primary is not myself:
-            # Leave out recent imports, which the primary may not have announced yet. Voters that still know the
-            # previous owner would deny this replica their vote.
-            bits = slotmap.bits(shard_primary.id) & ~slotmap.recent_import_bits()
-            slots = bits.to_bytes(SLOT_BITMAP_BYTES, "little")
+        if self.handovers.disputed and shard_primary is not myself:
+            # Voters without handover numbers would deny this replica their vote.
+            slots = (slotmap.bits(shard_primary.id) & ~self.handovers.disputed).to_bytes(SLOT_BITMAP_BYTES, "little")
         state = (
             myself.id,
             address,

@@ -1,8 +1,8 @@
-"""Epochs, the cluster's logical clock. When two nodes claim a slot, the one with the higher config epoch wins.
+"""Epochs, the cluster's logical clock. Between equal handover numbers, the claim with the higher config epoch wins.
 
 An epoch never decreases, and a new epoch is on disk before any other node learns of it (`Outbox.finish` ensures this).
 
-Nodes take some epochs without an election: for SETSLOT, BUMPEPOCH, atomic migrations and collisions. If two nodes took
+Nodes take some epochs without an election: for BUMPEPOCH, collisions, and moves without a handover. If two nodes took
 the next number at the same time, or one did while another was being elected, they would share an epoch. Slot ownership
 would then be undecided until one heard from the other, and the wrong one might take a new epoch first.
 
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
+from hashslot.cluster.failover import lease
 from hashslot.gossip import verification
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import BusHeader
@@ -107,6 +108,16 @@ def _epoch_stride(core: ClusterCore) -> int:
     return 1 + sum(not member.in_handshake for member in core.members.values())
 
 
+def may_bump(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether this primary may take a new config epoch without an election.
+
+    It may not while it could be about to lose slots to a successor or to a migration's target, whose claim the new epoch
+    would override.
+    """
+    is_in_doubt = core.is_failing_over or core.lease.revalidating_since_ms or core.slotmap.grants
+    return core.is_confirmed and not is_in_doubt and not lease.may_have_successor(core, now_ms)
+
+
 def bump_config_epoch_if_needed(core: ClusterCore) -> bool:
     """Give this node a new config epoch, without an election, unless it already has the highest known epoch.
 
@@ -120,12 +131,12 @@ def bump_config_epoch_if_needed(core: ClusterCore) -> bool:
     return True
 
 
-def resolve_collision(core: ClusterCore, sender: Member) -> None:
+def resolve_collision(core: ClusterCore, sender: Member, now_ms: int) -> None:
     """Take a new config epoch if this primary and the primary `sender` have the same one and this node has the lower ID."""
     myself = core.myself
     if sender.config_epoch != myself.config_epoch or not sender.is_primary or not myself.is_primary:
         return
-    if sender.id <= myself.id or not core.can_bump_epoch:
+    if sender.id <= myself.id or not may_bump(core, now_ms):
         return
     _take_next_own_epoch(core)
     core.outbox.log(
@@ -142,5 +153,6 @@ def bump_config_epoch(core: ClusterCore, reason: str) -> None:
 
 def _take_next_own_epoch(core: ClusterCore) -> None:
     """Give this node a new config epoch above all known epochs, make that the current epoch, and request a save."""
+    assert core.is_confirmed, "a primary that may lack data keeps its epoch"
     core.raise_current_epoch(next_own_epoch(core))
     core.raise_config_epoch(core.myself, core.current_epoch)

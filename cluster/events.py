@@ -47,6 +47,12 @@ class SlotsLost(Struct, frozen=True):
     slots: tuple[int, ...]
 
 
+class SlotsClosed(Struct, frozen=True):
+    """These slots have changed hands, and are no longer open on this primary: send its replicas SETSLOT STABLE."""
+
+    slots: tuple[int, ...]
+
+
 class DataDropped(Struct, frozen=True):
     """CLUSTER RESET was run on a replica: delete all keys."""
 
@@ -100,6 +106,7 @@ Effect = (
     GossipEffect
     | RoleChanged
     | SlotsLost
+    | SlotsClosed
     | DataDropped
     | StateChanged
     | DeliverPublish
@@ -140,6 +147,7 @@ __all__ = [
     "RoleChanged",
     "SendLightMessages",
     "SendMessage",
+    "SlotsClosed",
     "SlotsLost",
     "StateChanged",
     "Tick",

@@ -22,11 +22,10 @@ STEADY_TIMEOUT_DIVISOR = 6
 
 def is_waiting(core: ClusterCore) -> bool:
     """Return whether this node is in any state that a tick may have to end. Makes no pass over the members."""
-    slotmap, gossip, sync = core.slotmap, core.gossip, core.sync
+    slotmap, handovers, gossip, sync = core.slotmap, core.handovers, core.gossip, core.sync
     is_failing_over = core.election.primary or core.manual_failover.deadline_ms or core.succession.former_primary
-    is_unreleased = slotmap.recent_imports and any(recent.unreleased for recent in slotmap.recent_imports.values())
-    has_news = slotmap.news.has_imports or slotmap.news.unsaved_since_ms
-    is_moving_slots = slotmap.importing or has_news or is_unreleased or core.unowned_since_ms or core.orphaned_since_ms
+    has_news = slotmap.news.is_unannounced or slotmap.news.unsaved_since_ms or slotmap.news.receivers
+    is_moving_slots = has_news or handovers.pending or handovers.wanted or handovers.cancelling or core.orphaned_since_ms
     is_verifying = gossip.suspects or gossip.pending_fails or gossip.address_claims or core.lease.revalidating_since_ms
     is_replicating = sync.phase is not RoundPhase.IDLE or (sync.is_in_use and sync.ticked_offset != core.stream_end)
     is_challenging = core.challenge.stage is not ChallengeStage.WATCHING

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from hashslot.cluster import claims, epochs, health, idle, roles
+from hashslot.cluster import epochs, health, idle, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
 from hashslot.cluster.failover import (
@@ -24,15 +24,18 @@ from hashslot.cluster.failover import (
 )
 from hashslot.cluster.failover.failover_state import DataOrigin, ReplicationLinkState
 from hashslot.cluster.operations import ClusterOperations
-from hashslot.cluster.resharding import pacing, unowned_slots
+from hashslot.cluster.ownership import claims, handovers, pacing
+from hashslot.cluster.ownership.numbers import Handovers
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedSync
 from hashslot.cluster.settings import MachineSettings
+from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries, sync_waits
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE, is_synchronous_epoch
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.gossip import hostnames
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.events import LinkId
+from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.ids import NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, BusLink, Member
@@ -129,23 +132,11 @@ class ClusterMachine(ClusterCore):
         self.slotmap.migrating.update(saved.migrating)
         self.slotmap.importing.update(saved.importing)
         roles.retarget_open_slots(self)
-        for source, slots in saved.recent_imports.items():
-            bits = int.from_bytes(slots, "little") & self.slotmap.bits(shard_primary.id)
-            if bits and source in self.members:
-                self.slotmap.record_import(bits, source, now_ms)
         self.slotmap.unclaimed = int.from_bytes(saved.unclaimed, "little")
-        self.slotmap.grants.update((grant.job, grant) for grant in saved.grants)
-        self.slotmap.mirrored_imports.update(
-            (each.job, each) for each in saved.mirrored_imports if each.peer in self.members
-        )
-        for grant in saved.accepted_grants:
-            # Give the slots back. No client has written to them here, the data may have died with the process, and the
-            # source may still have it.
-            self.slotmap.accepted_grants[grant.job] = grant
-            grantor = self.members.get(grant.peer)
-            self.assign_slots(
-                grant.bits & self.slotmap.bits(own.id), None if grantor is None else self.shard_primary(grantor)
-            )
+        self.slotmap.imports.update((each.job, each) for each in saved.imports)
+        for record in saved.handovers:
+            self.handovers.store(record)
+        self.handovers.pending = dict.fromkeys(saved.pending_handovers, now_ms)
         for primary, vote in saved.votes.items():
             if primary in self.members:
                 voting.restore_vote(self, self.members[primary], vote, now_ms)
@@ -157,6 +148,7 @@ class ClusterMachine(ClusterCore):
         if self.rejoining:
             self.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.
         self._restore_sync(saved)
+        self.is_confirmed = restarts.is_confirmed(self)
         self._must_announce_role = self.myself.is_replica
         self.gossip.own_ip_is_restored = True
         self.outbox.needs_persist = self.outbox.needs_fsync = False
@@ -234,9 +226,8 @@ class ClusterMachine(ClusterCore):
         lease.check_and_renew(self, now_ms)
         isolated_primary.announce_isolation(self, now_ms)
         write_confirmation.request_confirmation(self, now_ms)
-        pacing.tick(self, now_ms)
-        claims.expire_recent_imports(self, now_ms)
-        unowned_slots.claim_unowned_slots(self, now_ms)
+        pacing.save_if_due(self, now_ms)
+        handovers.send_requests(self)
         if self.sync.is_in_use:
             sync_epochs.tick(self, now_ms)
             sync_waits.tick(self)
@@ -253,10 +244,11 @@ class ClusterMachine(ClusterCore):
         manual_failover.announce_pause_if_drained(self, now_ms)
         if self.sync.is_in_use:
             sync_epochs.after_event(self, now_ms)
-        if self.outbox.needs_state_update:
-            self.outbox.needs_state_update, self.idle_until_ms = False, 0
-            health.update_cluster_state(self, now_ms)
-            lease.end_handover_if_serving(self)
+        self._update_state(now_ms)
+        if self.handovers.pending and self.myself.is_primary:
+            handovers.commit_if_ready(self, now_ms)
+            self._update_state(now_ms)
+        pacing.announce_if_due(self, now_ms)
         if self.myself.is_replica:
             self.gossip.unmute(now_ms)
             primary_link.after_event(self, now_ms)
@@ -270,6 +262,14 @@ class ClusterMachine(ClusterCore):
             self.idle_until_ms = 0
             self.gossip.disturb(now_ms)
         return self.outbox.finish()
+
+    def _update_state(self, now_ms: int) -> None:
+        """Recompute `cluster_state` if that has been requested, and whether this primary is confirmed."""
+        if self.outbox.needs_state_update:
+            self.outbox.needs_state_update, self.idle_until_ms = False, 0
+            health.update_cluster_state(self, now_ms)
+            lease.end_handover_if_serving(self)
+        self.is_confirmed = restarts.is_confirmed(self)
 
     def _is_idle(self) -> bool:
         """Return whether the last step has left nothing to wait for. Sync statuses may have news at any time."""
@@ -482,14 +482,6 @@ class ClusterMachine(ClusterCore):
         restarts.on_full_sync_refused(self, now_ms)
         return self._finish_step(now_ms)
 
-    def should_defer_full_sync(self, offset: int) -> bool:
-        """Return whether this just-restarted primary must postpone the full sync of a replica that may have more data.
-
-        `offset` is the replica's replication offset. The sync would overwrite the replica's data before the replica
-        could take over.
-        """
-        return restarts.should_defer_full_sync(self, offset)
-
     def publish(self, messages: list[ChannelMessage], sharded: bool) -> list[Effect]:
         """Forward published `messages` to all other nodes, or only to this shard if `sharded`. Return the effects."""
         light_links, full_links = self.list_publish_links(sharded)
@@ -527,6 +519,10 @@ class ClusterMachine(ClusterCore):
             return None
         return sync_epochs.build_status(self, with_records=sync_epochs.needs_records(self, receiver))
 
+    def build_handover_status(self, receiver: Member | None, known_digest: int | None) -> HandoverStatus:
+        """Return this node's handover status for `receiver`, with all records unless `known_digest` is None or current."""
+        return handovers.build_status(self, receiver, known_digest)
+
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
         """Answer the request in the trusted sync `status` of `sender`, and count its answer to this node's request."""
         sync_epochs.on_status(self, sender, status, header.primary is None, now_ms)
@@ -542,16 +538,21 @@ class ClusterMachine(ClusterCore):
         manual_failover.record_paused_offset(self, sender, header)
         restarts.check_primary_offset(self, sender, header, now_ms)
 
-    def on_verified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
+    def on_verified_ping(self, sender: Member, header: BusHeader, status: HandoverStatus, now_ms: int) -> None:
         """Update the config epoch, role and slots of `sender` from a PING, PONG or MEET on a link that this node opened.
 
         Also settles any of this node's failover votes whose outcome the message reveals.
         """
         epochs.update_config_epoch(self, sender, header)
+        if header.primary is None:
+            roles.set_primary_role(self, sender)
+        # The records come first, because a sender that has handed over its last slots may have left its shard.
+        current = ALL_SLOTS if sender.lacks_numbers else handovers.merge_records(self, sender, status, now_ms)
         roles.update_role(self, sender, header)
-        claims.on_verified_ping(self, sender, header, now_ms)
+        claims.on_verified_ping(self, sender, header, current, now_ms)
+        handovers.on_status(self, sender, status, current, now_ms)
+        roles.step_down_if_replaced(self, sender)
         if self.sync.is_in_use:
-            roles.step_down_if_replaced(self, sender)
             self.sync.must_announce |= sender.verified_header is None  # It has not been sent a status yet.
         if self.votes:
             voting.resolve_votes(self, sender, now_ms)
@@ -580,7 +581,7 @@ class ClusterMachine(ClusterCore):
         a manual failover, and a pub/sub message is delivered to local subscribers. Module messages are ignored.
         """
         if isinstance(message, Update):
-            claims.on_update(self, message, now_ms)
+            claims.on_update(self, sender, message, link, now_ms)
         elif isinstance(message, FailoverAuthRequest):
             voting.on_vote_request(self, sender, message.header, link, now_ms)
         elif isinstance(message, FailoverAuthAck):
@@ -600,6 +601,8 @@ class ClusterMachine(ClusterCore):
         self.assign_slots(self.slotmap.bits(member.id), None)
         self.slotmap.close_slots_with(member.id)
         self.votes.pop(member.id, None)
+        if len(self.members) == 2 and not member.in_handshake:  # The numbers would mean nothing in another cluster.
+            self.handovers = Handovers()
 
     # Views and saved state --------------------------------------------------------------------------------------------
 
@@ -671,13 +674,9 @@ class ClusterMachine(ClusterCore):
             last_vote_epoch=self.last_vote_epoch,
             migrating=dict(self.slotmap.migrating),
             importing=dict(self.slotmap.importing),
-            recent_imports={
-                source: entry.bits.to_bytes(SLOT_BITMAP_BYTES, "little")
-                for source, entry in self.slotmap.recent_imports.items()
-            },
-            grants=tuple(self.slotmap.grants.values()),
-            accepted_grants=tuple(self.slotmap.accepted_grants.values()),
-            mirrored_imports=tuple(self.slotmap.mirrored_imports.values()),
+            handovers=tuple(self.handovers.table.records),
+            pending_handovers=tuple(sorted(self.handovers.pending)),
+            imports=tuple(self.slotmap.imports.values()),
             unclaimed=self.slotmap.unclaimed.to_bytes(SLOT_BITMAP_BYTES, "little"),
             votes=voting.votes_to_save(self),
             sync=saved_sync if sync.records else None,

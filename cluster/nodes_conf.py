@@ -22,6 +22,7 @@ from hashslot.cluster.slotmap import SlotGrant, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, bits_to_ranges, format_range, ranges_to_bitmap
 from hashslot.cluster.views import FLAG_NAMES, format_flags, format_open_slots
 from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_of_version
+from hashslot.gossip.handover_status import MAX_NUMBER, Record, sort_records
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
 from hashslot.gossip.members import HANDSHAKE, MYSELF
 from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
@@ -31,11 +32,11 @@ _FLAGS_BY_NAME = {name: flag for flag, name in FLAG_NAMES} | {"noflags": NodeFla
 _NUMBER = re.compile(r"[0-9]{1,20}", re.ASCII)
 _SLOTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?", re.ASCII)
 _OPEN_SLOT = re.compile(r"\[([0-9]{1,5})-([<>])-([0-9a-f]{40})\]", re.ASCII)
-_GRANTS = "granted"
-_ACCEPTED = "accepted"
-_MIRRORED = "mirrored"
-_RECEIVING = "receiving"
-_TAKEN = "taken"
+_HANDOVERS = "handovers"
+_PENDING = "pendingHandovers"
+_IMPORTS = "mirrored"
+_OLD_IMPORTS = "receiving"
+"""In hashslot 0.3, a target listed its own imports under this name. Its `granted`, `accepted` and `taken` are ignored."""
 _UNCLAIMED = "unclaimed"
 _VOTES = "votes"
 _SYNC = "sync"
@@ -89,18 +90,16 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
 def _format_extra_vars(state: SavedState) -> str:
     """Return hashslot's own ` name value` pairs for the `vars` line of nodes.conf, or "" if there are none.
 
-    They record unfinished slot handovers, slots that their owner has stopped claiming, unresolved failover votes, the
-    state of synchronous replication, where the data is stored, the version of the index definitions, and which keys need
-    saving before they are dropped.
+    They record handover numbers, unfinished imports, slots that their owner has stopped claiming, unresolved failover
+    votes, the state of synchronous replication, where the data is stored, the version of the index definitions, and which
+    keys need saving before they are dropped.
     """
     # Redis and Valkey skip variables that they do not know.
     unclaimed = bitmap_to_ranges(state.unclaimed)
     variables = {
-        _GRANTS: map(_format_grant, state.grants),
-        _ACCEPTED: map(_format_grant, state.accepted_grants),
-        _MIRRORED: [_format_grant(each) for each in state.mirrored_imports if not each.is_own_import],
-        _RECEIVING: [_format_grant(each) for each in state.mirrored_imports if each.is_own_import],
-        _TAKEN: [f"{source}:{_format_ranges(bitmap_to_ranges(slots))}" for source, slots in state.recent_imports.items()],
+        _HANDOVERS: _format_records(state.handovers),
+        _PENDING: _format_records(state.pending_handovers),
+        _IMPORTS: map(_format_grant, state.imports),
         _UNCLAIMED: [_format_ranges(unclaimed)] if unclaimed else [],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
         _SYNC: [] if state.sync is None else _format_sync(state.sync),
@@ -120,8 +119,17 @@ def _format_sync(sync: SavedSync) -> list[str]:
     return [f"{sync.held}:{sync.won}:{int(sync.is_established)}", *records]
 
 
+@lru_cache(maxsize=2)
+def _format_records(records: tuple[Record, ...]) -> list[str]:
+    """Format handover `records` as `shard:0-99=2,100=5` for each shard. Cached, because most saves change none."""
+    runs: dict[str, list[str]] = {}
+    for first, last, number, shard in records:
+        runs.setdefault(shard, []).append(f"{format_range((first, last))}={number}")
+    return [f"{shard}:{','.join(texts)}" for shard, texts in runs.items()]
+
+
 def _format_grant(grant: SlotGrant) -> str:
-    """Format `grant`, a migration target's permission to take over slots, as `job:peer:ranges` for nodes.conf."""
+    """Format the slots of an atomic migration as `job:peer:ranges` for nodes.conf."""
     return f"{grant.job}:{grant.peer}:{_format_ranges(grant.ranges)}"
 
 
@@ -200,11 +208,10 @@ class _ParsedNodesConf(Struct):
     migrating: dict[int, NodeId] = field(default_factory=dict)
     importing: dict[int, NodeId] = field(default_factory=dict)
     vars: tuple[int, int] | None = None
-    grants: tuple[SlotGrant, ...] = ()
-    accepted: tuple[SlotGrant, ...] = ()
-    mirrored: tuple[SlotGrant, ...] = ()
+    handovers: tuple[Record, ...] = ()
+    pending: tuple[Record, ...] = ()
+    imports: tuple[SlotGrant, ...] = ()
     unclaimed: bytes = NO_SLOTS
-    taken: dict[NodeId, bytes] = field(default_factory=dict)
     votes: dict[NodeId, SavedVote] = field(default_factory=dict)
     sync: SavedSync | None = None
     storage: str = ""
@@ -246,11 +253,10 @@ def parse_nodes_conf(data: bytes) -> SavedState:
         last_vote_epoch=last_vote if complete else current,
         migrating=parsed.migrating,
         importing=parsed.importing,
-        grants=parsed.grants,
-        accepted_grants=parsed.accepted,
-        mirrored_imports=parsed.mirrored,
+        handovers=parsed.handovers,
+        pending_handovers=parsed.pending,
+        imports=parsed.imports,
         unclaimed=parsed.unclaimed,
-        recent_imports=parsed.taken,
         votes=parsed.votes,
         sync=parsed.sync,
         storage=parsed.storage,
@@ -305,18 +311,9 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         parsed.catalog_stamp = _parse_number(version, _CATALOG, _EPOCH_MAX), _parse_number(checksum, _CATALOG, _EPOCH_MAX)
     disposable = ranges_to_bits(map(_parse_range, values[_DISPOSABLE].split(","))) if _DISPOSABLE in values else 0
     parsed.custody = KeyCustody(disposable, _parse_id(values[_ORPHANED], _ORPHANED) if _ORPHANED in values else "")
-    if _GRANTS in values:
-        parsed.grants = tuple(map(_parse_grant, values[_GRANTS].split(";")))
-    if _ACCEPTED in values:
-        parsed.accepted = tuple(map(_parse_grant, values[_ACCEPTED].split(";")))
-    if _MIRRORED in values:
-        parsed.mirrored = tuple(map(_parse_grant, values[_MIRRORED].split(";")))
-    for own in map(_parse_grant, values[_RECEIVING].split(";")) if _RECEIVING in values else ():
-        parsed.mirrored += (SlotGrant(own.job, own.peer, own.ranges, is_own_import=True),)
-    for text in values[_TAKEN].split(";") if _TAKEN in values else ():
-        source, _, ranges = text.partition(":")
-        slots = ranges_to_bitmap(map(_parse_range, ranges.split(",")))
-        parsed.taken[NodeId(_parse_id(source, "the source of imported slots"))] = slots
+    parsed.handovers, parsed.pending = (_parse_records(values.get(name, "")) for name in (_HANDOVERS, _PENDING))
+    imports = [text for name in (_IMPORTS, _OLD_IMPORTS) if name in values for text in values[name].split(";")]
+    parsed.imports = tuple(map(_parse_grant, imports))
     if _UNCLAIMED in values:
         parsed.unclaimed = ranges_to_bitmap(map(_parse_range, values[_UNCLAIMED].split(",")))
     for text in values[_VOTES].split(";") if _VOTES in values else ():
@@ -346,8 +343,20 @@ def _parse_sync(text: str, heir: str) -> SavedSync:
     return SavedSync(held, won, bool(is_established), tuple(records), heir and _parse_id(heir, "the heir"))
 
 
+def _parse_records(text: str) -> tuple[Record, ...]:
+    """Parse the texts of `_format_records`, joined by semicolons. Raises: _LineError if they are malformed."""
+    records = []
+    for shard, _, runs in (part.partition(":") for part in text.split(";") if text):
+        for slots, _, number in (run.partition("=") for run in runs.split(",")):
+            records.append(Record(*_parse_range(slots), _parse_number(number, "a handover number", MAX_NUMBER), shard))
+    try:
+        return sort_records(records)
+    except ValueError as error:
+        raise _LineError(f"the handover numbers are invalid: {error}") from None
+
+
 def _parse_grant(text: str) -> SlotGrant:
-    """Parse `job:peer:ranges`, the saved form of a migration target's permission to take over slots.
+    """Parse `job:peer:ranges`, the saved form of an atomic migration.
 
     Raises: _LineError if it is malformed.
     """

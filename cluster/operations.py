@@ -7,45 +7,27 @@ nothing. Slot arguments are parsed and validated beforehand by `cluster/slots.py
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from enum import Enum
 from ipaddress import ip_address
-
-from msgspec import Struct
 
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DataDropped, Effect, Level
-from hashslot.cluster.failover import lease, manual_failover, restarts
+from hashslot.cluster.failover import manual_failover
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.cluster.resharding import pacing
+from hashslot.cluster.ownership import handovers, setslot
+from hashslot.cluster.ownership.numbers import Handovers, records_to_bits
+from hashslot.cluster.ownership.setslot import SetSlotRequest
+from hashslot.cluster.resharding.migration import CANNOT_CLAIM_ERROR
 from hashslot.cluster.resharding.migration_events import OwnershipStatus
 from hashslot.cluster.resharding.migration_job import MigrationJob
-from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, slots_to_bits
+from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, bits_to_slots, slots_to_bits
 from hashslot.cluster.synchronous import sync_epochs
 from hashslot.gossip import handshake
-from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import Address, NodeId, ShardId, is_id, random_id
 from hashslot.gossip.members import FAIL, Member
 
 _PORT_MAX = 65_535
-
-
-class SlotAction(Enum):
-    """The subcommands of CLUSTER SETSLOT. The values are their lowercase names."""
-
-    MIGRATING = "migrating"
-    IMPORTING = "importing"
-    STABLE = "stable"
-    NODE = "node"
-
-
-class SetSlotRequest(Struct, frozen=True):
-    """The arguments of one CLUSTER SETSLOT. `node` is the node ID that it names, or "" for STABLE."""
-
-    slot: int
-    action: SlotAction
-    node: str = ""
 
 
 class ClusterOperations:
@@ -166,9 +148,9 @@ class ClusterOperations:
         return self._finish_step(now_ms)
 
     def reset(self, hard: bool, has_keys: bool, now_ms: int) -> list[Effect]:
-        """CLUSTER RESET: forget all other nodes and all slots. A replica becomes an empty primary.
+        """CLUSTER RESET: forget all other nodes, all slots and their numbers. A replica becomes an empty primary.
 
-        If `hard`, also reset the epochs and take new node and shard IDs.
+        The node takes a new shard ID, so that no record names it. If `hard`, it also resets the epochs and its node ID.
 
         Raises: ClusterError if this node is a primary that holds keys (`has_keys`), or may lack those of a replica.
         """
@@ -176,12 +158,12 @@ class ClusterOperations:
         myself = core.myself
         if myself.is_primary and has_keys:
             raise ClusterError("ERR CLUSTER RESET can't be called with master nodes containing keys")
-        self._check_may_unassign(ALL_SLOTS)
+        self._assign(ALL_SLOTS, None)
         if myself.is_replica:
-            roles.become_primary(core, new_shard=True)
+            roles.become_primary(core)
             core.outbox.put(DataDropped())
+        myself.shard_id, core.handovers = ShardId(random_id(core.random)), Handovers()
         core.slotmap.close_all_slots()
-        core.assign_slots(ALL_SLOTS, None)
         for member in list(core.gossip.members.others()):
             core.gossip.remove_member(member)
         for link in list(core.gossip.links.values()):
@@ -197,7 +179,6 @@ class ClusterOperations:
         if hard:
             core.current_epoch = core.last_vote_epoch = myself.config_epoch = 0
             core.gossip.members.rename(myself, random_id(core.random))
-            myself.shard_id = ShardId(random_id(core.random))
             core.outbox.log(Level.NOTICE, f"Node hard reset, now I'm {myself.id}")
         core.outbox.mark_changed()
         return self._finish_step(now_ms)
@@ -212,14 +193,13 @@ class ClusterOperations:
         core = self._core
         if core.myself.is_replica:
             raise ClusterError("ERR A replica cannot own slots. Send this command to a primary.")
-        core.assign_slots(slots_to_bits(slots), core.myself)
+        self._assign(bits := slots_to_bits(slots), core.myself)
+        handovers.record_override(core, bits, core.myself)
         return self._finish_step(now_ms)
 
     def del_slots(self, slots: Iterable[int], now_ms: int) -> list[Effect]:
         """CLUSTER DELSLOTS: mark `slots` as unassigned in this node's table."""
-        bits = slots_to_bits(slots)
-        self._check_may_unassign(bits)
-        self._core.assign_slots(bits, None)
+        self._assign(slots_to_bits(slots), None)
         return self._finish_step(now_ms)
 
     def flush_slots(self, has_keys: bool, now_ms: int) -> list[Effect]:
@@ -230,139 +210,30 @@ class ClusterOperations:
         core = self._core
         if has_keys:
             raise ClusterError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
-        self._check_may_unassign(ALL_SLOTS)
-        core.assign_slots(core.slotmap.bits(core.myself.id), None)
+        self._assign(core.slotmap.bits(core.myself.id), None)
         return self._finish_step(now_ms)
 
-    def _check_may_unassign(self, bits: int) -> None:
-        """Raise ClusterError if the slots `bits` include one that this restarted primary must keep for a replica."""
+    def _assign(self, bits: int, member: Member | None) -> None:
+        """Assign the slots `bits` to `member` for an operator. Raises: ClusterError if this node must keep its slots."""
         core = self._core
-        if bits & core.slotmap.bits(core.myself.id) and restarts.must_keep_slots(core):
-            raise ClusterError(
-                "ERR This node has just restarted and may lack data that a replica has: retry once its cluster state is ok, "
-                "or CLUSTER FORGET the other nodes of its shard"
-            )
-
-    def check_setslot_role(self, *, from_primary: bool = False) -> None:
-        """Reject CLUSTER SETSLOT on a replica, unless it is replicated `from_primary`.
-
-        Call this before parsing the arguments.
-
-        Raises: ClusterError if it is rejected.
-        """
-        if self._core.myself.is_replica and not from_primary:
-            raise ClusterError("ERR Please use SETSLOT only with masters.")
-
-    def check_may_export(self) -> None:
-        """Raise ClusterError if this primary must not give a slot away, because it may lack keys that a replica has."""
-        if restarts.refuses_migrations(self._core):
-            raise ClusterError("ERR This node has just restarted and may lack data: retry once its cluster state is ok")
-
-    def is_move_finished(self, request: SetSlotRequest) -> bool:
-        """Return whether `request` would open a slot for a move that, by this node's slot map, has already happened."""
-        core = self._core
-        is_own = core.slot_owner(request.slot) is core.shard_primary(core.myself)
-        return request.action is (SlotAction.IMPORTING if is_own else SlotAction.MIGRATING)
-
-    def is_foreign_move(self, request: SetSlotRequest) -> bool:
-        """Return whether `request` only informs this shard of a move between others, so that no reply has to wait for it."""
-        member = self._core.members.get(NodeId(request.node)) if request.action is SlotAction.NODE else None
-        return member is not None and member.is_primary and pacing.is_foreign_move(self._core, request.slot, member)
-
-    def validate_setslot(
-        self, request: SetSlotRequest, has_keys_in_slot: bool, *, from_primary: bool = False
-    ) -> Member | None:
-        """Check that the CLUSTER SETSLOT `request` could be applied, and return the member that it names (None for STABLE).
-
-        A primary may not give away a slot in which it holds keys (`has_keys_in_slot`). A replica accepts the command
-        only if it was replicated `from_primary`.
-
-        Raises: ClusterError with Redis's reply if the request would be refused.
-        """
-        self.check_setslot_role(from_primary=from_primary)
-        core, slot = self._core, request.slot
-        shard_primary = core.shard_primary(core.myself)
-        owner = core.slot_owner(slot)
-        if request.action is SlotAction.STABLE:
-            return None
-        node = request.node
-        if owner is core.myself and node != owner.id and request.action is not SlotAction.IMPORTING and not from_primary:
-            self.check_may_export()
-        if from_primary and (named := core.members.get(NodeId(node))) is not None:
-            node = core.shard_primary(named).id  # It may have been replaced since the primary accepted the command.
-        if request.action is SlotAction.NODE:
-            member = self._require_primary(self._require_member(node))
-            completes_import = member is core.myself and slot in core.slotmap.importing
-            # If this node has been replaced, its successor would not know of the slot.
-            replaced = completes_import and lease.may_have_been_replaced(core, core.gossip.ticked_ms)
-            if (replaced or not core.can_bump_epoch) and not from_primary:
-                raise ClusterError(
-                    "ERR A failover or slot handover may be in progress on this node: check CLUSTER NODES and try again"
-                )
-            if owner is shard_primary and member is not shard_primary and has_keys_in_slot and core.myself is shard_primary:
-                raise ClusterError(
-                    f"ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
-                )
-            return member
-        if request.action is SlotAction.MIGRATING:
-            if owner is not shard_primary:
-                raise ClusterError(f"ERR I'm not the owner of hash slot {slot}")
-            other = self._require_migration_peer(node)
-            if other is shard_primary:  # Redis accepts this, and then redirects clients to itself with ASK.
-                raise ClusterError(f"ERR I'm already the owner of hash slot {slot}")
-            return other
-        if owner is shard_primary:
-            raise ClusterError(f"ERR I'm already the owner of hash slot {slot}")
-        other = self._require_migration_peer(node)
-        if other is shard_primary:
-            raise ClusterError(f"ERR I'm not the owner of hash slot {slot}")
-        return other
+        if member is core.myself or bits & core.slotmap.bits(core.myself.id):
+            setslot.require_confirmed(core)
+        core.assign_slots(bits, member)
 
     def set_slot(
-        self,
-        request: SetSlotRequest,
-        has_keys_in_slot: bool,
-        now_ms: int,
-        *,
-        from_primary: bool = False,
-        batched: bool = False,
+        self, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int, *, batched: bool = False
     ) -> list[Effect]:
-        """CLUSTER SETSLOT: change a slot's migration state or its owner, and return the effects.
+        """CLUSTER SETSLOT: change a slot's migration state or its owner (`ownership/setslot.py`), and return the effects.
 
-        Unlike in Redis, migrating and importing marks are fsynced. After a power loss, a source without its mark would
-        serve the keys that have moved as missing, and a target without its mark would not serve them at all.
+        If `batched`, more SETSLOTs may follow at once. The effects are deferred to the next step, or to `finish_step`.
 
-        Args:
-            has_keys_in_slot: This node holds keys in the slot, so as a primary it refuses to give the slot away.
-            from_primary: The command is replicated. A replica records the same state, so that it can continue after a
-                failover.
-            batched: More SETSLOTs may follow at once. The effects are deferred to the next step, or to
-                `finish_setslot_batch`.
-
-        Raises: ClusterError with Redis's reply if the request is refused.
+        Raises: ClusterError if the request is refused.
         """
-        member = self.validate_setslot(request, has_keys_in_slot, from_primary=from_primary)
-        slotmap = self._core.slotmap
-        if member is not None and self.is_foreign_move(request):
-            pacing.record_foreign_move(self._core, request.slot, member, now_ms)
-            return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self._finish_step(now_ms)
-        if member is None:
-            slotmap.close_slot(request.slot)
-        elif request.action is SlotAction.NODE:
-            self._set_slot_owner(request.slot, member, has_keys_in_slot, now_ms)
-        elif request.action is SlotAction.MIGRATING:
-            slotmap.mark_migrating(request.slot, member.id, now_ms)
-            if self._core.myself.is_primary:
-                slotmap.opened_as_primary |= 1 << request.slot
-        else:
-            slotmap.importing[request.slot] = member.id
-        slotmap.version += 1
-        self._core.outbox.mark_changed(durable=request.action in (SlotAction.MIGRATING, SlotAction.IMPORTING))
-        return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self.finish_setslot_batch(now_ms)
+        setslot.apply_setslot(self._core, request, has_keys_in_slot, now_ms)
+        return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self._finish_step(now_ms)
 
-    def finish_setslot_batch(self, now_ms: int) -> list[Effect]:
-        """Finish a batch of `set_slot` calls: announce imported slots if that is due, and return the deferred effects."""
-        pacing.announce_if_due(self._core, now_ms)
+    def finish_step(self, now_ms: int) -> list[Effect]:
+        """Return the effects that a batch of `set_slot` calls has deferred."""
         return self._finish_step(now_ms)
 
     def close_open_slots(self, now_ms: int) -> list[Effect]:
@@ -373,217 +244,100 @@ class ClusterOperations:
         self._core.outbox.mark_changed(durable=False)
         return self._finish_step(now_ms)
 
-    def _set_slot_owner(self, slot: int, member: Member, has_keys_in_slot: bool, now_ms: int) -> None:
-        """Assign `slot` to `member` for a validated SETSLOT NODE, and remember from or to which node the slot moved.
-
-        Any migrating mark is cleared unless this node still holds keys in the slot (`has_keys_in_slot`). Receiving the
-        slot bumps this node's config epoch. A primary that gives away its last slot becomes a replica of `member`, if
-        replica migration is allowed.
-        """
-        core = self._core
-        myself = core.myself
-        old_owner = core.slot_owner(slot)
-        if not has_keys_in_slot:
-            core.slotmap.migrating.pop(slot, None)
-        source = core.slotmap.importing.get(slot)
-        if source is None and old_owner is not None and member is core.shard_primary(myself) is not old_owner:
-            source = old_owner.id  # A failover has cleared this node's importing mark.
-        imported = member is myself and source is not None
-        if imported and old_owner is not None and core.slotmap.recent_exports.get(old_owner.id, 0) >> slot & 1:
-            core.gossip.push_state(old_owner, now_ms)  # It must see the release, to tell the new claim from a stale one.
-        if member is core.shard_primary(myself) and source is not None:
-            core.slotmap.record_import(1 << slot, source, now_ms)
-        elif member is myself.primary:
-            # A stale ping of the primary may have hidden from this replica that the slot was away.
-            for target, exported in core.slotmap.recent_exports.items():
-                if exported >> slot & 1:
-                    core.slotmap.record_import(1 << slot, target, now_ms)
-        elif old_owner is core.shard_primary(myself) is not member:
-            core.slotmap.record_export(1 << slot, member.id)
-        core.assign_slots(1 << slot, member)
-        was_mine = old_owner is myself and member is not myself
-        if was_mine and not myself.slot_count and core.settings.allow_replica_migration:
-            core.outbox.log(
-                Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {member.display_name}"
-            )
-            roles.replicate(core, member)
-        if imported:
-            if epochs.bump_config_epoch_if_needed(core):
-                core.outbox.log(Level.NOTICE, f"configEpoch updated after importing slot {slot}")
-            core.slotmap.news.has_imports = True
-
-    def _require_migration_peer(self, node: str) -> Member:
-        """Return the member named in SETSLOT MIGRATING or IMPORTING.
-
-        Raises: ClusterError if it is unknown or a replica.
-        """
-        return self._require_primary(self._require_member(node, "ERR I don't know about node {}"))
-
-    @staticmethod
-    def _require_primary(member: Member) -> Member:
-        """Return `member`.
-
-        Raises: ClusterError if it is a replica, or is in handshake and so has a temporary ID.
-        """
-        if member.is_replica or member.in_handshake:
-            raise ClusterError("ERR Target node is not a master")
-        return member
-
     # Atomic migrations ----------------------------------------------------------------------------------------------
 
-    def grant_slots(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
-        """On a migration's source, record that the target may take the slots in `grant`, and return the effects.
+    def choose_grant_number(self, bits: int, target: NodeId) -> int:
+        """Return the handover number for a migration of the slots `bits` to `target`, or 0 if it cannot have one."""
+        core = self._core
+        is_numbered = target in core.members and handovers.is_numbered_move(core, core.members[target])
+        return core.handovers.table.choose_number(bits, is_grant=True) if is_numbered else 0
 
-        The target's claim is then accepted even if the target owns no other slot. The record is saved to nodes.conf
-        before the target is told: a source that restarts must not serve the slots until it knows whether the target has
-        taken them.
+    def grant_slots(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
+        """On a migration's source, begin the handover of `grant`, or accept a claim without one. Return the effects.
+
+        Raises: ClusterError if this node may not give the slots away now.
         """
-        self._core.slotmap.grants[grant.job] = grant
-        # If the slots were recently imported from the target, stop defending them.
-        self._core.slotmap.forget_imports(grant.bits)
-        self._core.outbox.mark_changed(update_state=False)
+        core, target = self._core, self._core.members.get(grant.peer)
+        may_hand_over = handovers.may_hand_over(core, grant.bits, grant.number)
+        if core.is_failing_over:
+            raise ClusterError("This node is being replaced by one of its replicas")
+        if not grant.number:
+            core.slotmap.grants[grant.job] = grant
+        elif target and target.handovers and target.is_primary and not target.lacks_numbers and may_hand_over:
+            handovers.begin_handover(core, grant.bits, grant.number, core.get_shard_name(target), now_ms)
+        else:
+            raise ClusterError(CANNOT_CLAIM_ERROR)
         return self._finish_step(now_ms)
 
-    def mirror_import(self, mirrored: SlotGrant, now_ms: int) -> list[Effect]:
-        """Record an import of this node's shard until `take_slots` or `revoke_grant`, and return the effects.
+    def record_import(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
+        """Save an import of this node's shard until `end_migration`, and return the effects.
 
-        Otherwise a replica would delete the keys if it restarted as the primary, when it may have their only copy.
-        A restarted target would never notify its replicas that the import has failed.
+        Otherwise this node would delete the keys after a restart, when it may have their only copy.
         """
-        if is_id(mirrored.job) and mirrored.peer in self._core.members:
-            self._core.slotmap.mirrored_imports[mirrored.job] = mirrored
+        slotmap = self._core.slotmap
+        if is_id(grant.job) and is_id(grant.peer):
+            slotmap.imports[grant.job] = grant
+            for slot in bits_to_slots(grant.bits & slots_to_bits(slotmap.migrating)):
+                slotmap.close_slot(slot)  # This replica has missed the end of an earlier move.
             self._core.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
-    def revoke_grant(self, job: str, now_ms: int) -> list[Effect]:
-        """Delete the saved record that the target of migration `job` may take its slots, and return the effects.
-
-        Call this on the source or the target once both sides know who owns the slots.
-        """
-        slotmap = self._core.slotmap
-        for records in (slotmap.grants, slotmap.accepted_grants, slotmap.mirrored_imports):
-            if records.pop(job, None) is not None:
-                self._core.outbox.mark_changed(update_state=False)
+    def request_cancellation(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
+        """Ask the owner of the slots of an import to rule out its `grant`, until `end_migration`. Return the effects."""
+        self._core.handovers.cancelling[grant.job] = grant
+        handovers.send_requests(self._core)
         return self._finish_step(now_ms)
 
-    def reserve_epoch(self, now_ms: int) -> tuple[int, list[Effect]]:
-        """Choose the config epoch in which this migration target will claim the slots, and return (epoch, effects).
-
-        The chosen epoch is above all known ones, and this node's current epoch is set one higher still. Once a majority
-        has seen that, no election can be won in the chosen epoch or below. So a replica that replaces the source always
-        overrides the target's claim, never the reverse.
-        """
+    def take_slots(self, grant: SlotGrant, now_ms: int) -> list[Effect]:
+        """Claim the slots that a source without handover numbers has granted, and return the effects."""
         core = self._core
-        epoch = epochs.next_own_epoch(core)
-        core.raise_current_epoch(epoch + 1)
-        return epoch, self._finish_step(now_ms)
-
-    def take_slots(self, grant: SlotGrant, epoch: int, now_ms: int) -> list[Effect]:
-        """On a migration's target, become the owner of the slots in `grant`, announce that, and return the effects.
-
-        This node's config epoch is raised to `epoch`, which comes from `reserve_epoch`. Until `revoke_grant` is called,
-        a restart of this node gives the slots back to the source, which may not have noticed the takeover.
-        """
-        core = self._core
-        core.slotmap.accepted_grants[grant.job] = grant
-        core.slotmap.mirrored_imports.pop(grant.job, None)
         core.assign_slots(grant.bits, core.myself)
-        core.raise_config_epoch(core.myself, max(core.myself.config_epoch, epoch))
-        core.outbox.log(Level.NOTICE, f"configEpoch is {core.myself.config_epoch} after taking over slots")
+        handovers.record_override(core, grant.bits, core.myself)
+        epochs.bump_config_epoch(core, "to take over imported slots")
         core.gossip.broadcast_pong(now_ms)
         return self._finish_step(now_ms)
 
-    def reclaim_slots(self, now_ms: int) -> list[Effect]:
-        """On the source of a failed migration, keep the slots by announcing a config epoch above any of the target's.
-
-        The target may have recorded a takeover that no other node has seen. If so, the target loses the slots when it
-        comes back. Returns the effects.
-        """
+    def end_migration(self, job: str, now_ms: int) -> list[Effect]:
+        """Forget the atomic migration named `job`, on either side, and return the effects."""
         core = self._core
-        core.raise_current_epoch(epochs.max_known_epoch(core) + len(core.members) + 1)
-        epochs.bump_config_epoch_if_needed(core)
-        core.gossip.broadcast_pong(now_ms)
+        core.slotmap.grants.pop(job, None)
+        core.handovers.cancelling.pop(job, None)
+        if core.slotmap.imports.pop(job, None) is not None:
+            core.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
-    def ping_primaries(self, now_ms: int) -> list[Effect]:
-        """Ping all connected primaries now, and return the effects.
-
-        Use `has_answered_since` to find out when a majority has answered. A primary that has answered knows which slots
-        this node claims, and has already sent UPDATEs if the claim is stale.
-        """
-        core = self._core
-        for member in core.members.values():
-            link = member.link
-            if member.is_primary and link is not None and link.opened:
-                core.gossip.ping_now(member, link, now_ms)
-        return self._finish_step(now_ms)
-
-    def has_answered_since(self, since_ms: int, node: NodeId | None = None) -> bool:
-        """Return whether `node`, or by default a majority of the voters, has answered a ping sent at `since_ms` or later.
-
-        If this node is a voter, it counts toward the majority.
-        """
-        core = self._core
-        if node is not None:
-            return node in core.members and core.members[node].acked_ping_ms >= since_ms
-        voters = [core.members[voter] for voter in core.slotmap.owners()]
-        answers = sum(voter is core.myself or voter.acked_ping_ms >= since_ms for voter in voters)
-        return answers >= quorum(core.slotmap.owner_count)
-
-    def ownership_status(self, job: MigrationJob, polled_ms: int | None) -> OwnershipStatus:
-        """Return the event that tells the migration `job` who owns its slots and which nodes have answered its pings.
-
-        It also gives this node's role and whether the job's peer has failed. `polled_ms` is when the job pinged the
-        primaries, or None if it has not.
-        """
-        core = self._core
-
-        def has_answered(node: NodeId | None = None) -> bool:
-            """Return whether `node`, or by default a majority of the voters, has answered the migration job's pings.
-
-            Only pings sent at or after `polled_ms`, when the job pinged the primaries, count. False if the job has not
-            pinged.
-            """
-            return polled_ms is not None and self.has_answered_since(polled_ms, node)
-
-        holder, peer = core.slot_owner(job.slots[0]), core.members.get(job.peer)
-        owner = None if holder is None or job.bits & ~core.slotmap.claimed_bits(holder.id) else holder
-        possible_owners = [owner] if owner is not None else [each for each in core.members.values() if each.is_primary]
-        silent = [each for each in possible_owners if not (each is core.myself or each.is_failed or has_answered(each.id))]
+    def ownership_status(self, job: MigrationJob, now_ms: int) -> OwnershipStatus:
+        """Return the event that notifies the migration `job` of the owner of its slots, and of this node's role."""
+        core, slotmap, is_import = self._core, self._core.slotmap, job.peer == job.source
+        owners = [core.members[node] for node in slotmap.owners() if slotmap.bits(node) & job.bits]
+        owner = owners[0] if owners and not job.bits & ~slotmap.bits(owners[0].id) else None
+        target = core.shard_primary(core.myself).id if is_import else job.target
+        taken_bits, is_ruled_out = job.bits if owner is not None and owner.id == target else 0, False
+        # An import that nodes.conf does not list has ended, and only the AOF has replayed its beginning.
+        if (number := job.grant.number) and (job.name in slotmap.imports or not is_import):
+            records = core.handovers.table.select(job.bits)
+            taken_bits = records_to_bits(record for record in records if record.number == number)
+            taken_bits &= slotmap.bits(target) if is_import else ALL_SLOTS
+            is_ruled_out = any(record.number >= number for record in records)
+            is_ruled_out |= any(each is core.myself or each.lacks_numbers for each in owners)
+        elif number:
+            taken_bits, is_ruled_out = job.bits & slotmap.bits(target), True
+        source = core.members.get(job.source)
         return OwnershipStatus(
             owner=None if owner is None else owner.id,
-            owned_by_myself=owner is core.myself,
-            owned_by_my_primary=owner is not None and owner is core.myself.primary,
-            is_released=peer is not None and self._has_released(peer, job.bits),
-            is_split=owner is None and any(job.bits & core.slotmap.claimed_bits(node) for node in core.slotmap.owners()),
+            taken_bits=taken_bits,
+            is_ruled_out=is_ruled_out,
+            is_with_source=bool(owner and source and core.get_shard_name(owner) == core.get_shard_name(source)),
             is_primary=core.myself.is_primary,
-            peer_failed=peer is None or peer.is_failed,
-            peer_answered=has_answered(job.peer),
-            majority_answered=has_answered(),
-            failing_over=core.is_failing_over,
-            epoch=0 if owner is None else owner.config_epoch,
-            can_bump_epoch=core.can_bump_epoch,
-            polled=polled_ms is not None,
-            holder_silent=bool(silent),
-            owned_by_failed_sibling=owner is not None and owner.is_failed and owner.shard_id == core.myself.shard_id,
+            is_confirmed=core.is_confirmed,
+            may_claim=not number and epochs.may_bump(core, now_ms),
         )
-
-    def _has_released(self, source: Member, bits: int) -> bool:
-        """Return whether `source` has joined this node's shard, or its shard's primary claims none of the slots `bits`."""
-        if source.shard_id is not None and source.shard_id == self._core.myself.shard_id:
-            return True
-        header = self._core.shard_primary(source).verified_header
-        return header is not None and header.primary is None and not int.from_bytes(header.slots, "little") & bits
 
     # Epochs -------------------------------------------------------------------------------------------------------
 
     def bump_epoch(self, now_ms: int) -> tuple[bool, int, list[Effect]]:
         """CLUSTER BUMPEPOCH: return whether a new config epoch was taken, the resulting config epoch, and the effects."""
-        # A restarted primary may not know yet that it has been replaced, and would take its slots back with older data.
-        # Nor may one without a lease.
-        may_be_replaced = restarts.must_keep_offset(self._core) or lease.has_expired(self._core, now_ms)
-        may_bump = self._core.can_bump_epoch and not may_be_replaced
-        bumped = may_bump and epochs.bump_config_epoch_if_needed(self._core)
+        bumped = epochs.may_bump(self._core, now_ms) and epochs.bump_config_epoch_if_needed(self._core)
         return bumped, self._core.myself.config_epoch, self._finish_step(now_ms)
 
     def set_config_epoch(self, epoch: int, now_ms: int) -> list[Effect]:

@@ -13,7 +13,7 @@ from hashslot.cluster.failover.failover_state import (
     Succession,
 )
 from hashslot.cluster.synchronous import sync_epochs
-from hashslot.gossip.ids import ShardId, random_id
+from hashslot.gossip.ids import ShardId
 from hashslot.gossip.members import MIGRATE_TO, MYSELF, PRIMARY, REPLICA, Member
 from hashslot.gossip.messages import BusHeader
 from hashslot.gossip.sync_status import SyncStage
@@ -48,7 +48,7 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
             set_shard(sender, primary.shard_id)
         core.outbox.mark_changed(update_state=False)
     retarget_open_slots(core)
-    _follow_new_primary(core, sender)
+    follow_new_primary(core)
 
 
 def retarget_open_slots(core: ClusterCore) -> None:
@@ -59,7 +59,10 @@ def retarget_open_slots(core: ClusterCore) -> None:
     slotmap = core.slotmap
     for node in {*slotmap.migrating.values(), *slotmap.importing.values()}:
         peer = core.members.get(node)
-        if peer is not None and (successor := core.find_current_primary(peer)) is not peer:
+        if peer is None or peer.slot_count:
+            continue
+        successor = core.find_shard_primary(core.get_shard_name(peer))
+        if successor is not None and successor is not peer and successor is not core.myself:
             slotmap.retarget_open_slots(node, successor.id)
             core.outbox.mark_changed(update_state=False, durable=False)
 
@@ -83,16 +86,14 @@ def has_left_shard(core: ClusterCore, shard: str | None) -> bool:
     return shard is not None and shard != core.myself.shard_id
 
 
-def _follow_new_primary(core: ClusterCore, sender: Member) -> None:
-    """If `sender` is this replica's primary and has become a replica itself, replicate the primary of `sender` instead.
+def follow_new_primary(core: ClusterCore) -> None:
+    """If this replica's primary has become a replica itself, replicate the primary of that node instead.
 
     The demotion may be the first news of a failover. The slots have then been reassigned already, so the successor's
     own claim would not make this replica switch.
     """
-    successor = sender.primary
-    if core.myself.primary is not sender or successor is None or successor is core.myself:
-        return
-    if successor.is_primary and successor.slot_count:
+    successor = core.myself.primary and core.myself.primary.primary
+    if successor is not None and successor is not core.myself and successor.is_voter:
         core.outbox.log(
             Level.NOTICE, f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {successor.display_name}"
         )
@@ -165,6 +166,7 @@ def replicate(core: ClusterCore, primary: Member) -> None:
     if changes_shard:
         # Within a shard, open slots are kept: they mirror the primary's, which this node may replace later.
         core.slotmap.close_all_slots()
+        core.handovers.pending.clear()
     myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
     core.end_manual_failover()
     myself.lease_blocked_until_ms = 0
@@ -181,13 +183,11 @@ def replicate(core: ClusterCore, primary: Member) -> None:
     core.outbox.mark_changed()
 
 
-def become_primary(core: ClusterCore, *, new_shard: bool) -> None:
-    """Turn this replica into a primary. If `new_shard` is true, it also takes a new shard ID."""
+def become_primary(core: ClusterCore) -> None:
+    """Turn this replica into a primary."""
     set_primary_role(core, core.myself)
     core.history = DataHistory(DataOrigin.LIVE)
-    if new_shard:
-        core.myself.shard_id = ShardId(random_id(core.random))
-    _end_previous_role(core, changes_shard=new_shard)
+    _end_previous_role(core, changes_shard=False)
     core.outbox.put(RoleChanged(None))
 
 
@@ -195,13 +195,17 @@ def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
     """Reset the state machines that belong to one role, or to one primary, after this node's role has been set."""
     assert core.myself.is_primary or not core.myself.slot_count, "a replica owns no slots"
     core.recovery, core.challenge, core.succession = RestartRecovery(RecoveryStage.DONE), Challenge(), Succession()
+    core.is_confirmed, core.handovers.wanted, core.handovers.disputed = True, 0, 0
+    core.handovers.cancelling.clear()
     sync_epochs.on_role_changed(core, changes_shard=changes_shard)
 
 
 def step_down_if_replaced(core: ClusterCore, sender: Member) -> None:
     """Replicate `sender` if it has replaced this primary, which owns no slots that it could have lost to `sender`."""
     myself, status = core.myself, sender.sync
-    if core.sync.stage is not SyncStage.FENCED or myself.slot_count or status is None:
+    if myself.slot_count or myself.is_replica or sender.is_replica or sender.shard_id != myself.shard_id:
         return
-    if status.shard == core.shard_name and status.stage in (SyncStage.PENDING, SyncStage.ACTIVE):
+    is_serving = status is not None and status.stage in (SyncStage.PENDING, SyncStage.ACTIVE)
+    is_elected = sender.slot_count and sender.was_promoted and sender.config_epoch > myself.config_epoch
+    if is_elected or (core.sync.stage is SyncStage.FENCED and is_serving):
         replicate(core, sender)

@@ -12,6 +12,7 @@ from msgspec import Struct, field
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.slotmap import SlotGrant
+from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
 from hashslot.gossip.sync_status import ShardRecord
@@ -68,14 +69,12 @@ class SavedState(Struct, frozen=True):
     """Slot -> the node it is moving to."""
     importing: Mapping[int, NodeId] = field(default_factory=dict)
     """Slot -> the node it is coming from."""
-    grants: tuple[SlotGrant, ...] = ()
-    """Slots that this node has permitted other nodes to take."""
-    accepted_grants: tuple[SlotGrant, ...] = ()
-    """Slots that this node has taken under a grant, possibly unnoticed by the source."""
+    handovers: tuple[Record, ...] = ()
+    """The handover number of each slot that has moved."""
+    pending_handovers: tuple[Record, ...] = ()
+    """The handovers that this node's shard has begun, and has yet to commit."""
     unclaimed: bytes = NO_SLOTS
     """A bitmap of the slots that their owner has stopped claiming."""
-    recent_imports: Mapping[NodeId, bytes] = field(default_factory=dict)
-    """Source -> a bitmap of the slots recently imported from it with SETSLOT."""
     votes: Mapping[NodeId, SavedVote] = field(default_factory=dict)
     """Primary to be replaced -> this node's vote, for elections whose outcome is unknown."""
     sync: SavedSync | None = None
@@ -84,7 +83,7 @@ class SavedState(Struct, frozen=True):
     """Where the node's data is stored, if a restart must know that (`SyncState.storage`)."""
     catalog_stamp: Stamp | None = None
     """The stamp of the last catalog of search indexes that the node has stored in this cluster, if any."""
-    mirrored_imports: tuple[SlotGrant, ...] = ()
+    imports: tuple[SlotGrant, ...] = ()
     """Unfinished imports whose keys this node has received, as the target or as its replica."""
     custody: KeyCustody = field(default_factory=KeyCustody)
     """Which of the node's keys it must save before it drops them."""

@@ -12,10 +12,11 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct, field
 
 from hashslot.cluster.slots import SlotRange, bitmap_to_ranges, bitmap_to_slots, bits_to_ranges
-from hashslot.gossip.ids import NodeId
+from hashslot.gossip.ids import NodeId, is_id
 from hashslot.gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, SLOT_COUNT
 
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
+_NUMBER_MARK = "0" * 8
 SPARSE_BIT_LIMIT = 32
 """Up to this many set bits, extracting them one by one is faster than converting to a bitmap."""
 
@@ -50,53 +51,40 @@ def bits_to_slots(bits: int) -> list[int]:
 
 
 class SlotGrant(Struct, frozen=True):
-    """The source's permission for the target to take slots at the end of an atomic migration."""
+    """The slots that the source of an atomic migration grants to its target at the end."""
 
     job: str
     """The migration's name: 40 hexadecimal digits."""
     peer: NodeId
     """The target when stored on the source, and the source when stored on the target."""
     ranges: tuple[SlotRange, ...]
-    is_own_import: bool = False
-    """In `mirrored_imports`: whether this node is the target itself, and so knows that the slots were not taken."""
 
     @property
     def bits(self) -> int:
-        """The slots that the migration's target may take, as a bitmask in which bit n is slot n."""
+        """The slots as a bitmask, in which bit n is slot n."""
         return ranges_to_bits(self.ranges)
 
-
-class RecentImport(Struct):
-    """Slots that this shard recently imported from one source with SETSLOT NODE."""
-
-    unreleased: int = 0
-    """The slots, as bits, that the source has not yet been seen to release."""
-    released: int = 0
-    """The slots, as bits, that the source has stopped claiming."""
-    released_ms: int = 0
-    """When the source last released a slot."""
-    imported_ms: int = 0
-    """When the last slot was imported."""
-    reopened_ms: int = 0
-    """When one of the slots last began to migrate away again."""
-    given_up: int = 0
-    """The slots, as bits, that the source itself has provably stopped claiming, at least for a time."""
-    outbids: list[int] = field(default_factory=list)
-    """Those of them that it has claimed again, for each of its last claims in a higher epoch than this node's."""
-
     @property
-    def bits(self) -> int:
-        """A bitmask (bit n is slot n) of the slots in this record, which were received from one node with SETSLOT NODE.
+    def number(self) -> int:
+        """The handover number of the grant, or 0 if one of the shards has no such numbers. See `name_migration`."""
+        return int(self.job[-8:], 16) if self.job[:-8].endswith(_NUMBER_MARK) and is_id(self.job) else 0
 
-        It includes those that the previous owner still claims.
-        """
-        return self.unreleased | self.released
+
+def name_migration(random_name: str, number: int) -> str:
+    """Return the name of an atomic migration whose grant will have the handover `number`, or no number if that is 0.
+
+    The name ends with the number. So that reaches the target's replicas and files in Valkey's commands, which have no
+    field for it.
+    """
+    return f"{random_name[:24]}{_NUMBER_MARK}{number:08x}" if number else random_name
 
 
 class SlotNews(Struct):
-    """The results of SETSLOT NODE that have yet to be announced or saved. See `resharding/pacing.py`."""
+    """The moves of slots that have yet to be announced or saved. See `ownership/pacing.py`."""
 
-    has_imports: bool = False
+    receivers: set[NodeId] = field(default_factory=set)
+    """The nodes that are sent this node's state at the end of the step."""
+    is_unannounced: bool = False
     announced_ms: int = 0
     announced_epoch: int = -1
     unsaved_since_ms: int = 0
@@ -116,26 +104,12 @@ class SlotMap:
         self.importing: dict[int, NodeId] = {}
         """Slot that this node does not own -> the node it is coming from."""
         self.grants: dict[str, SlotGrant] = {}
-        """Migration name -> slots of this node that the target may claim, and perhaps already has."""
-        self.demoted_targets: list[NodeId] = []
-        """The nodes in `recent_exports` that were seen as replicas. One that is promoted again has lost the slots."""
-        self.accepted_grants: dict[str, SlotGrant] = {}
-        """Migration name -> slots that this node has claimed, kept until the source has certainly noticed."""
-        self.mirrored_imports: dict[str, SlotGrant] = {}
-        """Migration name -> slots that this node receives as the target or its replica, and has not taken."""
-        self.recent_imports: dict[NodeId, RecentImport] = {}
-        """Source -> slots received by SETSLOT NODE, kept until the source's shard can no longer claim them."""
-        self.recent_exports: dict[NodeId, int] = {}
-        """Target -> slots given away by SETSLOT NODE, as bits. See `unowned_slots.py`."""
-        self.postponed_claimants: set[NodeId] = set()
-        """The nodes whose config epoch is recorded, but whose claim in it to a recent import has yet to be applied."""
-        self.postponed_handovers: dict[NodeId, int] = {}
-        """Target -> the migrating slots, as bits, whose first claim was postponed. Its next claim counts as the first."""
-        self.opened_as_primary = 0
-        """The slots, as bits, that this node has marked as migrating since it last started or was a replica."""
+        """Migration name -> slots of this node that a target without handover numbers may claim."""
+        self.imports: dict[str, SlotGrant] = {}
+        """Migration name -> slots whose keys this node is receiving, as the target or as its replica."""
         self.news = SlotNews()
         self.unclaimed = 0
-        """The slots, as bits, that their owner has stopped claiming. They stay assigned to it until another node claims
+        """The slots, as bits, that their owner does not claim itself. They stay assigned to it until another node claims
         them."""
         self.assigned_count = 0
         """The number of slots that have an owner."""
@@ -204,16 +178,6 @@ class SlotMap:
         """Return whether `slot` is unassigned, or its recorded owner no longer advertises it in its pings."""
         return self.owner_of(slot) is None or bool(self.unclaimed >> slot & 1)
 
-    def recent_import_bits(self) -> int:
-        """Return a bitmask (bit n is slot n) of the slots that this shard recently received with SETSLOT NODE.
-
-        A slot stays in it until its previous shard can no longer claim it.
-        """
-        bits = 0
-        for recent in self.recent_imports.values():
-            bits |= recent.bits
-        return bits
-
     def ranges_of(self, node: NodeId) -> list[SlotRange]:
         """Return the slots that `node` owns as a minimal list of ranges, in ascending order."""
         ranges = self._ranges.get(node)
@@ -246,44 +210,6 @@ class SlotMap:
         self.version += 1
         return touched
 
-    def record_import(self, bits: int, source: NodeId, now_ms: int) -> None:
-        """Record that the slots in the bitmask `bits` were imported from the node `source` with SETSLOT NODE.
-
-        While the record exists, stale claims by `source` to those slots are ignored.
-        """
-        recent = self.recent_imports.setdefault(source, RecentImport())
-        recent.unreleased |= bits
-        recent.imported_ms = now_ms
-
-    def mark_migrating(self, slot: int, target: NodeId, now_ms: int) -> None:
-        """Mark `slot` as migrating to `target`, and record the time if the slot was recently imported."""
-        self.migrating[slot] = target
-        for recent in self.recent_imports.values():
-            if recent.bits >> slot & 1:
-                recent.reopened_ms = now_ms
-
-    def record_export(self, bits: int, target: NodeId) -> None:
-        """Record that the slots in the bitmask `bits` were given to `target` with SETSLOT NODE.
-
-        This lets the source reclaim them if the target fails over and no node claims them.
-        """
-        if bits:
-            self.recent_exports[target] = self.recent_exports.get(target, 0) | bits
-
-    def forget_imports(self, bits: int) -> None:
-        """Drop the record that the slots in the bitmask `bits` were recently imported with SETSLOT NODE.
-
-        Claims by their previous owner are then no longer ignored. Call this when they have moved on or their ownership
-        is settled.
-        """
-        for source, recent in list(self.recent_imports.items()):
-            recent.unreleased &= ~bits
-            recent.released &= ~bits
-            recent.given_up &= ~bits
-            recent.outbids = [claimed & ~bits for claimed in recent.outbids]
-            if not recent.bits:
-                del self.recent_imports[source]
-
     def close_slot(self, slot: int) -> None:
         """Clear the migrating or importing state of `slot`."""
         self.migrating.pop(slot, None)
@@ -291,22 +217,13 @@ class SlotMap:
         self.version += 1
 
     def close_all_slots(self) -> None:
-        """Clear all migrating and importing marks, and all records of slots recently moved with SETSLOT NODE."""
-        self.recent_imports.clear()
-        self.recent_exports.clear()
+        """Clear all migrating and importing marks."""
         self.migrating.clear()
         self.importing.clear()
         self.version += 1
 
     def close_slots_with(self, node: NodeId) -> None:
-        """Clear the migrating and importing marks that name `node`, and the records of recent moves to or from it.
-
-        Call this when `node` leaves the cluster.
-        """
-        self.recent_imports.pop(node, None)
-        self.recent_exports.pop(node, None)
-        self.postponed_claimants.discard(node)
-        self.postponed_handovers.pop(node, None)
+        """Clear the migrating and importing marks that name `node`, which is leaving the cluster."""
         for open_slots in (self.migrating, self.importing):
             for slot in [slot for slot, peer in open_slots.items() if peer == node]:
                 del open_slots[slot]

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from hashslot.gossip.detector import should_mark_failed
 from hashslot.gossip.events import Connect, Level, LinkId
+from hashslot.gossip.handover_status import NO_HANDOVERS
 from hashslot.gossip.ids import Address, NodeId, RandomSource
 from hashslot.gossip.interfaces import ClusterLayer
 from hashslot.gossip.members import (
@@ -192,6 +193,11 @@ class GossipCore:
             extensions = build_own_extensions(self.members, receiver, now_ms)
         if receiver is not None and (status := self.cluster.build_sync_status(receiver)) is not None:
             extensions = replace(build_own_extensions(self.members, receiver, now_ms), sync=status)
+        if link.peer_digest is not None:
+            # The receiver trusts only a link that it has opened, so no records are sent on the others.
+            handovers = self.cluster.build_handover_status(receiver, link.peer_digest if link.is_inbound else None)
+            if handovers is not NO_HANDOVERS:
+                extensions = replace(extensions, handovers=handovers)
         gossip: tuple[GossipEntry, ...] = ()
         if with_gossip:
             gossip = build_gossip_section(self.members, receiver, self.random, self.suspects.values(), self.wall_ahead_ms)
@@ -216,6 +222,13 @@ class GossipCore:
         """
         if member.is_hashslot and member.inbound_link is not None:
             self.send_ping(member.inbound_link, MessageType.PING, now_ms, with_gossip=False)
+
+    def notify(self, member: Member, now_ms: int) -> None:
+        """Send this node's state to `member` by the quickest way: `push_state` if possible, and otherwise a PONG."""
+        if member.is_hashslot and member.inbound_link is not None:
+            self.push_state(member, now_ms)
+        elif member.link is not None and not member.in_handshake:
+            self.send_ping(member.link, MessageType.PONG, now_ms)
 
     def broadcast(self, message: Message) -> None:
         """Send `message` on the outbound link of every member that has one and is not in handshake."""

@@ -18,6 +18,7 @@ from hashslot.gossip.fields import (
     is_human_nodename,
     is_ip_of_version,
 )
+from hashslot.gossip.handover_status import NO_HANDOVERS, decode_handover_status, encode_handover_status
 from hashslot.gossip.ids import ID_LENGTH, NO_CLIENT_ADDRESS, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import Extensions, ExtensionType
 from hashslot.gossip.sync_status import SyncStatus, decode_sync_status, encode_sync_status
@@ -58,6 +59,7 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
     human_nodename: str | None = None
     shard_id: ShardId | None = None
     sync: SyncStatus | None = None
+    handovers = NO_HANDOVERS
     ipv4: str | None = None
     ipv6: str | None = None
     ports = {int(ExtensionType.CLIENT_PORT): 0, int(ExtensionType.CLIENT_TLS_PORT): 0}
@@ -94,11 +96,13 @@ def _decode_uncached(frame: bytes, count: int) -> Extensions:
             (ports[kind],) = _PORT.unpack(data)
         elif kind == ExtensionType.SYNC_STATUS:
             sync = decode_sync_status(data)
+        elif kind == ExtensionType.HANDOVER_STATUS:
+            handovers = decode_handover_status(data)
         else:
             unknown.append((kind, data))
     expect_length(frame, offset)
     client_address = ClientAddress(ipv4, ipv6, *ports.values()) if ipv4 or ipv6 or any(ports.values()) else NO_CLIENT_ADDRESS
-    return Extensions(hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address, sync)
+    return Extensions(hostname, human_nodename, shard_id, tuple(forgotten), tuple(unknown), client_address, sync, handovers)
 
 
 def _decode_name(data: bytes, is_valid: Callable[[str], bool]) -> str | None:
@@ -148,6 +152,8 @@ def encode_extensions(extensions: Extensions) -> tuple[bytes, int]:
         parts.append(_encode_extension(ExtensionType.SHARD_ID, encode_id(extensions.shard_id)))
     if extensions.sync is not None:
         parts.append(_encode_extension(ExtensionType.SYNC_STATUS, encode_sync_status(extensions.sync)))
+    if extensions.handovers != NO_HANDOVERS:
+        parts.append(_encode_extension(ExtensionType.HANDOVER_STATUS, encode_handover_status(extensions.handovers)))
     if len(parts) > MAX_EXTENSIONS:
         raise CodecError(f"{len(parts)} extensions in one message")
     return b"".join(parts), len(parts)

@@ -13,7 +13,7 @@ from hashslot.gossip import handshake
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.detector import add_report, can_clear_fail, count_reports, has_recovered_for_majority, withdraw_report
 from hashslot.gossip.events import Level
-from hashslot.gossip.ids import Address, NodeId
+from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.gossip.members import (
     EXTENSIONS,
     FAIL,
@@ -145,16 +145,19 @@ def process_extensions(gossip: GossipCore, sender: Member, message: Ping, now_ms
             extensions.client_address,
         )
         gossip.outbox.mark_changed(update_state=False)
-    shard_id = extensions.shard_id or (sender.primary.shard_id if sender.primary is not None else None)
-    if shard_id is not None and shard_id != sender.shard_id:
-        sender.shard_id = shard_id
-        for replica in sender.replicas:
-            replica.shard_id = shard_id
-        gossip.outbox.mark_changed(update_state=False)
+    update_shard_id(gossip, sender, extensions.shard_id or (sender.primary.shard_id if sender.primary is not None else None))
     for node, seconds in extensions.forgotten:
         if node == gossip.myself.id:
             sender.meet_sent_ms = 0  # Another MEET would undo the FORGET.
         _process_forgotten_node(gossip, node, seconds, now_ms)
+
+
+def update_shard_id(gossip: GossipCore, member: Member, shard_id: ShardId | None) -> None:
+    """Record that `member` and its replicas are in the shard `shard_id`, unless that is None."""
+    if shard_id is not None and shard_id != member.shard_id:
+        for each in (member, *member.replicas):
+            each.shard_id = shard_id
+        gossip.outbox.mark_changed(update_state=False)
 
 
 def _process_forgotten_node(gossip: GossipCore, node: NodeId, seconds: int, now_ms: int) -> None:

@@ -85,6 +85,7 @@ def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None
         verification.has_unverified_changes(sender, header)
         or (extensions is not NO_EXTENSIONS and gossip_section.has_changed_extensions(sender, extensions))
         or (extensions.sync is not None and extensions.sync.differs_from(sender.sync))
+        or (sender.handovers is not None and extensions.handovers != sender.handovers)
         or (gossip.suspects and _has_new_failure_report(gossip, sender, message))
     ):
         verification.request_verification(gossip, sender, now_ms)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.members import BusLink, Member
 from hashslot.gossip.messages import BusHeader, Message, Update
 from hashslot.gossip.sync_status import SyncStatus
@@ -21,6 +22,9 @@ class ClusterLayer(Protocol):
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
         """Act on the sync `status` in a trusted ping from `sender`. Called before `on_verified_ping`."""
 
+    def build_handover_status(self, receiver: Member | None, known_digest: int | None) -> HandoverStatus:
+        """Return this node's handover status for `receiver`, with all records unless `known_digest` is None or current."""
+
     def voter_count(self) -> int:
         """Return the number of primaries that own slots."""
 
@@ -30,7 +34,7 @@ class ClusterLayer(Protocol):
         Called for every trusted message, that is, one on a link that this node opened.
         """
 
-    def on_verified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:
+    def on_verified_ping(self, sender: Member, header: BusHeader, status: HandoverStatus, now_ms: int) -> None:
         """Update the role and slots of `sender` from a trusted PING, PONG or MEET (one on a link that this node opened)."""
 
     def on_unverified_ping(self, sender: Member, header: BusHeader, link: BusLink, now_ms: int) -> None:

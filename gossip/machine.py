@@ -35,6 +35,7 @@ from hashslot.gossip.messages import BusHeader, Fail, LightPublish, Message, Mes
 LINK_SILENT_TIMEOUTS = 2
 """A member's inbound link can be replaced by a newer one after it has been silent for this many node timeouts."""
 _EXTENSIONS_FLAG = int(MessageFlag.EXTENSIONS)
+_NUMBERED_FLAG = int(MessageFlag.NUMBERED)
 
 _DELIVERING_STATES = tuple(state for state, row in TREATMENTS.items() if row[LightPublish] is Treatment.DELIVER)
 
@@ -161,6 +162,8 @@ class Gossip(GossipCore):
             if not self._check_sender_matches_link(link, message.header, message):
                 return
             sender = self._identify_sender(link, message.header, now_ms)
+        if isinstance(message, Ping) and int(message.header.message_flags) & _NUMBERED_FLAG:
+            link.peer_digest = message.extensions.handovers.digest
         treatment = TREATMENTS[link.state][type(message)]
         if treatment is Treatment.TRUST:
             assert not link.is_inbound, "only messages on a link that this node opened are trusted"
@@ -206,6 +209,7 @@ class Gossip(GossipCore):
         """
         if int(header.message_flags) & _EXTENSIONS_FLAG:
             sender.flags |= EXTENSIONS
+        sender.lacks_numbers = not int(header.message_flags) & _NUMBERED_FLAG
         sender.data_received_ms = now_ms
         sender.prior_silence_ms = 0
         self.cluster.on_verified_header(sender, header, now_ms)
@@ -293,7 +297,9 @@ class Gossip(GossipCore):
             self._on_pong(sender, link, now_ms)
         if message.extensions.sync is not None:
             self.cluster.on_verified_sync_status(sender, header, message.extensions.sync, now_ms)
-        self.cluster.on_verified_ping(sender, header, link, now_ms)
+        if header.primary is None and sender.shard_id is None:  # The handover records may name its shard.
+            gossip_section.update_shard_id(self, sender, message.extensions.shard_id)
+        self.cluster.on_verified_ping(sender, header, message.extensions.handovers, now_ms)
         sender.has_gossiped |= bool(message.gossip)
         gossip_section.process_gossip(self, sender, message.gossip, now_ms)
         gossip_section.process_extensions(self, sender, message, now_ms)

@@ -17,6 +17,7 @@ from enum import IntEnum
 from msgspec import Struct, field
 
 from hashslot.gossip.events import LinkId
+from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, RandomSource, ShardId
 from hashslot.gossip.messages import BusHeader, GossipEntry, Message, MessageFlag, NodeFlag
 from hashslot.gossip.sync_status import SyncStatus
@@ -89,6 +90,8 @@ class BusLink(Struct, eq=False):
     supports_extensions: bool = False
     """The peer understands extensions, so every ping on this link carries this node's shard ID. Valkey needs that: if a ping
     without it is overtaken by a later message on another link, Valkey permanently mistakes a new replica for a primary."""
+    peer_digest: int | None = None
+    """The digest of the handover numbers in the last ping on this link. None unless the peer has such numbers."""
     named_sender: NodeId | None = None
     """The node that the last full header named, while the link had no member."""
 
@@ -157,6 +160,12 @@ class Member(Struct, eq=False):
     """The header of its last verified ping. None before the first."""
     sync: SyncStatus | None = None
     """The last sync status in its verified pings. None if it has sent none."""
+    handovers: HandoverStatus | None = None
+    """The last handover status in its verified pings, without the records. None if it has sent none."""
+    lacks_numbers: bool = False
+    """It is known to have no handover numbers: it is a Redis or Valkey node, or hashslot 0.3 or earlier."""
+    has_joined_empty: bool = False
+    """It has been seen without slots, and with this cluster's handover numbers."""
     epoch_changed_ms: int = 0
     """When the current epoch in `verified_header` last increased."""
     acked_ping_ms: int = 0

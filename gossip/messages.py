@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from hashslot.gossip.handover_status import NO_HANDOVERS, HandoverStatus
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, ClientAddress, NodeId, ShardId
 from hashslot.gossip.sync_status import SyncStatus
 
@@ -65,8 +66,9 @@ def node_flags(value: int) -> NodeFlag:
 class MessageFlag(IntFlag):
     """The first of the header's three message-flag bytes.
 
-    The last four are specific to hashslot, and other servers ignore them. HASHSLOT marks a sender that understands the sync
-    status and RECOVERING. In `cluster/failover/`, `restarts.py` explains RECOVERING, `hidden_majority.py` NO_LEASE, and
+    The last five are specific to hashslot, and other servers ignore them. HASHSLOT marks a sender that understands the sync
+    status and RECOVERING, and NUMBERED one that has handover numbers.
+    In `cluster/failover/`, `restarts.py` explains RECOVERING, `hidden_majority.py` NO_LEASE, and
     `isolated_primary.py` NO_MAJORITY.
     """
 
@@ -74,6 +76,7 @@ class MessageFlag(IntFlag):
     PAUSED = 1
     FORCE_VOTE = 2
     EXTENSIONS = 4
+    NUMBERED = 8
     NO_MAJORITY = 16
     NO_LEASE = 32
     HASHSLOT = 64
@@ -89,7 +92,7 @@ def message_flags(value: int) -> MessageFlag:
 class ExtensionType(IntEnum):
     """The ping extension types.
 
-    Redis and Valkey agree on 0 to 3. 4 to 7 are Valkey's; Redis 8 uses 4 for its internal secret. The last is hashslot's.
+    Redis and Valkey agree on 0 to 3. 4 to 7 are Valkey's; Redis 8 uses 4 for its internal secret. The rest are ours.
     """
 
     HOSTNAME = 0
@@ -101,6 +104,7 @@ class ExtensionType(IntEnum):
     CLIENT_PORT = 6
     CLIENT_TLS_PORT = 7
     SYNC_STATUS = 0x4853
+    HANDOVER_STATUS = 0x4854
 
 
 class BusHeader(Struct, frozen=True):
@@ -156,6 +160,7 @@ class Extensions(Struct, frozen=True):
     client_address: ClientAddress = NO_CLIENT_ADDRESS
     """What clients are given instead of the header's address and ports, if they use a different network."""
     sync: SyncStatus | None = None
+    handovers: HandoverStatus = NO_HANDOVERS
 
 
 NO_EXTENSIONS = Extensions()

@@ -379,8 +379,10 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     # A manual failover pauses only writes, and in a synchronous shard the former primary's reads must not be stale.
     is_synchronous = bool(sync_queries.get_required_epoch(core, core.myself))
     former_may_serve = not is_takeover and (is_synchronous if core.election.is_manual else core.election.overrides_lease)
-    roles.become_primary(core, new_shard=False)
+    roles.become_primary(core)
     core.assign_slots(bits, core.myself)
+    for slot in [slot for slot in core.slotmap.migrating if not bits >> slot & 1]:
+        core.slotmap.close_slot(slot)  # The stream from the former primary was behind the bus.
     for member in core.members.values():
         member.last_pong_sent_ms = now_ms  # The former primary may have just renewed this member's lease.
     voting.inherit_votes(core, now_ms)

@@ -131,6 +131,12 @@ def may_have_been_replaced(core: ClusterCore, now_ms: int) -> bool:
     return is_needed(core) and now_ms > expiry_ms(core) + core.settings.node_timeout_ms
 
 
+def may_have_successor(core: ClusterCore, now_ms: int) -> bool:
+    """Return whether a replica may have replaced this primary: its lease has expired, and one has not answered lately."""
+    is_voted_out = now_ms < core.myself.lease_blocked_until_ms
+    return is_voted_out or (has_expired(core, now_ms) and not _is_followed_by_whole_shard(core, now_ms))
+
+
 def may_vote_in_other_shards(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this primary is sure enough that it has no successor, which would vote as well.
 

@@ -109,7 +109,7 @@ def on_mfstart(core: ClusterCore, replica: Member, now_ms: int) -> None:
     """
     if replica.primary is not core.myself or core.myself.is_replica:
         return
-    if core.slotmap.grants:  # A successor would not know of the grants, and would claim slots that another node is taking.
+    if core.slotmap.grants:  # A successor would claim slots that a target without handover numbers is taking.
         core.outbox.log(
             Level.WARNING, f"Manual failover to {replica.display_name} refused: a slot migration is being finalized."
         )

@@ -6,8 +6,10 @@ sides prevent that. Each can do so alone, because the other may be a Redis or Va
 - A restarted primary waits until its replicas have advertised their offsets. If one has a higher offset, the primary
   waits for it to take over: its cluster state stays fail, it refuses full syncs, and it sets the RECOVERING flag on the
   bus (which only hashslot understands). If that replica knows only Redis's rules, the primary soon stops answering pings,
-  so that the replica sees it fail. It still listens, votes and accepts a successor. Meanwhile it neither writes, expires
-  nor evicts, so that its offset stays comparable.
+  so that the replica sees it fail. It still listens, votes and accepts a successor.
+- **Until it is confirmed (`is_confirmed`), a primary changes neither its offset, its slots nor its epoch.** A write, even
+  the DEL of an expired key, could raise its offset above the replica's. Without its slots it would stop waiting, and with
+  a new epoch it would outbid its successor. In each case, the replica would copy the older data.
 - A primary that stopped before its files held the data of its last full sync knows that from nodes.conf. It counts its
   offset as 0, and waits for every node of its shard without a time limit.
 - A replica refuses a full sync from the primary whose stream it holds if the offered history is different and shorter
@@ -180,51 +182,36 @@ def stop_waiting(core: ClusterCore, now_ms: int) -> None:
     core.gossip.unmute(now_ms)
 
 
-def refuses_replicas(core: ClusterCore) -> bool:
-    """Return whether no node may copy from this primary, because its data is known or suspected to be incomplete."""
-    return (core.recovery.lacks_data and core.myself.is_voter) or core.sync.stage in (SyncStage.PENDING, SyncStage.FENCED)
+def is_confirmed(core: ClusterCore) -> bool:
+    """Return False if this is a primary that may lack data which a replica has. `core.is_confirmed` holds the result.
 
-
-def refuses_migrations(core: ClusterCore) -> bool:
-    """Return whether this primary must neither import nor export slots, because a replica may have more data.
-
-    An import could raise its offset above that replica's, and an export would leave the replica's keys behind.
+    A restarted primary is confirmed once every replica has answered with no more data, or it has stopped waiting.
     """
-    recovery = core.recovery
-    is_unchecked = recovery.stage is RecoveryStage.CHECKING and core.rejoining
-    is_waiting = is_unchecked or recovery.stage is RecoveryStage.WAITING or recovery.lacks_data
-    return (is_waiting and core.myself.is_voter) or core.sync.stage is SyncStage.FENCED
-
-
-def must_keep_offset(core: ClusterCore) -> bool:
-    """Return whether this restarted primary must write nothing, not even the DEL of an expired key.
-
-    That could raise its offset above that of a replica with more data, which would then copy from it.
-    """
-    return not core.ok and refuses_migrations(core) and bool(_eligible_replicas(core))
-
-
-def must_keep_slots(core: ClusterCore) -> bool:
-    """Return whether this restarted primary must not unassign its slots, because a replica is ahead or has yet to answer.
-
-    Without slots it would stop waiting, and that replica could copy its older data.
-    """
-    return must_keep_offset(core) and any(
+    if core.sync.stage is SyncStage.FENCED or (core.recovery.lacks_data and core.myself.is_voter):
+        return False
+    return not _is_recovering(core) or not any(
         not replica.has_answered or replica.offset > core.advertised_offset for replica in _eligible_replicas(core)
     )
 
 
-def should_defer_full_sync(core: ClusterCore, offset: int) -> bool:
-    """Return whether this just-restarted primary must postpone the full sync of a replica that may have more data.
+def _is_recovering(core: ClusterCore) -> bool:
+    """Return whether this primary has restarted with slots, and has yet to decide whether to serve them."""
+    stage = core.recovery.stage
+    return core.myself.is_voter and (stage is RecoveryStage.WAITING or (stage is RecoveryStage.CHECKING and core.rejoining))
 
-    True while the primary is still loading its data file, or if the replica's replication `offset` is above the
-    primary's.
+
+def refuses_replica(core: ClusterCore, offset: int | None = None) -> bool:
+    """Return whether a replica may not copy from this primary, whose data is known or suspected to be incomplete.
+
+    `offset` is the replica's replication offset, if it has any data.
     """
-    recovery, myself = core.recovery, core.myself
-    undecided = core.rejoining or recovery.stage is RecoveryStage.WAITING
-    serves = myself.is_primary and myself.slot_count > 0
-    may_have_less = core.loading or (core.offset_is_comparable and offset > core.offset)
-    return serves and undecided and may_have_less and recovery.stage is not RecoveryStage.DONE
+    if (core.recovery.lacks_data and core.myself.is_voter) or core.sync.stage in (SyncStage.PENDING, SyncStage.FENCED):
+        return True
+    return (
+        offset is not None
+        and _is_recovering(core)
+        and (core.loading or (core.offset_is_comparable and offset > core.offset))
+    )
 
 
 # The replica ----------------------------------------------------------------------------------------------------------
@@ -334,6 +321,10 @@ def tick(core: ClusterCore, now_ms: int) -> None:
     primary = core.myself.primary
     if not core.challenge.is_open or (primary is not None and is_fenced(primary)):
         return
+    get_number = core.handovers.table.get_number
+    is_undecided = any(get_number(each.ranges[0][0]) < each.number for each in core.slotmap.imports.values())
+    if is_undecided and primary is not None and not primary.slot_count:
+        core.challenge.since_ms = now_ms  # This replica can stand only when its shard receives the slots that it holds.
     is_late = now_ms - core.challenge.since_ms > max_wait_ms(core.settings.node_timeout_ms)
     if is_late or not sync_queries.is_in_sync(core, core.myself):
         _abandon_failover(core)

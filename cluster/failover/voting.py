@@ -30,6 +30,7 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
   vote still stops its renewal, and the winner waits before it serves (`restarts.py`).
 - A restarted primary that is waiting for its replica to take over (`restarts.py`) votes for that replica, although the
   primary has not failed.
+- A vote is preceded by this node's handover numbers, so that the winner serves no slot that its shard has handed over.
 - In a synchronous shard, only a member of the in-sync set gets a vote. Any other would fail the fence (`sync_epochs.py`).
 """
 
@@ -37,11 +38,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from hashslot.cluster import claims
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import hidden_majority, lease, restarts
 from hashslot.cluster.failover.failover_state import RecoveryStage, Vote
+from hashslot.cluster.ownership import claims
 from hashslot.cluster.saved_state import SavedVote
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.synchronous import sync_queries
@@ -326,6 +327,8 @@ def _send_vote(core: ClusterCore, candidate: Member, link: BusLink) -> None:
         else candidate.link
     )
     reply_link = preferred_link if preferred_link is not None and preferred_link.opened else link
+    if reply_link.is_inbound and reply_link.peer_digest not in (None, core.handovers.digest):
+        core.gossip.push_state(candidate, core.gossip.ticked_ms)  # On another link, the candidate asks for them first.
     core.outbox.send(reply_link.id, FailoverAuthAck(core.build_header()))
 
 
@@ -363,7 +366,7 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
         left_ms = last.granted_ms + VOTE_TIMEOUTS * core.settings.node_timeout_ms - now_ms
         if left_ms > 0:
             return f"can't vote about this master before {left_ms} milliseconds"
-    outdated = _stale_claim_reason(core, header)
+    outdated = _stale_claim_reason(core, candidate, header)
     if outdated:
         return outdated
     return "" if _is_manual_failover(header) else _better_candidate_reason(core, candidate, primary, now_ms)
@@ -375,13 +378,16 @@ def _could_create_second_majority(core: ClusterCore, candidate: Member, now_ms: 
     return hidden_majority.is_possible(core, others, now_ms)
 
 
-def _stale_claim_reason(core: ClusterCore, header: BusHeader) -> str:
+def _stale_claim_reason(core: ClusterCore, candidate: Member, header: BusHeader) -> str:
     """Return why to deny a vote if the request's `header` claims slots that a primary owns in a higher config epoch.
 
-    Returns "" if it does not.
+    Returns "" if it does not. The epochs of other shards count only if the candidate has this node's handover numbers.
     """
-    claimed = int.from_bytes(header.slots, "little")
+    claimed, status = int.from_bytes(header.slots, "little"), candidate.handovers
+    has_other_numbers = status is not None and status.digest != core.handovers.digest
     for node in core.slotmap.owners():
+        if has_other_numbers and core.get_shard_name(core.members[node]) != core.get_shard_name(candidate):
+            continue
         epoch = core.members[node].config_epoch
         if epoch > header.config_epoch and core.slotmap.claimed_bits(node) & claimed:
             slot = bits_to_slots(core.slotmap.claimed_bits(node) & claimed)[0]

@@ -67,10 +67,15 @@ class ImportAccepted(Struct, frozen=True):
 
 
 class JobFailure(Struct, frozen=True):
-    """The job cannot continue. If `connection_lost` is true, any messages in flight from the peer are lost too."""
+    """The job cannot continue."""
 
     reason: str
-    connection_lost: bool = False
+
+
+class GrantRefused(Struct, frozen=True):
+    """Source: `JobAction.GRANT` has changed nothing."""
+
+    reason: str
 
 
 class PeerMessage(Struct, frozen=True):
@@ -100,47 +105,22 @@ class CancelRequested(Struct, frozen=True):
 
 
 class OwnershipStatus(Struct, frozen=True):
-    """This node's current view of who owns the job's slots, and of which nodes have answered its poll.
-
-    "The poll" is the first `JobAction.POLL` after the last action that invalidates earlier answers.
-    """
+    """This node's current view of who owns the job's slots."""
 
     owner: NodeId | None
     """The node that owns all of the slots. None if no single node does."""
-    owned_by_myself: bool = False
-    """`owner` is this node."""
+    taken_bits: int = 0
+    """The bitmask of the slots that the target's shard has received through this job."""
+    is_ruled_out: bool = False
+    """The slots have changed hands in another way, or their owner cannot be asked to, so no grant will come."""
+    is_with_source: bool = False
+    """`owner` is in the source's shard."""
     is_primary: bool = True
     """This node is a primary."""
-    peer_failed: bool = False
-    """The job's peer is marked FAIL or is unknown."""
-    peer_answered: bool = False
-    """The peer has answered a ping sent since the poll."""
-    majority_answered: bool = False
-    """A majority has answered pings sent since the poll."""
-    failing_over: bool = False
-    """A manual failover of this node is in progress."""
-    epoch: int = 0
-    """The config epoch of `owner`. 0 if there is none."""
-    can_bump_epoch: bool = True
+    is_confirmed: bool = True
+    """See `ClusterCore.is_confirmed`."""
+    may_claim: bool = True
     """This node may take a new config epoch."""
-    polled: bool = True
-    """The poll has been sent."""
-    holder_silent: bool = False
-    """A node that may own the slots has neither answered the poll nor failed: `owner`, or without one any primary."""
-    owned_by_my_primary: bool = False
-    """`owner` is the primary of this replica."""
-    is_released: bool = False
-    """The peer has joined this node's shard, or its own shard's primary has itself advertised slots without these."""
-    is_split: bool = False
-    """`owner` is None, but some of the slots are claimed. So they have moved on since this job's handover."""
-    owned_by_failed_sibling: bool = False
-    """`owner` is a failed node of this node's shard, such as the target that this node has replaced."""
-
-
-class TakeoverStatus(Struct, frozen=True):
-    """The peer's answer to `JobAction.QUERY_TARGET` or `QUERY_SOURCE`. `taken_over` is None if it is still undecided."""
-
-    taken_over: bool | None
 
 
 class JobTick(Struct, frozen=True):
@@ -158,7 +138,7 @@ Event = (
     | KeysRemoved
     | CancelRequested
     | OwnershipStatus
-    | TakeoverStatus
+    | GrantRefused
     | JobTick
 )
 
@@ -174,27 +154,17 @@ class JobAction(StrEnum):
     WATCH_BACKLOG = "watch backlog"
     """Source: report `BacklogDrained` as soon as the send backlog is small."""
     PAUSE = "pause"
-    """Pause writes to the slots."""
+    """Source: pause writes to the slots."""
     GRANT = "grant"
-    """Source: accept the target's claim to the slots from here on. This must be on disk before any later
-    effect is applied.
-    """
-    POLL = "poll"
-    """Ping all primaries. `OwnershipStatus` reports their answers."""
+    """Source: hand the slots over, or accept the claim of a target without handover numbers. Or report `GrantRefused`."""
     RESUME = "resume"
-    """Resume writes, or redirect them to the new owner. On the source, this also revokes the grant."""
-    QUERY_TARGET = "ask"
-    """Source: ask the target, on a new connection, whether it has taken over."""
-    QUERY_SOURCE = "ask source"
-    """Target: ask the source, on a new connection, whether it has kept the slots for good."""
-    RECLAIM = "reclaim"
-    """Source: take an epoch above any that the target can claim. Invalidates earlier poll answers."""
+    """Source: resume writes, or redirect them to the new owner."""
     SYNC_REPLICAS = "confirm"
     """Target: report `ReplicasSynced` when the replicas have caught up."""
-    RESERVE_EPOCH = "reserve"
-    """Target: choose the epoch for the claim and advertise a higher current epoch. Invalidates earlier poll answers."""
     TAKE_SLOTS = "take"
-    """Target: make the keys visible, take the slots, save that and announce it. Invalidates earlier poll answers."""
+    """Target: claim the slots of a source without handover numbers."""
+    REQUEST_CANCELLATION = "cancel"
+    """Target: ask the owner of the slots to rule out the grant, until the job ends."""
     REMOVE_KEYS = "clean"
     """Target: delete the imported keys, then report `KeysRemoved`."""
     DISCONNECT = "unlink"

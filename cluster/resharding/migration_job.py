@@ -70,9 +70,7 @@ class MigrationJob:
 
     @property
     def grant(self) -> SlotGrant:
-        """A record of this job's name, slots and other node, saved in nodes.conf while the target may
-        take over the slots.
-        """
+        """This job's name, slots and other node."""
         return SlotGrant(self.name, self.peer, self.ranges)
 
     @property

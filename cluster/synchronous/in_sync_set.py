@@ -76,15 +76,6 @@ def is_synchronous(core: ClusterCore) -> bool:
     return bool(sync_queries.get_required_epoch(core, core.myself))
 
 
-def must_hold_reads(core: ClusterCore, slot: int) -> bool:
-    """Return whether reads of `slot` must wait, because the other side of its atomic migration may be accepting writes.
-
-    That is so on both sides, from the grant until they know who owns the slot. Only a synchronous shard promises this.
-    """
-    grants = (*core.slotmap.grants.values(), *core.slotmap.accepted_grants.values())
-    return is_synchronous(core) and any(first <= slot <= last for grant in grants for first, last in grant.ranges)
-
-
 def can_commit(core: ClusterCore, now_ms: int) -> bool:
     """Return whether this node can expect its committed offset to advance. If not, held replies have an unknown outcome."""
     if core.myself.is_replica:

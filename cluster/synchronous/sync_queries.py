@@ -14,7 +14,7 @@ def is_wanted(core: ClusterCore) -> bool:
 
 def may_have_keys(core: ClusterCore) -> bool:
     """Return whether this primary owns slots or is receiving some."""
-    return bool(core.myself.slot_count or core.slotmap.importing or core.slotmap.accepted_grants)
+    return bool(core.myself.slot_count or core.slotmap.importing or core.slotmap.imports)
 
 
 def needs_confirmation(core: ClusterCore) -> bool:

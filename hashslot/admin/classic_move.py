@@ -146,14 +146,11 @@ class ClassicMove:
         source, target = (self.cluster.connection_to(node) for node in (self.move.source, self.move.target))
         try:
             empty = [slot for slot, count in zip(slots, count_slot_keys(target, slots), strict=True) if count == 0]
-            send_setslot(source, empty, "STABLE")
-            # Count again: a client that was redirected with ASK may have written to the target in the meantime.
-            filled = [slot for slot, count in zip(slots, count_slot_keys(target, slots), strict=True) if count != 0]
-            send_setslot(source, [slot for slot in filled if slot in empty], "MIGRATING", self.move.target)
-            send_setslot(target, [slot for slot in empty if slot not in filled], "STABLE")
+            closed = close_empty_imports(target, empty, self.move.source)
+            send_setslot(source, closed, "STABLE")
         except AdminError:
             return list(slots)
-        return filled
+        return [slot for slot in slots if slot not in closed]
 
 
 class _BatchWorker:
@@ -213,7 +210,7 @@ class _BatchWorker:
 
     def _assign_to_target(self, move: Move, slots: Sequence[int]) -> None:
         """Run SETSLOT NODE for `slots` on the move's target and then on its source."""
-        # The target goes first. With its new epoch it owns the slots, whichever node dies next.
+        # The target goes first. Once it has answered, it owns the slots, whichever node dies next.
         self._setslot(move.target, slots, "NODE", move.target)
         try:
             self._setslot(move.source, slots, "NODE", move.target)
@@ -242,6 +239,17 @@ def send_setslot(connection: AdminConnection, slots: Sequence[int], *args: Comma
             return
         slots = list(refused)
         time.sleep(_SETSLOT_RETRY_S)
+
+
+def close_empty_imports(target: AdminConnection, slots: Sequence[int], source: NodeId) -> list[int]:
+    """Close on `target` those of `slots` that have no keys there, and return them. Only then may `source` close them.
+
+    The keys are counted after the slots are closed, because until then a client that was sent ASK may add one.
+    """
+    send_setslot(target, slots, "STABLE")
+    filled = [slot for slot, count in zip(slots, count_slot_keys(target, slots), strict=True) if count]
+    send_setslot(target, filled, "IMPORTING", source)
+    return [slot for slot in slots if slot not in filled]
 
 
 def _build_setslot_commands(slots: Sequence[int], *args: CommandArg) -> list[Sequence[CommandArg]]:

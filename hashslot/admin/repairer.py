@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from hashslot.admin.classic_move import ProgressReporter, announce_owner, send_setslot
+from hashslot.admin.classic_move import ProgressReporter, announce_owner, close_empty_imports, send_setslot
 from hashslot.admin.connection import AdminError, CommandArg, raise_first_error
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.key_mover import KeyMover, MigrateOptions, OnConflict
@@ -161,6 +161,7 @@ class Repairer:
         Then clear the slots' IMPORTING and MIGRATING state on all nodes.
         """
         self._gather_keys(repair, slots)
+        self._close_abandoned_imports(repair, slots)
         self._finalize_on_new_owner(repair, slots)
         # NODE must come before STABLE. A source that is only closed would accept writes again, and nothing would move
         # them.
@@ -188,7 +189,8 @@ class Repairer:
             return
         _, foreign = self._split_by_ownership(repair.new_owner, slots)
         self._setslot(repair.new_owner, foreign, "IMPORTING", repair.key_sources[0])
-        for source in repair.key_sources:
+        # The owner goes last, because a synchronous one closes the slot on its old target when it redirects its migration.
+        for source in sorted(repair.key_sources, key=lambda node: node == repair.current_owner):
             # MIGRATE works on a slot that is open in either direction, whether or not the node owns it.
             own, foreign = self._split_by_ownership(source, slots)
             self._setslot(source, own, "MIGRATING", repair.new_owner)
@@ -207,16 +209,42 @@ class Repairer:
         finally:
             key_mover.close()
 
+    def _close_abandoned_imports(self, repair: SlotRepair, slots: Sequence[int]) -> None:
+        """Close `slots` on the nodes to which `repair.new_owner` has been migrating them, before it stops redirecting there.
+
+        Raises: AdminError if a client has written to one of them since the repair was planned.
+        """
+        view = self._cluster.observed.members[repair.new_owner].view
+        assert view is not None
+        for target in repair.open_on:
+            abandoned = [slot for slot in slots if view.migrating.get(slot) == target]
+            closed = close_empty_imports(self._cluster.connection_to(target), abandoned, repair.new_owner)
+            if filled := [slot for slot in abandoned if slot not in closed]:
+                name = self._cluster.observed.display_name(target)
+                raise AdminError(f"keys have just arrived in {format_slots(filled)} on {name}")
+
     def _finalize_on_new_owner(self, repair: SlotRepair, slots: Sequence[int]) -> None:
         """Make `repair.new_owner` claim `slots` with CLUSTER SETSLOT NODE, and clear their migration state there."""
         new_owner = repair.new_owner
         view = self._cluster.observed.members[new_owner].view
         assert view is not None
-        # NODE on an importing slot closes it and bumps the epoch. Any other open state needs STABLE.
+        # NODE on an importing slot closes it. Any other open state needs STABLE.
         migrating = [slot for slot in slots if slot in view.migrating]
         self._setslot(new_owner, migrating, "STABLE")
+        if repair.ownerless and repair.current_owner is not None:
+            self._take_from_unreachable_owner(new_owner, [slot for slot in slots if slot in view.importing])
         self._setslot(new_owner, slots, "NODE", new_owner)
         self._setslot(new_owner, slots, "STABLE")
+
+    def _take_from_unreachable_owner(self, node: NodeId, slots: Sequence[int]) -> None:
+        """Make `node` the owner of the `slots` that it is importing. SETSLOT NODE would ask their owner to hand them over.
+
+        It does not if the owner is marked as failed, but that takes a majority of the primaries.
+        """
+        if slots:
+            connection = self._cluster.connection_to(node)
+            connection.execute_many([("CLUSTER", "DELSLOTS", slot) for slot in slots])  # An unassigned one is refused.
+            connection.execute("CLUSTER", "ADDSLOTS", *slots)
 
     def _close_on_other_nodes(self, repair: SlotRepair, slots: Sequence[int]) -> None:
         """Run CLUSTER SETSLOT STABLE for `slots` on the nodes that were migrating or importing them or held their keys.

@@ -135,7 +135,7 @@ def load_membership(directory: Path, manifest: ClusterManifest) -> StoredMembers
     states = dict(_read_saved_states(directory))
     if not states:
         return None
-    newest = max(states.values(), key=lambda state: (state.current_epoch, len(state.nodes)))
+    newest = max(states.values(), key=_rank_state)
     node_dirs = {_find_myself(state).id: node_dir for node_dir, state in states.items()}
     recreated: list[Path] = []
     for member in manifest.members:
@@ -157,6 +157,12 @@ def load_membership(directory: Path, manifest: ClusterManifest) -> StoredMembers
     )
 
 
+def _rank_state(state: SavedState) -> tuple[int, int, int]:
+    """Return a key that is higher for a more recent view. A move of slots raises only their handover numbers."""
+    moves = sum(record.number * (record.last - record.first + 1) for record in state.handovers)
+    return state.current_epoch, len(state.nodes), moves
+
+
 def _rebuild_state_for(state: SavedState, node: NodeId) -> SavedState:
     """Return the contents of a replacement nodes.conf for the node with ID `node`, built from another node's `state`.
 
@@ -167,7 +173,9 @@ def _rebuild_state_for(state: SavedState, node: NodeId) -> SavedState:
         replace(saved, flags=saved.flags | NodeFlag.MYSELF if saved.id == node else saved.flags & ~NodeFlag.MYSELF)
         for saved in state.nodes
     )
-    return SavedState(nodes=nodes, current_epoch=state.current_epoch, last_vote_epoch=state.current_epoch)
+    return SavedState(
+        nodes=nodes, current_epoch=state.current_epoch, last_vote_epoch=state.current_epoch, handovers=state.handovers
+    )
 
 
 def _read_saved_states(directory: Path) -> Iterable[tuple[Path, SavedState]]:

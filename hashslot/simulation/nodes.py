@@ -14,6 +14,8 @@ from itertools import product
 from random import Random
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from hashslot.cluster import events, roles
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.failover.failover_state import ChallengeStage, RecoveryStage, ReplicationLinkState
@@ -43,6 +45,7 @@ class SimNode:
         load_ms: How long loading that data takes.
         lag: How many writes it stays behind as a replica.
         behaves_like_redis: Whether it lacks the protection against primaries that restart empty.
+        has_numbers: Whether it has handover numbers from its next start on. Redis, Valkey and hashslot 0.3 have none.
         reports_stale_data: Whether, as a replica, it considers its data too old for a failover, without telling its peers.
         full_sync_ms: How long a full sync takes. The replica keeps its old data until then.
     """
@@ -79,6 +82,7 @@ class SimNode:
         self.loaded_ms = 0
         self.lag = 0
         self.behaves_like_redis = False
+        self.has_numbers = True
         self.reports_stale_data = False
         self.full_sync_ms = 0
         self.current_full_sync: tuple[NodeId | None, int] = (None, 0)
@@ -115,8 +119,12 @@ class SimNode:
         if saved is None and self.saved is not None:
             saved = parse_nodes_conf(format_nodes_conf(self.saved))
         if saved is not None:
+            saved = saved if self.has_numbers else replace(saved, handovers=(), pending_handovers=())
             self.cluster = ClusterMachine.from_saved(saved, self.settings, self.random, now_ms=now_ms)
             self.saved = self.synced = saved
+        if not self.has_numbers:
+            self.cluster.capabilities &= ~int(MessageFlag.NUMBERED)
+            self.cluster.myself.lacks_numbers = True
         self.running = True
         self.following = (None, "")
         self.loaded_ms = now_ms
@@ -188,6 +196,8 @@ class SimNode:
     def write(self, slot: int, value: int) -> bool:
         """Append the simulated client write `value` to the node's data if it serves `slot` now. Return whether it did."""
         if not self.running or self.paused_events is not None or self.paused_writes or not self.cluster.served_slots[slot]:
+            return False
+        if self.cluster.handovers.pending and self.cluster.handovers.pending_bits >> slot & 1:
             return False
         self.writes.append(value)
         return True
@@ -277,7 +287,7 @@ class SimNode:
                 return False
             self.writes = primary_writes[: max(len(self.writes), len(primary_writes) - self.lag)]
             return True
-        if primary.cluster.should_defer_full_sync(len(self.writes)):
+        if restarts.refuses_replica(primary.cluster, len(self.writes)):
             return False
         if not self.behaves_like_redis and not self.cluster.can_accept_full_sync(len(primary_writes)):
             self.apply_effects(self.cluster.on_full_sync_refused(self.now_ms))
@@ -295,7 +305,7 @@ class SimNode:
     def is_refused_by(self, primary: SimNode) -> bool:
         """Return whether `primary` refuses to let this replica sync."""
         expected = None if self.behaves_like_redis else self.cluster.shard_primary(self.cluster.myself).shard_id
-        may_lack_data = restarts.refuses_replicas(primary.cluster) and not self.is_connected_to(primary)
+        may_lack_data = restarts.refuses_replica(primary.cluster) and not self.is_connected_to(primary)
         return may_lack_data or roles.has_left_shard(primary.cluster, expected)
 
     def is_connected_to(self, primary: SimNode) -> bool:
@@ -306,7 +316,7 @@ class SimNode:
         """Return whether the rules of synchronous mode let this replica copy from `primary`, and report a new connection."""
         if not self.cluster.sync.is_in_use or (self.is_connected_to(primary) and not is_full):
             return True
-        if restarts.refuses_replicas(primary.cluster) or not in_sync_set.may_sync_from_primary(self.cluster):
+        if restarts.refuses_replica(primary.cluster) or not in_sync_set.may_sync_from_primary(self.cluster):
             return False
         self._close_sync_connection()
         self.sync_connection = primary, primary.incarnation, primary.role_changes
@@ -363,7 +373,7 @@ class SimNode:
         self.cluster.loading = self.now_ms < self.loaded_ms
         self.cluster.gossip.wall_ahead_ms = self.wall_offset_ms - self.clock_offset_ms
         if self.behaves_like_redis:
-            self.cluster.capabilities = int(MessageFlag.EXTENSIONS)
+            self.cluster.capabilities, self.cluster.myself.lacks_numbers = int(MessageFlag.EXTENSIONS), True
             self.cluster.recovery.stage, self.cluster.challenge.stage = RecoveryStage.DONE, ChallengeStage.ABANDONED
         if self.cluster.sync.is_in_use and not self.cluster.loading:
             if not self.cluster.sync.is_loaded:

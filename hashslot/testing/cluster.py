@@ -219,8 +219,8 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """Return the nodes that need no restart to return to the initial state. None can stay if slots have moved."""
         intact = [node for node in self._reachable_nodes if node.pid == self._initial_pids[node.number]]
         layout, initial = self._fetch_layout(intact[0]) if intact else {}, self._initial_layout
-        views = self._execute(intact, ["CLUSTER", "NODES"])
-        if any(b"[" in view for (view,) in views):  # A slot is open.
+        views = self._execute(intact, ["CLUSTER", "NODES"], ["CLUSTER", "HANDOVERS"])
+        if any(b"[" in view or handovers for view, handovers in views):  # A slot is open, or has moved.
             return []
         if sorted(slots for slots, _ in layout.values()) != sorted(slots for slots, _ in initial.values()):
             return []

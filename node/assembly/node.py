@@ -14,6 +14,7 @@ from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.gossip.ids import RandomSource, random_id
+from hashslot.gossip.members import Member
 from hashslot.node.access.users import Users
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.assembly.shutdown import ShutdownController
@@ -264,7 +265,7 @@ class Node:
         )  # fmt: skip
         self.key_transit = KeyMigrator(core, propagator, replication, self.rdb_saver, self.blocking, self.search)
         if self.cluster is not None:
-            self.cluster.has_unsent_keys = self.key_transit.has_unsent_keys
+            self.cluster.is_slot_idle = self.migrations.is_slot_idle
         self.setslot_batch = SetslotBatch(self.cluster, self.io)
 
     def _create_queries(self) -> None:
@@ -408,17 +409,31 @@ class Node:
         cluster = self.cluster
         if cluster is None:
             return
-        may_lack_data = restarts.refuses_replicas(cluster) and cluster.myself.is_voter
+        may_lack_data = restarts.refuses_replica(cluster) and cluster.myself.is_voter
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
-        if (is_frozen := restarts.must_keep_offset(cluster)) != bool(self.flags.mask & _OFFSET_FROZEN):
-            self.flags.set(SlowPathFlags.OFFSET_FROZEN, is_frozen)
+        self.migrations.pause_pending_slots()
+        if cluster.is_confirmed == bool(self.flags.mask & _OFFSET_FROZEN):
+            self._set_offset_frozen(not cluster.is_confirmed)
         primary = cluster.shard_primary(cluster.myself)
-        state = (cluster.slotmap.version, primary.id)
-        if state == self._seen_slot_state:
-            if self.migrations.is_polling:
-                self.migrations.check_ownership()
-            return
+        if (state := (cluster.slotmap.version, primary.id)) != self._seen_slot_state:
+            self._on_owners_changed(cluster, primary, state)
+        self.migrations.answer_handovers()
+
+    def _set_offset_frozen(self, is_frozen: bool) -> None:
+        """Keep the replication stream of an unconfirmed primary from growing, or catch up once it is confirmed."""
+        if is_frozen and self.propagator.is_grouping:
+            return  # A long script must first propagate what it has written.
+        self.flags.set(SlowPathFlags.OFFSET_FROZEN, is_frozen)
+        if is_frozen:
+            self.migrations.on_offset_frozen()
+        elif not self.replication.is_replica:
+            self.migrations.on_confirmed()
+            if self.replication.primary_side.online_replicas:
+                self.replication.ping_if_stream_empty()
+
+    def _on_owners_changed(self, cluster: ClusterMachine, primary: Member, state: tuple[int, str]) -> None:
+        """The part of `on_slots_changed` that depends only on `state`: the slot map's version, and the shard's `primary`."""
         if primary.id != self._seen_slot_state[1]:
             self.pubsub.on_slots_lost(lambda slot: False)  # As in Redis, a failover ends all shard subscriptions.
         self._seen_slot_state = state

@@ -119,6 +119,8 @@ class Admission:
             forbidding = _UNWRITABLE | _REDIRECTED
         elif flags & _READS and not states & _READONLY:
             forbidding = _REDIRECTED
+        if flags & _READS and flags & _REPLICATES:
+            forbidding |= _OFFSET_FROZEN  # PFCOUNT propagates its cached count.
         if flags & _DENYOOM:
             forbidding |= _OUT_OF_MEMORY
         if not flags & _ALLOWS_STALE:

@@ -407,6 +407,9 @@ class Executor:
                     if client.slow_path_flags & _RESTRICTED and (error := node.users.recheck_queued(client, command, args)):
                         replies.append(error)
                         continue
+                    if self._flags.mask & _EXPORTING and (error := self._refuse_if_paused(client, command, args)):
+                        replies.append(error)
+                        continue
                     if slow_path_flags & _RECORDING_ACCESS and command.key_index:
                         node.key_access.record_access(client, command, args)
                     replies.append(budget.run(command, call, client, command, args, slow_path_flags))
@@ -416,6 +419,13 @@ class Executor:
             self._metering.record_transaction(len(queued), self._replication.offset - start_offset)
         node.blocking.serve_ready_keys()
         return replies
+
+    def _refuse_if_paused(self, client: Client, command: Command, args: Args) -> CommandError | None:
+        """Return the error for a queued write to a slot whose handover an earlier command of its transaction has begun."""
+        if not self._node.migrations.must_postpone(client, command, args):
+            return None
+        self._node.stats.record_error("TRYAGAIN")
+        return CommandError("TRYAGAIN The slot is being handed over to another node")
 
     def run_for_native_exec(self, client: Client, command: Command, args: Args) -> bytes | Deferred:
         """Run one command of a transaction that the native engine has admitted, and return its encoded reply or error.
@@ -641,6 +651,8 @@ class Executor:
             self._redirect_early(client, command, args, slow_path_flags)  # This node may just have been replaced.
             raise CommandError(rejection)
         if slow_path_flags & (_MIGRATING_KEYS | _EXPORTING) and self.awaits_migration(client, command, args):
+            if node.cluster is not None and not node.cluster.ok:  # A handover cannot end while the cluster is down.
+                self._redirect_early(client, command, args, slow_path_flags)
             raise Postponed(args)
         is_paused = slow_path_flags & _PAUSED and node.pause.should_postpone(client, command, flags)
         if is_paused and not node.fault_injection.is_exempt_from_partition(command, args):

@@ -152,6 +152,10 @@ class Database:
         """Return the index into `slots` for `key`: its hash slot in a cluster, otherwise 0."""
         return key_slot(key) if self.clustered else 0
 
+    def has_keys_in(self, slots: Iterable[int]) -> bool:
+        """Return whether any of `slots` has a key."""
+        return any(map(self.slots.__getitem__, slots))
+
     def get_mapping(self, key: bytes) -> Keys:
         """Return the key-to-value mapping of the slot that `key` belongs to, whether or not the key exists."""
         return self.slots[self.get_slot(key)]

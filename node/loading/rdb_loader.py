@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import BinaryIO
 
 from hashslot.cluster.catalog import Catalog
-from hashslot.cluster.failover import restarts
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError, RdbError
 from hashslot.node.dataset.contents import Dataset, RecordLoader
@@ -157,7 +156,7 @@ class RdbLoader:
         core = self._core
         self._loading.begin(self)
         self._is_replica = self._replication.is_replica or (core.cluster is not None and core.cluster.myself.is_replica)
-        self._must_keep_offset = core.cluster is not None and restarts.must_keep_offset(core.cluster)
+        self._must_keep_offset = core.cluster is not None and not core.cluster.is_confirmed
         log.log(NOTICE, "Loading RDB from %s, %d bytes", self._path, self.size)
         try:
             size = _FIRST_BYTES

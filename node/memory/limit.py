@@ -457,10 +457,10 @@ class MemoryLimiter:
         """Return whether keys may be evicted now.
 
         They may not while writes are paused, a long script runs, data is loading, a restarted primary waits for its
-        replicas, or a migration is handing over slots.
+        replicas, or a migration is handing over slots that have keys.
         """
         core = self._core
-        return not core.flags.mask & _EVICTION_BARRED and not self._paused_slots
+        return not core.flags.mask & _EVICTION_BARRED and not core.databases[0].has_keys_in(self._paused_slots)
 
     def _evict_one(self, policy: EvictionPolicy) -> bool:
         """Evict the one key that `policy` ranks first among all databases. Return False if none was found."""

@@ -1,7 +1,8 @@
 """Track which slots a node's shard has handed over itself, because their keys alone may be deleted unsaved. No I/O.
 
 A slot is handed over if it goes to the shard to which an atomic export has granted it, or if it leaves without keys, as in
-a key-by-key migration. In any other case, and whenever the node cannot know, the keys are saved first.
+a key-by-key migration. A replica may learn of either before its stream has the deletions, and a restart forgets the export,
+so a pending handover counts too. In any other case, and whenever the node cannot know, the keys are saved first.
 
 The result is stored in nodes.conf, in the same write as the change of owner (`KeyCustody`). Otherwise a node that restarts
 from an older RDB file would report the keys of every migration since as lost.
@@ -14,6 +15,7 @@ from collections.abc import Callable, Iterable
 from hashslot.cluster.discarded_keys import DiscardCause, KeyCustody
 from hashslot.cluster.failover.failover_state import DataOrigin
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.ownership.numbers import records_to_bits
 from hashslot.cluster.slotmap import bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.ids import NodeId
@@ -32,7 +34,9 @@ class CustodyTracker:
         self._primary_id, self._shard = cluster.shard_primary(cluster.myself).id, cluster.shard_name
         self._held_bits = self._find_held_bits()
         self._announced: dict[NodeId, int] = {}
-        """On a replica: target -> the bitmask of the slots that the primary is about to grant it."""
+        """Target -> the bitmask of the slots that the primary is about to grant it."""
+        self._pending = list(cluster.handovers.pending)
+        """The shard's pending handovers at the last `update`."""
         self.orphan_cause = DiscardCause.STARTUP
         """How this node came to have orphaned data, if it has any."""
 
@@ -60,12 +64,13 @@ class CustodyTracker:
         held_bits = self._find_held_bits()
         left_bits, self._held_bits = self._held_bits & ~held_bits, held_bits
         self._set_disposable(cluster.custody.disposable | self._take_handed_over(left_bits))
+        self._pending = list(cluster.handovers.pending)
         if primary_id != self._primary_id:
             self._announced.clear()  # A failover overrides the former primary's grants.
         self._primary_id, self._shard = primary_id, shard
 
     def on_handover_announced(self, target: NodeId | None, bits: int) -> None:
-        """On a replica, note that the primary is about to grant the slots `bits` to `target`, or with None that it failed.
+        """Note that the shard's primary is about to grant the slots `bits` to `target`, or with None that it failed.
 
         The target's claim may have arrived first.
         """
@@ -98,7 +103,7 @@ class CustodyTracker:
         if self.has_orphaned_data:
             return 0
         bits = slotmap.owned_or_importing_bits(cluster.shard_primary(cluster.myself).id)
-        for atomic_import in (*slotmap.mirrored_imports.values(), *slotmap.accepted_grants.values()):
+        for atomic_import in slotmap.imports.values():
             bits |= atomic_import.bits
         return bits
 
@@ -114,14 +119,25 @@ class CustodyTracker:
         """Return which of the slots `left_bits`, which have left the shard, it has handed over. Forget their grants."""
         if not left_bits:
             return 0
-        cluster, bits = self._cluster, 0
-        grants = [(grant.peer, grant.bits) for grant in cluster.slotmap.grants.values()]
-        for target, granted_bits in (*grants, *self._announced.items()):
+        bits = left_bits & self._find_committed_bits()
+        for target, granted_bits in self._announced.items():
             bits |= left_bits & granted_bits & ~self._find_bits_outside_shard_of(target)
         self._announced = {node: rest for node, old in self._announced.items() if (rest := old & ~left_bits)}
         if not self._flags.mask & SlowPathFlags.LOADING:
             keys = self._database.slots
             bits |= ranges_to_bits(slots_to_ranges(slot for slot in bits_to_slots(left_bits & ~bits) if not keys[slot]))
+        return bits
+
+    def _find_committed_bits(self) -> int:
+        """Return the bitmask of the slots whose handover was pending at the last `update`, and has been committed since.
+
+        A primary hands a slot over without a grant only if it is empty. If it has keys nevertheless, they must be saved.
+        """
+        cluster, bits = self._cluster, 0
+        for record in self._pending:
+            if record.number % 2 or self._primary_id != cluster.myself.id:
+                parts = cluster.handovers.table.split(record.first, record.last)
+                bits |= records_to_bits(part for part in parts if (part.number, part.shard) == (record.number, record.shard))
         return bits
 
     def _find_bits_outside_shard_of(self, node_id: NodeId) -> int:

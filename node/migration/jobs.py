@@ -12,7 +12,9 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from hashslot.cluster.discarded_keys import DiscardCause
+from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import write_confirmation
+from hashslot.cluster.ownership.setslot import SetSlotRequest
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.resharding.migration import (
     FINAL_STAGES,
@@ -24,9 +26,8 @@ from hashslot.cluster.resharding.migration import (
     Stage,
     SyncSlotsMessage,
 )
-from hashslot.cluster.slotmap import bits_to_slots
+from hashslot.cluster.slotmap import bits_to_slots, name_migration, ranges_to_bits
 from hashslot.cluster.slots import SlotRange
-from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.events import Level
 from hashslot.gossip.ids import NodeId, random_id
 from hashslot.gossip.messages import SLOT_COUNT
@@ -36,6 +37,7 @@ from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.limit import MemoryLimiter
+from hashslot.node.migration.handover_waits import SETSLOT_TIMEOUT_MS, HandoverWaits
 from hashslot.node.migration.import_tasks import ImportTasks
 from hashslot.node.migration.key_migration import list_commands_to_run, may_modify_migrating_key
 from hashslot.node.migration.send_queue import SendQueue
@@ -44,6 +46,7 @@ from hashslot.node.migration.slot_cleaner import SlotCleaner
 from hashslot.node.migration.value_chunks import PartialValues
 from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.protocol import resp
+from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, Command
 from hashslot.node.replication.propagator import Propagator
@@ -79,12 +82,6 @@ class MigrationNetwork(Protocol):
 
     def adopt_import_connection(self, client_id: int) -> None:
         """Throttle reads from the client `client_id`, which sends a slot import, so that other clients are still served."""
-
-    def query_peer(self, job: MigrationJob) -> None:
-        """Ask the other side of `job` in the background whether the target has taken over the slots.
-
-        The job gets the answer as a `TakeoverStatus` event.
-        """
 
     def request_export(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
         """Ask `source` to migrate the slot `ranges` to this node (CLUSTER MIGRATESLOTS), without waiting.
@@ -137,10 +134,11 @@ class SlotMigrations:
         self._imports_by_client: dict[int, ImportJob] = {}
         self._client_seen_ms: dict[int, int] = {}
         self._has_postponed_clients = False
-        self._reserved_epochs: dict[MigrationJob, int] = {}
-        """The config epoch reserved for each import."""
-        self._polled_ms: dict[MigrationJob, int] = {}
-        """When each job first polled the cluster since the last event that made earlier answers stale."""
+        self._handover_waits = HandoverWaits()
+        self._pending_bits = 0
+        """The bitmask of the slots whose writes are paused for a pending handover."""
+        self._inherited_bits = 0 if core.cluster is None else core.cluster.handovers.pending_bits
+        """The pending slots whose handover another process has begun. It may have committed it, so reads wait too."""
 
     def _exempt_payload_bytes(self, change: int) -> None:
         """Exempt `change` more bytes of partly received payloads from `maxmemory`, or fewer if it is negative."""
@@ -166,6 +164,11 @@ class SlotMigrations:
         moving = {slot for job in self.active_jobs(kind) for slot in job.slots}
         return next((slot for slot in slots if slot in moving), None)
 
+    def is_slot_idle(self, slot: int) -> bool:
+        """Return whether `slot` has no keys and is not being exported, so that it can be handed over as it is."""
+        may_get_keys = self._core.flags.mask & (SlowPathFlags.LOADING | SlowPathFlags.BUSY)
+        return not (may_get_keys or self._core.databases[0].slots[slot] or self.exporting_bitmap >> slot & 1)
+
     def get_sender(self, job: MigrationJob) -> ExportSender | None:
         """Return the object that streams the data of `job` to its target, or None unless `job` is a connected export."""
         return self._senders.get(job) if isinstance(job, ExportJob) else None
@@ -190,7 +193,7 @@ class SlotMigrations:
         assert cluster is not None
         config = core.config
         job = ExportJob(
-            random_id(core.random),
+            name_migration(random_id(core.random), cluster.operations.choose_grant_number(ranges_to_bits(ranges), target)),
             cluster.myself.id,
             target,
             ranges,
@@ -208,35 +211,14 @@ class SlotMigrations:
         return job
 
     def resume_after_restart(self) -> None:
-        """Recreate from nodes.conf the imports that a restart interrupted, and the exports that had granted their slots.
-
-        Until the jobs learn who owns the slots, a source pauses writes to them, and a target hides their keys.
-        """
+        """Recreate from nodes.conf the imports that a restart interrupted, and hide their keys until they end."""
         cluster = self._core.cluster
         if cluster is None:
             return
-        for grant in cluster.slotmap.accepted_grants.values():
-            import_job = ImportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms(), cluster.myself.config_epoch)
-            self._add_job(import_job)
-            self._core.databases[0].hidden.update(import_job.slots)
-            log.log(
-                NOTICE,
-                "Slot migration %s was accepted just before the restart; asking its source who owns the slots.",
-                import_job.display_name,
-            )
-        for grant in cluster.slotmap.mirrored_imports.values():
-            mirror = ImportJob.from_saved_mirror(grant, cluster.shard_primary(cluster.myself).id, self.clock_ms())
-            self._add_job(mirror)
-            self._core.databases[0].hidden.update(mirror.slots)
-        for grant in cluster.slotmap.grants.values():
-            job = ExportJob.from_saved_grant(grant, cluster.myself.id, self.clock_ms())
+        for grant in cluster.slotmap.imports.values():
+            job = ImportJob.from_saved(grant, cluster.shard_primary(cluster.myself).id, self.clock_ms())
             self._add_job(job)
-            self.set_writes_paused(job.slots, True)
-            log.log(
-                NOTICE,
-                "Slot migration %s was granted before the restart; pausing writes to its slots until the outcome is known.",
-                job.display_name,
-            )
+            self._core.databases[0].hidden.update(job.slots)
 
     def start_import(self, client: Client, name: str, source: NodeId | None, ranges: Sequence[SlotRange]) -> None:
         """Start the job `name`, which imports the slot `ranges` from the node `source` (CLUSTER SYNCSLOTS ESTABLISH).
@@ -271,7 +253,7 @@ class SlotMigrations:
         database.hidden.update(job.slots)
         self.cleaner.forget_settled_slots()
         if not core.flags.mask & SlowPathFlags.LOADING:
-            core.io.apply_effects(cluster.operations.mirror_import(job.saved_mirror, core.io.monotonic_ms()))
+            core.io.apply_effects(cluster.operations.record_import(job.grant, core.io.monotonic_ms()))
 
     def _attach_source_client(self, client: Client, job: ImportJob) -> None:
         """Make `client` the connection on which the import `job` receives its data.
@@ -339,10 +321,10 @@ class SlotMigrations:
         """Send the replicas CLUSTER SYNCSLOTS ESTABLISH for each slot import in progress, and SETSLOT for each open slot.
 
         A replica that is starting a full sync thus learns to hide the imported keys from clients, and can continue a
-        key-by-key migration after a failover. Does nothing on a replica.
+        key-by-key migration after a failover. Does nothing on a replica, or until a restarted primary is confirmed.
         """
         core = self._core
-        if core.cluster is None or core.flags.mask & SlowPathFlags.REPLICA:
+        if core.cluster is None or core.flags.mask & (SlowPathFlags.REPLICA | SlowPathFlags.OFFSET_FROZEN):
             return
         self._propagate_open_slots()
         for job in reversed(self.active_jobs(ImportJob)):
@@ -351,16 +333,46 @@ class SlotMigrations:
             self._propagator.propagate(core.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
 
     def _propagate_open_slots(self) -> None:
-        """Send the replicas SETSLOT for each migrating or importing slot, if all of them support that."""
-        core = self._core
-        assert core.cluster is not None
-        if all(replica.capabilities.setslot for replica in self._replication.primary_side.replicas.values()):
-            slotmap = core.cluster.slotmap
-            for state, peers in ((b"MIGRATING", slotmap.migrating), (b"IMPORTING", slotmap.importing)):
-                for slot, peer in peers.items():
-                    self._propagator.propagate_within_shard(
-                        core.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, state, peer.encode()]
-                    )
+        """Send the replicas SETSLOT for each migrating or importing slot."""
+        assert self._core.cluster is not None
+        slotmap = self._core.cluster.slotmap
+        self.propagate_marks([*slotmap.migrating, *slotmap.importing])
+
+    def propagate_marks(self, slots: Iterable[int]) -> None:
+        """Send the replicas the SETSLOT that gives each of `slots` the state that it has here: open or stable."""
+        assert self._core.cluster is not None
+        slotmap = self._core.cluster.slotmap
+        for slot in slots:
+            if slot in slotmap.migrating:
+                self._propagate_setslot(slot, b"MIGRATING", slotmap.migrating[slot].encode())
+            elif slot in slotmap.importing:
+                self._propagate_setslot(slot, b"IMPORTING", slotmap.importing[slot].encode())
+            else:
+                self._propagate_setslot(slot, b"STABLE")
+
+    def propagate_closed_slots(self, slots: Iterable[int]) -> None:
+        """Send the replicas SETSLOT STABLE for `slots`, whose migration has ended with a change of owner."""
+        for slot in slots if self.may_propagate_setslot() else ():
+            self._propagate_setslot(slot, b"STABLE")
+
+    def may_propagate_setslot(self) -> bool:
+        """Return whether this primary has replicas, and all of them support SETSLOT in their stream.
+
+        In synchronous mode a disconnected replica counts too. It may be elected with any part of the stream, and must
+        then have the marks that go with its keys.
+        """
+        cluster, connected = self._core.cluster, self._replication.primary_side.replicas.values()
+        assert cluster is not None
+        is_awaited = self._replication.held_replies.is_synchronous and bool(cluster.myself.replicas)
+        may_return = is_awaited and all(member.is_hashslot for member in cluster.myself.replicas)
+        return (bool(connected) or may_return) and all(each.capabilities.setslot for each in connected)
+
+    def _propagate_setslot(self, slot: int, *options: bytes) -> None:
+        """Send the replicas CLUSTER SETSLOT with `options`, if all of them support that and the offset may grow."""
+        if not self._replication.is_stream_frozen and self.may_propagate_setslot():
+            self._propagator.propagate_within_shard(
+                self._core.databases[0], [b"CLUSTER", b"SETSLOT", b"%d" % slot, *options]
+            )
 
     def on_partial_resync(self) -> None:
         """Make up for the SETSLOTs that the backlog lacks, because a primary propagates none while no replica is online.
@@ -369,10 +381,9 @@ class SlotMigrations:
         forgets the slots that its shard has lost: they may be returning.
         """
         flags = self._core.flags
-        must_keep_offset = flags.is_exiting or flags.mask & (SlowPathFlags.PAUSED | SlowPathFlags.OFFSET_FROZEN)
         if flags.mask & SlowPathFlags.REPLICA:
             self.cleaner.forget_losses()
-        elif self._core.cluster is not None and not must_keep_offset:
+        elif self._core.cluster is not None and not flags.mask & SlowPathFlags.PAUSED:
             self._propagate_open_slots()
 
     def on_full_sync(self) -> None:
@@ -401,22 +412,30 @@ class SlotMigrations:
 
         An import that has already taken over the slots does not fail.
         """
+        if self._handover_waits:
+            self._handover_waits.limit_waits(client.id, self._core.io.monotonic_ms() + SETSLOT_TIMEOUT_MS)
         job = self._imports_by_client.pop(client.id, None)
         self._client_seen_ms.pop(client.id, None)
         if job is not None:
             reason = "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for more information."
-            self.step(job, migration.JobFailure(reason, connection_lost=True))
+            self.step(job, migration.JobFailure(reason))
+
+    def on_offset_frozen(self) -> None:
+        """Fail the imports that are receiving keys, because this primary has found that it may lack data."""
+        for job in list(self._imports_by_client.values()):
+            self.step(job, migration.JobFailure("The target may lack acknowledged writes, and accepts no data"))
+
+    def on_confirmed(self) -> None:
+        """Catch up on what this primary had to leave undone while its offset was frozen."""
+        self.check_ownership()
+        if self._replication.primary_side.replicas:
+            self.propagate_active_imports()
 
     def on_flush(self) -> None:
         """Fail all slot migrations in progress, because the dataset is about to be flushed."""
         for job in list(self.jobs):
             if job.in_progress:
                 self.step(job, migration.JobFailure("Data was flushed"))
-
-    @property
-    def is_polling(self) -> bool:
-        """Whether a job awaits answers from the cluster, so that `check_ownership` must run after every bus message."""
-        return bool(self._polled_ms)
 
     def check_ownership(self) -> None:
         """Tell each unfinished migration job who owns its slots now, so that the job can advance, succeed or fail.
@@ -427,12 +446,10 @@ class SlotMigrations:
         cluster = self._core.cluster
         if cluster is None or self._core.flags.mask & SlowPathFlags.LOADING:
             return
-        if self.cleaner:
-            local_slots = cluster.slotmap.owned_or_importing_bits(cluster.myself.id)
-            self.cleaner.finish_slots(bits_to_slots(local_slots & self.cleaner.slot_bitmap))
+        self._empty_returned_slots()
         for job in list(self.jobs):
             if job.stage not in FINAL_STAGES:
-                self.step(job, cluster.operations.ownership_status(job, self._polled_ms.get(job)))
+                self.step(job, cluster.operations.ownership_status(job, self._core.io.monotonic_ms()))
 
     def tick(self) -> None:
         """Run the timers of all migration jobs, which send keepalives and fail jobs that time out.
@@ -459,31 +476,16 @@ class SlotMigrations:
     # Effects ----------------------------------------------------------------------------------------------------------
 
     def _apply_effect(self, job: MigrationJob, effect: migration.Effect) -> None:
-        """Perform one `effect` that `job` has requested: log a line, send a message, ping the primaries, or act on its
-        slots.
-        """
+        """Perform one `effect` that `job` has requested: log a line, send a message, or act on its slots."""
         if isinstance(effect, migration.JobLog):
             log.log(_LEVELS[effect.level], "%s", effect.text)
         elif isinstance(effect, migration.SendToPeer):
             self._send_message(job, effect.message)
-        elif effect is JobAction.POLL:
-            self._poll_cluster(job)
         elif isinstance(job, ExportJob):
             self._apply_export_effect(job, effect)
         else:
             assert isinstance(job, ImportJob)
             self._apply_import_effect(job, effect)
-
-    def _poll_cluster(self, job: MigrationJob) -> None:
-        """Ping all primaries on behalf of the migration `job`, which needs answers from a majority to continue.
-
-        Remembers the time of the job's first such ping, because only answers to pings sent since then count.
-        """
-        cluster = self._core.cluster
-        assert cluster is not None
-        now_ms = self._core.io.monotonic_ms()
-        self._polled_ms.setdefault(job, now_ms)
-        self._core.io.apply_effects(cluster.operations.ping_primaries(now_ms))
 
     def _send_message(self, job: MigrationJob, message: SyncSlotsMessage) -> None:
         """Send a CLUSTER SYNCSLOTS message to the other side of `job`."""
@@ -524,8 +526,6 @@ class SlotMigrations:
     def _apply_export_effect(self, job: ExportJob, effect: JobAction) -> None:
         """Carry out an action that the export `job` requested, such as sending the snapshot or pausing writes."""
         sender = self._senders.get(job)
-        cluster = self._core.cluster
-        assert cluster is not None
         if effect is JobAction.SNAPSHOT and sender is not None:
             self._update_slow_path_slots(job.slots)
             sender.start_snapshot()
@@ -535,17 +535,11 @@ class SlotMigrations:
             self.set_writes_paused(job.slots, True)
             self.cleaner.announce_handover(job.target, job.ranges)
         elif effect is JobAction.GRANT:
-            self._core.io.apply_effects(cluster.operations.grant_slots(job.grant, self._core.io.monotonic_ms()))
+            self._grant_slots(job)
         elif effect is JobAction.RESUME:
-            self._core.io.apply_effects(cluster.operations.revoke_grant(job.name, self._core.io.monotonic_ms()))
             self.set_writes_paused(job.slots, False)
             if job.stage is not Stage.SUCCESS:
                 self.cleaner.announce_handover(None, job.ranges)
-        elif effect is JobAction.QUERY_TARGET and self.network is not None:
-            self.network.query_peer(job)
-        elif effect is JobAction.RECLAIM:
-            self._polled_ms.pop(job, None)
-            self._core.io.apply_effects(cluster.operations.reclaim_slots(self._core.io.monotonic_ms()))
         elif effect is JobAction.DISCONNECT and sender is not None:
             del self._senders[job]
             sender.close()
@@ -553,18 +547,27 @@ class SlotMigrations:
         elif effect is JobAction.END:
             self._on_job_ended(job)
 
+    def _grant_slots(self, job: ExportJob) -> None:
+        """Give the target of `job` the slots, or notify the job that this node may not."""
+        cluster, io = self._core.cluster, self._core.io
+        assert cluster is not None
+        try:
+            effects = cluster.operations.grant_slots(job.grant, io.monotonic_ms())
+        except ClusterError as error:
+            self.step(job, migration.GrantRefused(str(error)))
+        else:
+            io.apply_effects(effects)
+
     def _apply_import_effect(self, job: ImportJob, effect: JobAction) -> None:
         """Carry out an action that the import `job` requested, such as taking over the slots or deleting their keys."""
+        cluster, io = self._core.cluster, self._core.io
+        assert cluster is not None
         if effect is JobAction.SYNC_REPLICAS:
             self._wait_for_replicas(job)
-        elif effect in (JobAction.PAUSE, JobAction.RESUME):
-            self.set_writes_paused(job.slots, effect is JobAction.PAUSE)
-        elif effect is JobAction.QUERY_SOURCE and self.network is not None:
-            self.network.query_peer(job)
-        elif effect is JobAction.RESERVE_EPOCH:
-            self._reserve_epoch(job)
         elif effect is JobAction.TAKE_SLOTS:
-            self._claim_slots(job)
+            io.apply_effects(cluster.operations.take_slots(job.grant, io.monotonic_ms()))
+        elif effect is JobAction.REQUEST_CANCELLATION:
+            io.apply_effects(cluster.operations.request_cancellation(job.grant, io.monotonic_ms()))
         elif effect is JobAction.REMOVE_KEYS:
             self._remove_imported_keys(job)
         elif effect is JobAction.DISCONNECT:
@@ -573,30 +576,33 @@ class SlotMigrations:
                 if (client := self._core.clients.get(client_id)) is not None:
                     client.close()
         elif effect is JobAction.END:
-            cluster = self._core.cluster
-            assert cluster is not None
-            self._core.io.apply_effects(cluster.operations.revoke_grant(job.name, self._core.io.monotonic_ms()))
             self._unhide_slots(job)
             self._propagate_finish(job)
             self._on_job_ended(job)
 
     def _remove_imported_keys(self, job: ImportJob) -> None:
-        """Delete the keys of the failed import `job`, except in slots that this node owns or imports key by key."""
+        """Delete the stale keys of the import `job`, or else those in slots that this node neither owns nor imports."""
         cluster = self._core.cluster
         assert cluster is not None
-        slots = bits_to_slots(job.bits & ~cluster.slotmap.owned_or_importing_bits(cluster.myself.id))
+        slots = bits_to_slots(job.stale_bits or job.bits & ~cluster.slotmap.owned_or_importing_bits(cluster.myself.id))
         self._core.databases[0].hidden.update(slots)
         if job.may_have_only_copy:
             self.cleaner.discard_slots(slots, DiscardCause.IMPORT)
         self.cleaner.clean_slots(slots, lambda: self.step(job, migration.KeysRemoved()))
+        self._empty_returned_slots()
+
+    def _empty_returned_slots(self) -> None:
+        """Finish at once the deletion of old keys in slots that this node owns or imports again."""
+        cluster = self._core.cluster
+        if self.cleaner and cluster is not None and cluster.is_confirmed:
+            local_slots = cluster.slotmap.owned_or_importing_bits(cluster.myself.id)
+            self.cleaner.finish_slots(bits_to_slots(local_slots & self.cleaner.slot_bitmap))
 
     def _on_job_ended(self, job: MigrationJob) -> None:
-        """Clean up after the migration `job` has ended, by forgetting its reserved config epoch and its ping time.
-
-        If a CLUSTER MIGRATION IMPORT request started the job, the outcome is copied to that request.
-        """
-        self._reserved_epochs.pop(job, None)
-        self._polled_ms.pop(job, None)
+        """Forget the ended `job` in the cluster state, and copy its outcome to a CLUSTER MIGRATION IMPORT request."""
+        cluster, io = self._core.cluster, self._core.io
+        assert cluster is not None
+        io.apply_effects(cluster.operations.end_migration(job.name, io.monotonic_ms()))
         self._replication.waits.cancel(job)
         self.tasks.on_job_ended(job)
 
@@ -643,27 +649,6 @@ class SlotMigrations:
         is_candidate_behind = any((member.address.ip, member.address.port) in behind for member in candidates)
         return len(online) - len(behind) >= len(candidates) and not is_candidate_behind
 
-    def _reserve_epoch(self, job: ImportJob) -> None:
-        """Choose and store the config epoch under which the import `job` will later claim its slots.
-
-        This node's current epoch is raised above the chosen one, so that any later failover overrides the claim.
-        """
-        cluster = self._core.cluster
-        assert cluster is not None
-        self._polled_ms.pop(job, None)
-        self._reserved_epochs[job], effects = cluster.operations.reserve_epoch(self._core.io.monotonic_ms())
-        self._core.io.apply_effects(effects)
-
-    def _claim_slots(self, job: ImportJob) -> None:
-        """Take ownership of the imported slots, and make their keys visible."""
-        cluster = self._core.cluster
-        assert cluster is not None
-        self._unhide_slots(job)
-        self._polled_ms.pop(job, None)
-        self._core.io.apply_effects(
-            cluster.operations.take_slots(job.grant, self._reserved_epochs[job], self._core.io.monotonic_ms())
-        )
-
     def _unhide_slots(self, job: ImportJob) -> None:
         """Make the keys in the slots of the import `job` visible to clients again.
 
@@ -676,10 +661,7 @@ class SlotMigrations:
         self._expiry.update_next_field_expiry()
 
     def _propagate_finish(self, job: ImportJob) -> None:
-        """Notify the replicas that the import `job` has ended (CLUSTER SYNCSLOTS FINISH).
-
-        Success is not reported at the takeover: until a majority knows the claim, a promoted replica needs its job.
-        """
+        """Notify the replicas that the import `job` has ended (CLUSTER SYNCSLOTS FINISH)."""
         core = self._core
         if core.flags.mask & SlowPathFlags.REPLICA:
             return
@@ -705,41 +687,68 @@ class SlotMigrations:
             else:
                 pause_counts.pop(slot, None)
         self._update_slow_path_slots(slots)
-        if not paused and self._has_postponed_clients:
+        if not paused:
+            self._resume_clients()
+
+    def _resume_clients(self) -> None:
+        """Retry the requests that `must_postpone` has held back."""
+        if self._has_postponed_clients:
             self._has_postponed_clients = False
             self._core.io.resume_clients()
             self._blocking.retry_all()
+
+    def pause_pending_slots(self) -> None:
+        """Pause writes to exactly the slots whose handover this primary has begun or inherited."""
+        cluster = self._core.cluster
+        assert cluster is not None
+        if cluster.handovers.pending or self._pending_bits or self._inherited_bits:
+            before, bits = self._pending_bits, cluster.handovers.pending_bits
+            self._inherited_bits = bits if cluster.myself.is_replica else bits & self._inherited_bits
+            self._pending_bits = bits = bits if cluster.myself.is_primary else 0
+            for changed, is_paused in ((bits & ~before, True), (before & ~bits, False)):
+                if changed:
+                    self.set_writes_paused(bits_to_slots(changed), is_paused)
+        if self.paused_slots and not cluster.ok:
+            self._resume_clients()  # They get CLUSTERDOWN.
+
+    def wait_for_handover(self, client_id: int, request: SetSlotRequest, timeout_ms: int) -> Deferred:
+        """Return the pending reply to a SETSLOT NODE that has just begun a handover or asked for one."""
+        reply = self._handover_waits.add(client_id, request, timeout_ms and self._core.io.monotonic_ms() + timeout_ms)
+        self._update_slow_path_slots(())
+        return reply
+
+    def answer_handovers(self) -> None:
+        """Answer the SETSLOT NODEs whose handovers have ended. Call this when a step's effects have been applied."""
+        cluster = self._core.cluster
+        if self._handover_waits and cluster and self._handover_waits.answer_ended(cluster, self._core.io.monotonic_ms()):
+            self._update_slow_path_slots(())
+            self._resume_clients()
 
     def _update_slow_path_slots(self, slots: Iterable[int]) -> None:
         """Update which of `slots` the native engine must leave to Python: those being exported or with writes paused."""
         exporting = set[int]().union(*[job.slots for job in self._senders])
         for slot in slots:
             self.slow_path_slots[slot] = slot in exporting or slot in self.paused_slots
-        self._core.flags.set(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots))
+        self._core.flags.set(SlowPathFlags.EXPORTING, bool(self._senders or self.paused_slots or self._handover_waits))
         self._propagator.set_forwarder(self._forward_write if self._senders else None)
 
     def must_postpone(self, client: Client, command: Command, args: Args) -> bool:
-        """Return whether the request of `client` must wait because it may write to a slot that a migration has paused.
+        """Return whether the request of `client` must wait: it uses a paused slot, or follows a SETSLOT NODE.
 
-        With synchronous replication, reads wait too, from when the target may take the slot until its owner is known.
         A True result also arranges for the waiting clients to be resumed when a pause ends.
         """
-        if not self.paused_slots or client.is_primary or client.is_replica:
+        if not (self.paused_slots or self._handover_waits) or client.is_primary or client.is_replica:
             return False
         slot_of = self._core.databases[0].get_slot
         postponed = may_modify_migrating_key(client, command, args, lambda key: slot_of(key) in self.paused_slots)
-        postponed = postponed or self._may_read_stale_key(client, command, args)
+        if (unreadable := self._inherited_bits & self._pending_bits) and not postponed:
+            requests = list_commands_to_run(client, command, args)
+            postponed = any(
+                unreadable >> slot_of(key) & 1 for each, argv in requests if each.key_index for key in each.get_keys(argv)
+            )
+        postponed = postponed or self._handover_waits.must_postpone(client.id, command, args)
         self._has_postponed_clients |= postponed
         return postponed
-
-    def _may_read_stale_key(self, client: Client, command: Command, args: Args) -> bool:
-        """Return whether the request names a key in a paused slot whose reads must wait as well."""
-        cluster, slot_of = self._core.cluster, self._core.databases[0].get_slot
-        if cluster is None or not in_sync_set.is_synchronous(cluster):
-            return False
-        requests = list_commands_to_run(client, command, args)
-        slots = {slot_of(key) for each, its_args in requests if each.key_index for key in each.get_keys(its_args)}
-        return any(slot in self.paused_slots and in_sync_set.must_hold_reads(cluster, slot) for slot in slots)
 
     # Forwarding writes ------------------------------------------------------------------------------------------------
 

@@ -17,6 +17,7 @@ from enum import Enum
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hashslot.cluster.routing import DOWN
 from hashslot.cluster.synchronous.sync_queries import is_foreign
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.dataset.rdb_saver import RdbSaver
@@ -208,7 +209,6 @@ class MigrateBatch:
         head = b"*%d\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (4 + self.request.replace, len(name), name, len(key), key)
         ttl = b"%d" % ttl_ms
         self._awaiting_reply.append(_SentPayload(key, version, payload[0][0], VALUE_TYPES[type(value)].name, refusal))
-        self._migrator.count_restore(self.slot, key, 1)
         tail = b"\r\n$7\r\nREPLACE\r\n" if self.request.replace else b"\r\n"
         parts = [head + b"$%d\r\n%b\r\n$%d\r\n" % (len(ttl), ttl, size), *payload, tail]
         yield from parts if size > _SHORT_PAYLOAD_BYTES else [b"".join(parts)]
@@ -237,8 +237,6 @@ class MigrateBatch:
         """
         if sent is _OtherCommand.UNINDEXED:  # An earlier release lacks it, and indexes the key.
             return
-        if isinstance(sent, _SentPayload) and not text.startswith("BUSYKEY"):
-            self._migrator.count_restore(self.slot, sent.key, -1)
         if not isinstance(sent, _SentPayload):
             self._setup_failed = True
         elif text.endswith((WRONG_FOOTER, BAD_DATA)):
@@ -323,8 +321,6 @@ class KeyMigrator:
         """Idle connections kept for the next MIGRATE to the same server (INFO migrate_cached_sockets)."""
         self._keys_in_transit: Counter[bytes] = Counter()
         """Keys in transit, regardless of database: postponing too many commands is harmless."""
-        self._sent_keys: dict[int, Counter[bytes]] = {}
-        """For each newly imported slot, the keys that MIGRATE has not deleted, and how often a target may have got each."""
         self._batch_count = 0
         self._has_postponed_clients = False
 
@@ -348,30 +344,6 @@ class KeyMigrator:
             return b""
         target = cluster.members.get(cluster.slotmap.migrating[slot])
         return b"" if target is None or is_foreign(target) else self._search.encode_skip_request(key)
-
-    def has_unsent_keys(self, slot: int) -> bool:
-        """Return whether `slot` certainly holds a key that no MIGRATE has sent."""
-        keys, sent = self.core.databases[0].slots[slot], self._sent_keys.get(slot, ())
-        return len(keys) > len(sent) or len(keys) > sum(key in keys for key in sent)
-
-    def count_restore(self, slot: int, key: bytes, change: int) -> None:
-        """Record for `has_unsent_keys` that a RESTORE of `key` is being sent (`change` is 1) or was refused (-1)."""
-        if self._is_newly_imported(slot):
-            sent = self._sent_keys.setdefault(slot, Counter())
-            sent[key] += change
-            if sent[key] <= 0:
-                del sent[key]
-
-    def expire_sent_keys(self) -> None:
-        """Forget the sent keys of slots that need no more defence against their previous owners."""
-        self._sent_keys = {slot: sent for slot, sent in self._sent_keys.items() if sent and self._is_newly_imported(slot)}
-
-    def _is_newly_imported(self, slot: int) -> bool:
-        """Return whether `slot` is being imported, or its previous owner may still claim it."""
-        if self.core.cluster is None:
-            return False
-        slotmap = self.core.cluster.slotmap
-        return slot in slotmap.importing or any(recent.bits >> slot & 1 for recent in slotmap.recent_imports.values())
 
     def is_in_transit(self, key: bytes) -> bool:
         """Return whether a MIGRATE is still sending `key`, which therefore must not change."""
@@ -397,6 +369,8 @@ class KeyMigrator:
         core = self.core
         if core.flags.mask & SlowPathFlags.REPLICA:
             reply = CommandError(NOT_A_PRIMARY)  # Only its primary may change a replica's data.
+        elif core.flags.mask & SlowPathFlags.OFFSET_FROZEN:
+            reply = CommandError(DOWN.text)
         elif not batch.request.copy:
             self._delete_migrated_keys(batch)
         self._batch_count -= 1
@@ -424,9 +398,6 @@ class KeyMigrator:
         context.client = batch.client
         context.select_slot(batch.database, batch.slot)
         deleted = [key for key in batch.confirmed_keys if context.delete(key)]
-        if sent := self._sent_keys.get(batch.slot):
-            for key in deleted:
-                del sent[key]
         if not deleted:
             return
         for key in deleted:

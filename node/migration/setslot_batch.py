@@ -54,7 +54,7 @@ class SetslotBatch:
         assert cluster is not None
         result: Reply = OK
         try:
-            io.apply_effects(cluster.operations.finish_setslot_batch(io.monotonic_ms()))
+            io.apply_effects(cluster.operations.finish_step(io.monotonic_ms()))
         except OSError as error:
             result = CommandError(format_save_error(error))
         for reply in pending:

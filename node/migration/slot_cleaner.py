@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 
 from hashslot.cluster.discarded_keys import DiscardCause
-from hashslot.cluster.failover import lease, restarts
+from hashslot.cluster.failover import lease
 from hashslot.cluster.slotmap import bits_to_slots, ranges_to_bits, slots_to_bits
 from hashslot.cluster.slots import SlotError, SlotRange, parse_ranges, slots_to_ranges
 from hashslot.gossip.ids import NodeId
@@ -193,13 +193,14 @@ class SlotCleaner:
             self.discard_slots(foreign, DiscardCause.STARTUP)
 
     def announce_handover(self, target: NodeId | None, ranges: Sequence[SlotRange]) -> None:
-        """Notify the replicas that this primary is about to grant `ranges` to `target`, or with None that this has failed.
+        """Record that this primary is about to grant `ranges` to `target`, or with None that this has failed.
 
-        They could not tell the target's claim from any other. Other servers and earlier versions see a plain GETACK.
+        Its replicas are notified, so that they need not save the keys either. Other servers see a plain GETACK.
         """
         cluster, replication = self._core.cluster, self._replication
         assert cluster is not None
-        if cluster.myself.replicas and not replication.is_stream_frozen and not self._must_keep_offset():
+        self.custody.on_handover_announced(target, ranges_to_bits(ranges))
+        if cluster.myself.replicas and not replication.is_stream_frozen:
             slots = b" ".join(b"%d %d" % slot_range for slot_range in ranges)
             handover = [HANDOVER_OPTION, _NO_TARGET if target is None else target.encode(), b"SLOTSRANGE", slots]
             self._propagator.propagate_within_shard(self._core.databases[0], [b"REPLCONF", b"GETACK", b"*", *handover])
@@ -357,7 +358,7 @@ class SlotCleaner:
 
     def _must_keep_offset(self) -> bool:
         """Return whether this node has restarted and must propagate nothing yet."""
-        return self._core.cluster is not None and restarts.must_keep_offset(self._core.cluster)
+        return self._core.cluster is not None and not self._core.cluster.is_confirmed
 
     def _delete_keys(self, slot: int, count: int) -> int:
         """Delete up to `count` keys of `slot`, and propagate that as UNLINK commands.

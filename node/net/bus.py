@@ -240,6 +240,7 @@ class ClusterBus:
             events.Log: self._log,
             events.RoleChanged: self._on_role_changed,
             events.SlotsLost: self._on_slots_lost,
+            events.SlotsClosed: lambda effect: node.migrations.propagate_closed_slots(effect.slots),
             events.DataDropped: self._on_data_dropped,
             events.StateChanged: self._on_state_changed,
             events.DeliverPublish: self._deliver,
@@ -413,7 +414,7 @@ class ClusterBus:
             state.stalled,
         )
         is_same, self._applied_confirmation = confirmation == self._applied_confirmation, confirmation
-        if cluster.step_count != self._applied_step or node.migrations.is_polling:
+        if cluster.step_count != self._applied_step:
             self._applied_step = cluster.step_count
             node.on_slots_changed()
             self._synchronous.refresh()

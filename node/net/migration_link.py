@@ -9,13 +9,12 @@ import asyncio
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import hiredis
 
 from hashslot.cluster.resharding import migration
-from hashslot.cluster.resharding.migration import ExportJob, MigrationJob, Stage, SyncSlotsMessage, infer_takeover
+from hashslot.cluster.resharding.migration import ExportJob, Stage, SyncSlotsMessage
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.node.base.logs import log
@@ -24,7 +23,7 @@ from hashslot.node.migration.value_encoder import TargetFeatures
 from hashslot.node.net import clock
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
-from hashslot.node.net.peer_pool import PeerPool, PeerReplies, build_auth_request, find_peer_address
+from hashslot.node.net.peer_pool import PeerPool, build_auth_request, find_peer_address
 from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
 from hashslot.node.protocol import resp
@@ -67,7 +66,6 @@ class MigrationLinks:
         self._core, self._transports, self._peers = core, transports, peers
         self._loop = transports.loop
         self._connections, self._is_stream_congested = connections, is_stream_congested
-        self._jobs_being_queried: set[str] = set()
         self._migrations = migrations
         self._migrations.network = self
         self._migrations.clock_ms = monotonic_ms
@@ -108,29 +106,6 @@ class MigrationLinks:
 
     # Control requests -------------------------------------------------------------------------------------------------
 
-    def query_peer(self, job: MigrationJob) -> None:
-        """Start asking the other side of the slot migration `job`, in the background, whether the target has the slots.
-
-        The answer goes to the migration's state machine. Does nothing if such a query is already running.
-        """
-        if job.name not in self._jobs_being_queried:
-            self._jobs_being_queried.add(job.name)
-            requests = [[b"CLUSTER", b"GETSLOTMIGRATIONS"], [b"CLUSTER", b"MYID"], [b"CLUSTER", b"NODES"]]
-            self._peers.send_pipeline(job.peer, requests, partial(self._on_peer_status, job), CONTROL_TIMEOUT_S)
-
-    def _on_peer_status(self, job: MigrationJob, replies: PeerReplies) -> None:
-        """Tell `job` whether the target has the slots: None if that is still open, or the peer is unreachable or loading."""
-        self._jobs_being_queried.discard(job.name)
-        taken: bool | None = None
-        match replies:
-            case [list(jobs), peer_id, bytes(nodes)] if peer_id == job.peer.encode():
-                with suppress(ValueError):
-                    taken = _infer_outcome(job, jobs, nodes)
-            case _:
-                log.debug("Failed to query the peer of slot migration %s: %s", job.display_name, replies)
-        self._core.io.clock_ms()
-        self._migrations.step(job, migration.TakeoverStatus(taken))
-
     def request_export(self, source: NodeId, ranges: Sequence[SlotRange], done: Callable[[str], None]) -> None:
         """Ask `source` to migrate the slot `ranges` to this node.
 
@@ -149,19 +124,6 @@ class MigrationLinks:
                 done(reply.text if isinstance(reply, CommandError) else "")
 
         self._peers.send(source, request, report, CONTROL_TIMEOUT_S)
-
-
-def _infer_outcome(job: MigrationJob, jobs: Any, nodes: bytes) -> bool | None:
-    """Apply `infer_takeover` to the peer's replies to CLUSTER GETSLOTMIGRATIONS (`jobs`) and CLUSTER NODES (`nodes`)."""
-    owner = None
-    for columns in map(str.split, nodes.decode().splitlines()):
-        for text in columns[8:]:
-            low, _, high = text.partition("-")
-            if low.isdigit() and int(low) <= job.slots[0] <= int(high or low):
-                owner = columns[0]
-    described = (dict(zip(flat[::2], flat[1::2], strict=True)) for flat in jobs)
-    stages = (fields.get(b"state", b"").decode() for fields in described if fields.get(b"name") == job.name.encode())
-    return infer_takeover(job, next(stages, None), owner)
 
 
 class _ImportLink(asyncio.Protocol):
@@ -369,4 +331,4 @@ class _ExportLink(NodeConnection):
             self._close()
             reason = "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information."
             sender = self._migrations.get_sender(self._job)
-            self._step(migration.JobFailure(reason + ("" if sender is None else sender.refusal_hint), connection_lost=True))
+            self._step(migration.JobFailure(reason + ("" if sender is None else sender.refusal_hint)))

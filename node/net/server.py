@@ -542,7 +542,6 @@ class NodeServer:
             node.blocking.tick(now_ms)
             node.migrations.tick()
             node.rdb_saver.tick(now_ms)
-        node.key_transit.expire_sent_keys()
         node.aof.tick(now_ms, monotonic_ms())  # Acknowledged writes must reach the disk even during a long script.
         node.shutdown.tick(monotonic_ms())
         node.hotkeys.tick()

@@ -24,7 +24,7 @@ from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.node_io import PeerReply
 
-_UNWRITABLE = int(SlowPathFlags.REPLICA | SlowPathFlags.LOADING)
+_UNWRITABLE = int(SlowPathFlags.REPLICA | SlowPathFlags.LOADING | SlowPathFlags.OFFSET_FROZEN)
 _ANNOUNCE_ATTEMPTS = 8
 _FIRST_RETRY_DELAY_MS = 100
 
@@ -186,7 +186,7 @@ class CatalogKeeper:
         is_joining_empty = bool(self._holders) and not len(core.databases[0])
         own = self._search.catalog
         kept = choose_catalog_without_slots(own, is_alone=len(cluster.members) == 1, is_joining_empty=is_joining_empty)
-        if kept != own:
+        if kept != own and cluster.is_confirmed:
             self.store(kept)
             self._record(Catalog().stamp)
 

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
 
 NO_ID = "0" * 40
 _BATCH_BYTES = 256 * 1024
+_OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
 _GETACK = resp.encode_request([b"REPLCONF", b"GETACK", b"*"])
 _GETACK_FSYNC = resp.encode_request([b"REPLCONF", b"GETACK", b"FSYNC"])
 _PING = resp.encode_request([b"PING"])
@@ -230,6 +231,7 @@ class Replication:
 
         The buffer is sent at the next `flush`, or at once if it exceeds 256 KiB.
         """
+        assert not self._core.flags.mask & _OFFSET_FROZEN, "an unconfirmed primary keeps its offset"
         self.pending.append(data)
         self._pending_bytes += len(data)
         self.offset += len(data)
@@ -279,7 +281,7 @@ class Replication:
         Called when a replica comes online. A replica at offset 0 is not advertised to cluster clients, because it may
         have no data.
         """
-        if self.is_feeding and not self.offset and self.replica_side is None:
+        if self.is_feeding and not self.offset and self.replica_side is None and not self._core.flags.mask & _OFFSET_FROZEN:
             self._append(_PING)
 
     def forward(self, parts: Sequence[bytes], commands: Sequence[Args] = ()) -> None:
@@ -640,14 +642,12 @@ class Replication:
 
     @property
     def is_stream_frozen(self) -> bool:
-        """Whether the replication stream must not grow: a manual failover is waiting, or the node has saved for shutdown."""
-        return bool(self._core.pause.failover_until_ms) or self._core.flags.is_exiting
+        """Whether the stream must not grow: this primary is unconfirmed, is being replaced, or has saved for shutdown."""
+        core = self._core
+        return bool(core.pause.failover_until_ms or core.flags.mask & _OFFSET_FROZEN) or core.flags.is_exiting
 
     def _can_ping(self) -> bool:
-        """Return whether a keepalive PING may be added to the replication stream.
-
-        It may on a primary with replicas, unless a manual failover or a shutdown needs the offset to stay fixed.
-        """
+        """Return whether a keepalive PING may be added to the replication stream."""
         return self.is_feeding and bool(self.primary_side.replicas) and not self.is_stream_frozen
 
     def on_client_closed(self, client: Client) -> None:

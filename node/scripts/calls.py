@@ -274,7 +274,7 @@ class ScriptCalls:
         core, client = self._core, self.client
         if (
             core.flags.mask & _MIGRATING
-            and command.flags & Flag.WRITE
+            and command.flags & (Flag.WRITE | Flag.READONLY)
             and self._executor.awaits_migration(client, command, args)
         ):
             raise CommandError(KEY_MIGRATING)

@@ -51,7 +51,8 @@ class ActiveExpiry:
         paused, data is loading, a script is busy, a restarted primary waits for its replicas, or a migration has paused
         the writes to the slot.
         """
-        is_slot_paused = bool(self._paused_slots) if slot is None else slot in self._paused_slots
+        paused = self._paused_slots
+        is_slot_paused = paused and (self._databases[0].has_keys_in(paused) if slot is None else slot in paused)
         return not (self.is_external or self._flags.mask & _WRITES_BARRED or is_slot_paused)
 
     @property

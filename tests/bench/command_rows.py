@@ -539,6 +539,7 @@ NOT_MEASURED = {
     "It is for administration or debugging, and clients do not send it by themselves": """
         acl client|caching client|getredir client|import-source client|maint_notifications client|trackinginfo
         cluster|myshardid cluster|links cluster|slot-stats command|getkeysandflags command|list function lolwut memory script
+        cluster|handovers
         discarded swapdb trimslots json.debug bf.debug cf.debug bf.scandump bf.loadchunk cf.scandump cf.loadchunk
     """,
     "The benchmark of search measures it, or it defines or describes an index": """

@@ -9,6 +9,7 @@ from pathlib import Path
 from hashslot.cluster.saved_state import SavedNode, SavedState, SavedVote
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import ranges_to_bitmap
+from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
 from tests.support.processes.servers import ServerProcess, start
@@ -60,7 +61,8 @@ def state_with_silent_peers() -> SavedState:
         last_vote_epoch=11,
         migrating={5: PRIMARY},
         importing={300: PRIMARY},
-        grants=(SlotGrant("f" * 40, PRIMARY, ((0, 4), (7, 7))),),
-        accepted_grants=(SlotGrant("e" * 40, PRIMARY, ((9, 9),)),),
+        handovers=(Record(0, 4, 1, SHARD), Record(7, 7, 2, SHARD), Record(300, 300, 4, OTHER_SHARD)),
+        pending_handovers=(Record(9, 9, 2, OTHER_SHARD),),
+        imports=(SlotGrant("e" * 40, PRIMARY, ((400, 409),)),),
         votes={PRIMARY: SavedVote(REPLICA, 11)},
     )

@@ -163,26 +163,6 @@ def test_addslots_clears_importing_and_reset_clears_all_open_slots() -> None:
     assert cluster.slotmap.assigned_count == 0 and len(cluster.members) == 1 and cluster.myself.id != ME
 
 
-def test_opened_slots_and_changes_of_owner_are_fsynced() -> None:
-    """A source that forgot its mark in a power loss would serve the keys that have moved as missing."""
-    cluster = three_shard_machine()
-    give = cluster.operations
-    assert set_slot_importing(give, THIRD, B, NOW)[0] == Persist()
-    assert set_slot_migrating(give, 0, B, NOW)[0] == Persist()
-    assert set_slot_stable(give, 0, NOW)[0] == Persist(durable=False)
-    assert set_slot_node(give, THIRD, ME, False, NOW)[0] == Persist(), "gaining a slot and a new epoch is saved durably"
-    assert set_slot_node(give, 1, B, False, NOW)[0] == Persist(), "giving a slot away is saved durably"
-    assert set_slot_node(give, 1, B, False, NOW)[0] == Persist(durable=False), "an unchanged owner needs no fsync"
-
-
-def test_assigning_the_last_slot_away_makes_a_replica() -> None:
-    state = make_saved_state(primary(B, 2), replace(primary(ME, 1, NodeFlag.MYSELF), slots=slots_to_bitmap([9])))
-    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
-    effects = set_slot_node(cluster.operations, 9, B, False, NOW)
-    assert effects_of_type(effects, RoleChanged) == [RoleChanged(B, address(B))]
-    assert cluster.myself.is_replica and cluster.myself.primary is cluster.members[B]
-
-
 # The slot map ---------------------------------------------------------------------------------------------------------
 
 

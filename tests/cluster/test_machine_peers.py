@@ -159,8 +159,11 @@ def test_an_update_moves_slots_and_drops_keys() -> None:
     effects = OutboundPeer(cluster, B).send(update)
     assert effects_of_type(effects, SlotsLost) == [SlotsLost((3,))] and effects[0] == Persist()
     assert cluster.slotmap.owner_of(3) == C and cluster.members[C].config_epoch == 10 and not cluster.served_slots[3]
+    older = replace(update, config_epoch=9, slots=slots_to_bitmap([4]))
+    assert not effects_of_type(OutboundPeer(cluster, B).send(older), SlotsLost)
     again = replace(update, slots=slots_to_bitmap([4]))
-    assert not effects_of_type(OutboundPeer(cluster, B).send(again), SlotsLost), "nothing new in that epoch"
+    assert effects_of_type(OutboundPeer(cluster, B).send(again), SlotsLost) == [SlotsLost((4,))], "an epoch can gain slots"
+    assert cluster.slotmap.claimed_bits(C) >> 3 & 1, "an UPDATE need not list all of them"
 
 
 def test_an_outdated_claim_is_answered_with_an_update() -> None:

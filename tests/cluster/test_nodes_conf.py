@@ -13,6 +13,7 @@ from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, is_co
 from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.cluster.slots import bitmap_to_ranges, ranges_to_bitmap
+from hashslot.gossip.handover_status import MAX_NUMBER, Record
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NodeFlag
 
@@ -70,6 +71,36 @@ def test_own_file_round_trips_byte_for_byte() -> None:
     assert other.flags == NodeFlag.PRIMARY | NodeFlag.FAIL
     assert replica.primary == A
     assert format_nodes_conf(state).decode() == OURS
+
+
+JOB = "f" * 24 + "0" * 15 + "3"
+WITH_HANDOVERS = OURS.replace(
+    VARS, f"{VARS[:-1]} handovers {SHARD}:0-5=1,7=4;{B}:6=2 pendingHandovers {B}:0-1=3 mirrored {JOB}:{B}:8,10-11\n"
+)
+
+
+def test_handovers_and_imports_round_trip_byte_for_byte() -> None:
+    state = parse(WITH_HANDOVERS)
+    assert state.handovers == (Record(0, 5, 1, SHARD), Record(6, 6, 2, B), Record(7, 7, 4, SHARD))
+    assert state.pending_handovers == (Record(0, 1, 3, B),)
+    assert [(each.number, each.peer, each.ranges) for each in state.imports] == [(3, B, ((8, 8), (10, 11)))]
+    assert format_nodes_conf(state).decode() == WITH_HANDOVERS
+
+
+def test_handovers_only_add_variables_that_other_versions_skip() -> None:
+    """Redis, Valkey and hashslot 0.3 accept any further pairs of a name and a value, but only on the `vars` line."""
+    state = parse(WITH_HANDOVERS)
+    without = format_nodes_conf(replace(state, handovers=(), pending_handovers=(), imports=()))
+    added = format_nodes_conf(replace(state, imports=())).removeprefix(without[:-1])
+    assert without.decode() == OURS and added.count(b"\n") == 1
+    assert added.split()[::2] == [b"handovers", b"pendingHandovers"] and len(added.split()) == 4
+
+
+def test_open_migrations_of_hashslot_03_are_read_as_imports_or_skipped() -> None:
+    old = f"granted {A}:{B}:0-4 accepted {C}:{B}:9 taken {B}:7 receiving {'e' * 40}:{B}:8"
+    state = parse(OURS.replace(VARS, f"{VARS[:-1]} {old}\n"))
+    assert state == replace(parse(OURS), imports=(SlotGrant("e" * 40, B, ((8, 8),)),))
+    assert state.imports[0].number == 0
 
 
 def test_secondary_port_is_named_tcp_port_in_a_tls_cluster() -> None:
@@ -180,13 +211,15 @@ def states(draw: st.DrawFn) -> SavedState:
         )
     others = names[1:]
     opened = draw(st.dictionaries(st.integers(0, 16383), st.sampled_from(others), max_size=4)) if others else {}
+    runs = st.dictionaries(st.sampled_from(ranges), st.tuples(st.integers(1, MAX_NUMBER), st.sampled_from(names)))
+    records = runs.map(lambda found: tuple(Record(*slots, *rest) for slots, rest in sorted(found.items())))
     return SavedState(
         nodes=tuple(nodes),
         current_epoch=max(node.config_epoch for node in nodes),
         last_vote_epoch=draw(epochs),
         migrating={slot: node for slot, node in opened.items() if slot % 2},
         importing={slot: node for slot, node in opened.items() if not slot % 2},
-        grants=tuple(
+        imports=tuple(
             draw(
                 st.lists(
                     st.builds(SlotGrant, ids, ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(tuple)),
@@ -195,9 +228,8 @@ def states(draw: st.DrawFn) -> SavedState:
             )
         ),
         unclaimed=ranges_to_bitmap(draw(st.lists(st.sampled_from(ranges), max_size=3))),
-        recent_imports=draw(
-            st.dictionaries(ids, st.lists(st.sampled_from(ranges), min_size=1, max_size=3).map(ranges_to_bitmap), max_size=2)
-        ),
+        handovers=draw(records),
+        pending_handovers=draw(records),
     )
 
 
@@ -212,7 +244,7 @@ def test_any_state_round_trips(state: SavedState) -> None:
 
 def test_truncated_file_is_never_considered_complete() -> None:
     """It is either rejected, or the node votes in no epoch that it knows of."""
-    for text in (OURS, REDIS_70, VALKEY_91):
+    for text in (OURS, WITH_HANDOVERS, REDIS_70, VALKEY_91):
         for length in range(len(text)):
             assert not is_complete(text[:length].encode())
             with suppress(NodesConfError):
@@ -223,8 +255,8 @@ def test_truncated_file_is_never_considered_complete() -> None:
 @settings(max_examples=400, deadline=None)
 @given(st.data())
 def test_any_changed_byte_either_parses_or_raises_nodes_conf_error(data: st.DataObject) -> None:
-    at = data.draw(st.integers(0, len(OURS) - 1))
-    damaged = bytearray(OURS.encode())
+    at = data.draw(st.integers(0, len(WITH_HANDOVERS) - 1))
+    damaged = bytearray(WITH_HANDOVERS.encode())
     damaged[at] = data.draw(st.integers(0, 255))
     try:
         state = parse_nodes_conf(bytes(damaged))
@@ -312,13 +344,27 @@ def test_file_without_a_complete_vars_line_is_accepted(end: str) -> None:
         (me(f" [16384->-{B}]") + other() + VARS, 1, "not a migrating or importing slot"),
         (me(" [5->-x]") + VARS, 1, "not a migrating or importing slot"),
         (me() + other(f" [5->-{A}]") + VARS, 2, "only the myself line"),
-        (me() + VARS.replace("\n", f" granted {A}:{B}\n"), 2, "not job:node:ranges"),
-        (me() + VARS.replace("\n", f" granted {A}:{B}:x\n"), 2, "neither a slot nor a range"),
-        (me() + VARS.replace("\n", f" granted {A}:{B}:5-4\n"), 2, "not a range within"),
-        (me() + VARS.replace("\n", " granted a:b:5\n"), 2, "the job of granted slots is not 40"),
+        (me() + VARS.replace("\n", f" mirrored {A}:{B}\n"), 2, "not job:node:ranges"),
+        (me() + VARS.replace("\n", f" mirrored {A}:{B}:x\n"), 2, "neither a slot nor a range"),
+        (me() + VARS.replace("\n", f" mirrored {A}:{B}:5-4\n"), 2, "not a range within"),
+        (me() + VARS.replace("\n", " mirrored a:b:5\n"), 2, "the job of granted slots is not 40"),
         (me() + VARS.replace("\n", " unclaimed 5-4\n"), 2, "not a range within"),
-        (me() + VARS.replace("\n", " taken a:5\n"), 2, "the source of imported slots is not 40"),
-        (me() + VARS.replace("\n", f" taken {A}\n"), 2, "neither a slot nor a range"),
+        *(
+            (me() + VARS.replace("\n", f" {name} {value}\n"), 2, reason)
+            for name in ("handovers", "pendingHandovers")
+            for value, reason in (
+                (A, "neither a slot nor a range"),
+                (f"{A}:5=2,", "neither a slot nor a range"),
+                (f"{A}:5=2;", "neither a slot nor a range"),
+                (f"{A}:5-4=2", "not a range within"),
+                (f"{A}:16384=2", "not a range within"),
+                (f"{A}:5", "a handover number is not a number"),
+                (f"{A}:5=-1", "a handover number is not a number"),
+                (f"{A}:5={2**32}", "a handover number is not a number from 0 to 4294967295"),
+                (f"{A}:0-5=2;{B}:5=4", "a slot has two numbers"),
+                ("a:5=2", "a shard ID is invalid"),
+            )
+        ),
         (me() + "\0" * 20 + "\n" + VARS, 2, "not printable ASCII"),
         (me(where="1.1.1.1:1@2,h\xf6st") + VARS, 1, "not printable ASCII"),
     ],

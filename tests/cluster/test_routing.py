@@ -7,11 +7,11 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster import claims
-from hashslot.cluster.events import ClusterError, Tick
+from hashslot.cluster.events import Tick
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.operations import SetSlotRequest, SlotAction
+from hashslot.cluster.ownership import claims
 from hashslot.cluster.routing import KeyPresence, route
+from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.views import ClientProfile, EndpointType
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.members import PRIMARY, Member
@@ -23,7 +23,6 @@ from tests.support.fakes.machines import (
     THIRD,
     B,
     C,
-    D,
     make_saved_state,
     primary,
     replica,
@@ -144,32 +143,6 @@ def test_replica_does_not_serve_an_importing_slot() -> None:
     assert route_request(cluster, 2 * THIRD, ALL, asking=True).startswith("MOVED ")
 
 
-def test_replica_accepts_setslot_only_from_its_primary() -> None:
-    cluster = replica_with_open_slots()
-    request = SetSlotRequest(THEIRS, SlotAction.MIGRATING, C)
-    with pytest.raises(ClusterError, match="Please use SETSLOT only with masters"):
-        cluster.operations.set_slot(request, False, NOW)
-    cluster.operations.set_slot(request, False, NOW, from_primary=True)
-    assert cluster.slotmap.migrating == {THEIRS: C}
-    given = SetSlotRequest(THEIRS, SlotAction.NODE, C)
-    cluster.operations.set_slot(given, True, NOW, from_primary=True)  # The primary's DEL removes the keys.
-    assert cluster.slot_owner(THEIRS) is cluster.members[C] and not cluster.slotmap.migrating
-    cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.IMPORTING, C), False, NOW, from_primary=True)
-    epoch = cluster.myself.config_epoch
-    cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.NODE, B), False, NOW, from_primary=True)
-    assert cluster.slot_owner(THEIRS) is cluster.members[B] and not cluster.slotmap.importing
-    assert cluster.myself.config_epoch == epoch
-
-
-def test_replicated_setslot_that_names_a_replaced_primary_applies_to_its_successor() -> None:
-    state = make_saved_state(primary(B, 2), primary(C, 3), replica(D, C), replica(ME, B, NodeFlag.MYSELF))
-    cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
-    cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.MIGRATING, D), False, NOW, from_primary=True)
-    assert cluster.slotmap.migrating == {THEIRS: C}
-    cluster.operations.set_slot(SetSlotRequest(THEIRS, SlotAction.NODE, D), False, NOW, from_primary=True)
-    assert cluster.slot_owner(THEIRS) is cluster.members[C]
-
-
 @pytest.mark.parametrize("way", ["importing", "migrating"])
 def test_open_slots_follow_a_failover_of_the_other_end(way: str) -> None:
     cluster = ok_cluster()
@@ -180,17 +153,18 @@ def test_open_slots_follow_a_failover_of_the_other_end(way: str) -> None:
     cluster.members[B].shard_id = successor.shard_id
     cluster.gossip.members.add(successor)
     successor.config_epoch = 9
-    claims.apply_claim(cluster, successor, 9, cluster.slotmap.bits(B))
+    claims.apply_claim(cluster, successor, 9, cluster.slotmap.bits(B), ALL_SLOTS, NOW)
     assert cluster.slotmap.owner_of(THEIRS) == successor.id
     assert getattr(cluster.slotmap, way) == {slot: successor.id}
 
 
-def test_importing_slot_is_not_reassigned_by_a_third_partys_claim() -> None:
+def test_importing_slot_follows_a_third_partys_claim_and_stays_open() -> None:
     cluster = ok_cluster()
     set_slot_importing(cluster.operations, THEIRS, B, NOW)
-    claims.apply_claim(cluster, cluster.members[C], 9, cluster.slotmap.bits(B))
-    assert cluster.slotmap.owner_of(THEIRS) == B and cluster.slotmap.owner_of(THEIRS + 1) == C
+    claims.apply_claim(cluster, cluster.members[C], 9, cluster.slotmap.bits(B), ALL_SLOTS, NOW)
+    assert cluster.slotmap.owner_of(THEIRS) == cluster.slotmap.owner_of(THEIRS + 1) == C
     assert cluster.slotmap.importing == {THEIRS: B}
+    assert route_request(cluster, THEIRS, ALL, asking=True) == "here", "the imported keys can still be reached"
 
 
 def test_routing_while_the_cluster_is_down() -> None:

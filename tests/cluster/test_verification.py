@@ -367,8 +367,9 @@ def test_newcomer_cannot_take_slots_from_a_healthy_owner() -> None:
     assert any(isinstance(item, Log) and "Cluster bus: rejected" in item.text for item in effects)
     slot = SLOTS[ME][0]
     set_slot_migrating(cluster.operations, slot, STRANGER, NOW)
-    cluster.step(MessageReceived(link, claim), NOW)
-    assert cluster.slotmap.owner_of(slot) == STRANGER, "it gets a slot that is migrated to it"
+    assert cluster.myself.config_epoch > 50, "the owner outbids the claim, so that the newcomer gives it up"
+    cluster.step(MessageReceived(link, ping(header(STRANGER, 99, current_epoch=99, slots=ALL), kind=PONG)), NOW)
+    assert cluster.slotmap.bits(STRANGER) == 1 << slot, "it gets only a slot that is migrated to it"
 
 
 def test_implausible_epoch_jump_is_rejected_even_if_verified() -> None:

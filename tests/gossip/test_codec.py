@@ -22,10 +22,12 @@ from hashslot.gossip.codec import (
     frame_length,
 )
 from hashslot.gossip.fields import CodecError
+from hashslot.gossip.handover_status import MAX_NUMBER, NO_HANDOVERS, HandoverStatus, Record
 from hashslot.gossip.ids import ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import (
     BusHeader,
     Extensions,
+    ExtensionType,
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
@@ -78,6 +80,9 @@ gossip = st.builds(
 )
 hostnames = st.none() | st.text("abcXYZ019.-", min_size=1, max_size=255)
 nodenames = st.none() | st.text("abcXYZ019.-_/#!", min_size=1, max_size=255)
+records = st.dictionaries(st.integers(0, 8191), st.tuples(st.booleans(), st.integers(0, MAX_NUMBER), ids), max_size=3).map(
+    lambda found: tuple(Record(2 * at, 2 * at + more, number, shard) for at, (more, number, shard) in sorted(found.items()))
+)
 aligned = st.binary(max_size=5).map(lambda data: data * 8)
 extensions = st.builds(
     Extensions,
@@ -85,7 +90,9 @@ extensions = st.builds(
     human_nodename=nodenames,
     shard_id=st.none() | ids.map(ShardId),
     forgotten=st.lists(st.tuples(ids, u64), max_size=3).map(tuple),
-    unknown=st.lists(st.tuples(st.integers(8, 65535), aligned), max_size=3).map(tuple),
+    unknown=st.lists(
+        st.tuples(st.integers(8, 65535).filter(lambda kind: kind not in set(ExtensionType)), aligned), max_size=3
+    ).map(tuple),
     client_address=st.builds(
         ClientAddress,
         ipv4=st.none() | st.ip_addresses(v=4).map(str),
@@ -93,6 +100,7 @@ extensions = st.builds(
         port=u16,
         tls_port=u16,
     ),
+    handovers=st.just(NO_HANDOVERS) | st.builds(HandoverStatus, st.integers(0, 2**61), records, records, records),
 )
 messages = st.one_of(
     st.builds(

@@ -7,9 +7,8 @@ target. The subcommands join the command group of `commands.py`.
 from __future__ import annotations
 
 from hashslot.cluster.discarded_keys import DiscardCause
-from hashslot.cluster.events import ClusterError
-from hashslot.cluster.failover import restarts
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.ownership.setslot import UNCONFIRMED_ERROR
 from hashslot.cluster.resharding.migration import FINAL_STAGES, ExportJob, ImportJob, MigrationJob, Stage, SyncSlotsMessage
 from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
 from hashslot.gossip.ids import NodeId
@@ -93,17 +92,26 @@ def _check_migration_allowed(cluster: ClusterMachine) -> None:
         raise CommandError("ERR Slots are being manually migrated")
 
 
-def check_no_atomic_migration(ctx: Context, slot: int) -> None:
+def require_confirmed(cluster: ClusterMachine) -> None:
+    """Raise CommandError if this primary has restarted, and may lack keys that a replica has."""
+    if not cluster.is_confirmed:
+        raise CommandError(UNCONFIRMED_ERROR)
+
+
+def check_no_atomic_migration(ctx: Context, slot: int, *, names_owner: bool) -> None:
     """Raise CommandError if an atomic slot migration is moving `slot`, because CLUSTER SETSLOT would interfere with it.
 
-    A running import does not block a command that is replicated from this node's primary.
+    A running import does not block a command that is replicated from this node's primary. One that waits for the owner to
+    rule out its grant does not block a command that `names_owner`, because that owner may be gone for good.
     """
     migrations = ctx.node.migrations
     if migrations.jobs:
         if migrations.find_migrating_slot(ExportJob, [slot]) is not None:
             raise CommandError("ERR Slot export in progress.")
         if migrations.find_migrating_slot(ImportJob, [slot]) is not None and not ctx.client.is_primary:
-            raise CommandError("ERR Slot import in progress.")
+            cancelling = require_cluster(ctx).handovers.cancelling.values()
+            if not (names_owner and any(grant.bits >> slot & 1 for grant in cancelling)):
+                raise CommandError("ERR Slot import in progress.")
 
 
 # Valkey's interface ---------------------------------------------------------------------------------------------------
@@ -146,10 +154,7 @@ def migrateslots(ctx: Context, args: Args) -> Reply:
             raise CommandError(SYNTAX)
         exports.append((_parse_target_node(cluster, args[index + 1]), ranges))
         index += 2
-    try:
-        cluster.operations.check_may_export()
-    except ClusterError as error:
-        raise CommandError(str(error)) from None
+    require_confirmed(cluster)
     for target, ranges in exports:
         migrations.start_export(target, ranges)
     return OK
@@ -385,7 +390,7 @@ def _syncslots_establish(ctx: Context, cluster: ClusterMachine, args: Args) -> R
     from_primary = ctx.client.is_primary
     if not from_primary:
         _check_migration_allowed(cluster)
-        if restarts.refuses_migrations(cluster):
+        if not cluster.is_confirmed:
             raise CommandError("ERR Target node has just restarted and may be replaced: retry once its cluster state is ok")
         if ctx.node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
             raise CommandError("NOREPLICAS Target node has too few replicas to accept writes: retry once they are in sync")

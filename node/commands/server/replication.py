@@ -107,7 +107,7 @@ def psync(ctx: Context, args: Args) -> Reply:
     _check_sync_allowed(ctx)
     first_missing = parse_integer(args[2])
     cluster = ctx.node.cluster
-    if cluster is not None and args[1] != b"?" and cluster.should_defer_full_sync(first_missing - 1):
+    if cluster is not None and args[1] != b"?" and restarts.refuses_replica(cluster, first_missing - 1):
         raise CommandError("NOMASTERLINK Can't SYNC while a replica that may have more data can take over")
     ctx.node.replication.primary_side.request_sync(ctx.client, (args[1], first_missing))
     return NO_REPLY
@@ -146,7 +146,7 @@ def _accept_psync_failover(ctx: Context, replid: bytes) -> None:
 
 def _check_sync_allowed(ctx: Context) -> None:
     """Reject a SYNC or PSYNC with NOMASTERLINK if this node is failing over, or its data may be incomplete or stale."""
-    if ctx.node.cluster is not None and restarts.refuses_replicas(ctx.node.cluster):
+    if ctx.node.cluster is not None and restarts.refuses_replica(ctx.node.cluster):
         raise CommandError("NOMASTERLINK Can't SYNC while this node may lack acknowledged writes")
     expected_shard = ctx.node.replication.primary_side.get_capabilities(ctx.client).shard_id
     if ctx.node.cluster is not None and roles.has_left_shard(ctx.node.cluster, expected_shard):

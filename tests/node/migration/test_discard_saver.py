@@ -170,7 +170,7 @@ def test_keys_that_a_key_by_key_migration_has_left_behind_are_saved():
     world.query(B, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", ME)
     world.query(ME, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", B)
     world.query(ME, "MIGRATE", "127.0.0.1", PORTS[B], "{b}0", 0, 1000)
-    world.query(B, "CLUSTER", "SETSLOT", SLOT, "NODE", B)
+    world.pipeline(B, "MULTI", f"CLUSTER SETSLOT {SLOT} NODE {B}", "EXEC")  # An override, which does not ask the source.
     world.advance(3000)
     assert summarize(world) == [(ME, "claim", "saved", len(KEYS) - 1)]
 
@@ -394,7 +394,7 @@ def test_stray_keys_are_saved_before_an_atomic_import():
     world.query(B, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", ME)
     for request in (["ASKING"], ["SET", "{b}stray", 1]):
         world.nodes[B].run(*request)
-    world.query(B, "CLUSTER", "SETSLOT", SLOT, "STABLE")
+    world.nodes[B].node.cluster.slotmap.close_slot(SLOT)  # As if a failover had lost the mark.
     migrate(world)
     world.advance(2000)
     assert summarize(world) == [(B, "stray", "saved", 1)] and set(world.query(B, "KEYS", "*")) == KEYS
@@ -403,13 +403,14 @@ def test_stray_keys_are_saved_before_an_atomic_import():
 # Imports that fail ----------------------------------------------------------------------------------------------------
 
 
-def test_copy_of_a_target_that_restarted_just_after_its_takeover_is_saved():
+def test_copy_of_a_target_that_restarted_just_after_its_grant_is_saved_if_another_node_has_the_slot():
     world = start_shards(**AOF)
     migrate(world, target=C)
-    world.until(lambda: world.nodes[C].node.cluster.slotmap.accepted_grants)
+    world.until(lambda: world.nodes[ME].node.cluster.handovers.pending)
     kill(world, C)
-    world.advance(20)
+    world.advance(200)
     override(world)
+    world.advance(200)
     restart(world, C)
     world.advance(15_000)
     assert (C, "import", "saved", len(KEYS)) in summarize(world) and not count_keys(world, C)

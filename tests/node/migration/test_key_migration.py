@@ -435,22 +435,6 @@ def make_three_shard_node() -> tuple[Harness, int, str]:
     return redis, slot, key
 
 
-def test_blocked_client_waits_while_its_slot_migrates_and_then_gets_moved() -> None:
-    redis, slot, key = make_three_shard_node()
-    other = redis.connect()
-    waiting = redis.node.executor.execute(redis.client, [b"BLPOP", key.encode(), b"0"])
-    elsewhere = next(one for one in map(str, range(1000)) if slot != key_slot(one.encode()) < THIRD)
-    stays = redis.node.executor.execute(other, [b"BLPOP", elsewhere.encode(), b"0"])
-    assert isinstance(waiting, Deferred) and isinstance(stays, Deferred)
-    for step in (b"MIGRATING", b"NODE"):
-        redis.node.blocking.recheck_routing()
-        assert not waiting.ready
-        redis.node.executor.execute(redis.connect(), [b"CLUSTER", b"SETSLOT", b"%d" % slot, step, B.encode()])
-        redis.node.on_slots_changed()
-    assert waiting.value.text == f"MOVED {slot} 10.0.0.11:7000"
-    assert not stays.ready
-
-
 def test_client_blocked_on_an_importing_slot_stays_blocked() -> None:
     redis, _, _ = make_three_shard_node()
     key = next(key for key in map(str, range(1000)) if THIRD <= key_slot(key.encode()) < 2 * THIRD)
@@ -472,14 +456,14 @@ def test_consecutive_setslot_commands_are_saved_once() -> None:
     """They take effect at once, and are answered after they are saved."""
     redis, slot, _ = make_three_shard_node()
     importing_slot = SLOTS[C][0]
-    commands = [(slot, "MIGRATING", B), (importing_slot, "IMPORTING", C), (importing_slot, "NODE", ME)]
+    commands = [(slot, "MIGRATING", B), (importing_slot, "IMPORTING", C), (SLOTS[B][0], "NODE", ME)]
     redis.io.calls.clear()
     replies = [
         redis.node.executor.execute(redis.client, [b"CLUSTER", b"SETSLOT", b"%d" % one, step.encode(), node.encode()])
         for one, step, node in commands
     ]
     cluster = redis.node.cluster
-    assert cluster is not None and cluster.slotmap.migrating == {slot: B} and cluster.slotmap.owner_of(importing_slot) == ME
+    assert cluster is not None and cluster.slotmap.migrating == {slot: B} and cluster.slotmap.owner_of(SLOTS[B][0]) == ME
     assert not redis.io.calls and not any(isinstance(reply, Deferred) and reply.ready for reply in replies)
     while redis.io.pending_callbacks:
         redis.io.pending_callbacks.pop(0)()

@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.gossip.messages import NodeFlag
 from tests.support.fakes.machines import ME, NOW, SETTINGS, B, C, D, make_saved_state, primary, replica
 from tests.support.harness import Harness
@@ -38,6 +39,21 @@ def test_replica_with_an_outdated_slot_map_mirrors_the_import(redis, outdated_ow
     redis.run("CLUSTER", "SYNCSLOTS", "ESTABLISH", "SOURCE", B, "NAME", NAME, "SLOTSRANGE", first, first + 1)
     redis.node.migrations.tick()
     assert set(redis.node.databases[0].hidden) == {first, first + 1}
-    assert [each.job for each in cluster.saved_state().mirrored_imports] == [NAME]
+    assert [each.job for each in cluster.saved_state().imports] == [NAME]
     redis.run("CLUSTER", "SYNCSLOTS", "FINISH", "STATE", "success", "NAME", NAME)
-    assert not redis.node.databases[0].hidden and not cluster.saved_state().mirrored_imports
+    assert not redis.node.databases[0].hidden and not cluster.saved_state().imports
+
+
+def test_replica_hides_the_keys_of_its_primarys_import_again_after_a_restart():
+    def start(saved):
+        redis = Harness(cluster=ClusterMachine.from_saved(saved, SETTINGS, Random(1), now_ms=NOW))
+        redis.node.migrations.resume_after_restart()
+        redis.client.mark_as_primary()
+        return redis
+
+    redis = start(make_saved_state(primary(ME, 1), primary(B, 2), replica(D, ME, NodeFlag.MYSELF)))
+    redis.run("CLUSTER", "SYNCSLOTS", "ESTABLISH", "SOURCE", B, "NAME", NAME, "SLOTSRANGE", 9000, 9000)
+    redis = start(parse_nodes_conf(format_nodes_conf(redis.node.cluster.saved_state())))
+    assert set(redis.node.databases[0].hidden) == {9000}
+    redis.run("CLUSTER", "SYNCSLOTS", "FINISH", "STATE", "success", "NAME", NAME)
+    assert not redis.node.databases[0].hidden and not redis.node.cluster.saved_state().imports

@@ -1,33 +1,19 @@
-"""A slot that migrates on before its previous owner has released it keeps its keys, and no stale key wins it back."""
+"""A slot that migrates several times keeps its keys, and no stale key wins it back."""
 
 from __future__ import annotations
 
-import pytest
+from pathlib import Path
 
+import pytest
+from msgspec.structs import replace
+
+from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.cluster.slots import key_slot
 from hashslot.node.protocol.errors import CommandError
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.simulated.shards import PORTS, Shards
 
 SLOT = key_slot(b"a")
-
-
-def test_previous_owner_with_a_higher_epoch_does_not_win_a_slot_whose_keys_have_yet_to_move_on() -> None:
-    world = Shards()
-    world.advance(3000)
-    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", C)
-    world.nodes[ME].run("ASKING")
-    world.nodes[ME].run("SET", "a", 1)
-    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "NODE", ME)
-    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", B)
-    source = world.nodes[C].node.cluster  # As if a replica that missed the handover had replaced it.
-    source.assign_slots(1 << SLOT, source.myself)
-    source.raise_current_epoch(40)
-    world.query(C, "CLUSTER", "BUMPEPOCH")
-    world.advance(3000)
-    assert {member.node.cluster.slotmap.owner_of(SLOT) for member in world.nodes.values()} == {ME}
-    assert [world.query(node_id, "KEYS", "*") for node_id in (ME, D)] == [[b"a"]] * 2
-    assert [world.nodes[node_id].node.cluster.slotmap.migrating for node_id in (ME, D)] == [{SLOT: B}] * 2
 
 
 def move_keys(world, source, target):
@@ -53,9 +39,9 @@ def test_node_that_restarts_with_keys_that_had_moved_on_does_not_take_their_slot
     for node_id in crashed:
         world.query(node_id, "SAVE")
     move_keys(world, ME, B)
+    hand_over(world, B)
     for node_id in crashed:
         world.nodes[node_id].loop.close()
-    hand_over(world, B)
     move_keys(world, B, C)
     hand_over(world, C, B)
     world.query(C, "SET", "a", 2)
@@ -65,57 +51,44 @@ def test_node_that_restarts_with_keys_that_had_moved_on_does_not_take_their_slot
     assert world.query(C, "GET", "a") == b"2"
 
 
-def test_key_whose_migrate_reply_was_lost_does_not_take_its_slot_back() -> None:
+def test_key_whose_migrate_reply_was_lost_keeps_its_slot_from_being_handed_over() -> None:
     world = Shards()
     world.advance(3000)
     world.query(C, "SET", "a", 1)
     move_keys(world, C, ME)
+    hand_over(world, ME)
     world.query(B, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", ME)
-    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "NODE", ME)
     world.query(ME, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", B)
-    world.start(ME, "MIGRATE", "127.0.0.1", PORTS[B], "a", 0, 1000)
-    world.scheduler.run_until(lambda: bool(world.nodes[B].node.databases[0].slots[SLOT]))
-    stalled = world.nodes[ME].loop
-    stalled.suspend()
-    world.advance(100)
-    hand_over(world, B, C)
-    move_keys(world, B, C)
-    hand_over(world, C, B)
-    world.query(C, "SET", "a", 2)
-    for socket in list(stalled.sockets):
-        socket.abort()
-    stalled.resume()
-    world.advance(5000)
-    assert world.query(C, "GET", "a") == b"2"
-
-
-@pytest.mark.parametrize("port", [7009, PORTS[B]], ids=["connection", "restore"])
-def test_key_whose_migrate_was_refused_still_defends_its_slot(port) -> None:
-    world = Shards()
-    world.advance(3000)
-    world.query(C, "SET", "a", 1)
-    move_keys(world, C, ME)
-    world.nodes[C].loop.suspend()
-    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "NODE", ME)
-    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", B)
-    with pytest.raises(CommandError):
-        world.query(ME, "MIGRATE", "127.0.0.1", port, "a", 0, 50)
-    world.nodes[C].node.cluster.slotmap.close_slot(SLOT)  # As if a replica that missed the handover had replaced it.
-    world.nodes[C].node.cluster.raise_current_epoch(40)
-    world.start(C, "CLUSTER", "BUMPEPOCH")
-    world.nodes[C].loop.resume()
-    world.advance(3000)
-    assert world.query(ME, "KEYS", "*") == [b"a"]
-
-
-def test_copied_key_is_forgotten_once_its_slot_needs_no_defence() -> None:
-    world = Shards()
-    world.advance(3000)
-    world.query(C, "SET", "a", 1)
-    move_keys(world, C, ME)
-    hand_over(world, ME, C)
-    world.query(B, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", ME)
     world.query(ME, "MIGRATE", "127.0.0.1", PORTS[B], "a", 0, 1000, "COPY")
-    assert not world.nodes[ME].node.key_transit.has_unsent_keys(SLOT)
-    world.advance(8000)
-    assert world.nodes[ME].node.key_transit.has_unsent_keys(SLOT)
+    with pytest.raises(CommandError, match="has not handed it over"):
+        hand_over(world, B)
+    world.query(ME, "SET", "a", 2)
+    world.query(ME, "MIGRATE", "127.0.0.1", PORTS[B], "a", 0, 1000, "REPLACE")
+    hand_over(world, B)
+    assert world.query(B, "GET", "a") == b"2"
+
+
+@pytest.mark.parametrize("has_moved_on", [False, True])
+def test_previous_owner_with_a_higher_epoch_does_not_win_a_slot_whose_keys_are_moving_on(has_moved_on) -> None:
+    world = Shards()
+    world.advance(3000)
+    world.query(C, "SET", "a", 1)
+    move_keys(world, C, ME)
+    stale = (path := Path(world.nodes[C].settings["dir"]) / "nodes.conf").read_bytes()
+    hand_over(world, ME)
+    world.nodes[C].loop.close()
+    world.query(ME, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", B)
+    if has_moved_on:
+        move_keys(world, ME, B)
+        hand_over(world, B)
+    state = parse_nodes_conf(stale)  # As if a replica that missed the handover had replaced it.
+    nodes = tuple(replace(node, config_epoch=40) if node.id == C else node for node in state.nodes)
+    path.write_bytes(format_nodes_conf(replace(state, nodes=nodes, current_epoch=40)))
+    world.nodes[C] = world.node(PORTS[C], **world.nodes[C].settings)
+    world.advance(5000)
+    owner = B if has_moved_on else ME
+    assert {member.node.cluster.slotmap.owner_of(SLOT) for member in world.nodes.values()} == {owner}
+    assert world.query(owner, "KEYS", "*") == [b"a"]
+    assert [world.nodes[node_id].node.cluster.slotmap.migrating for node_id in (ME, D)] == [
+        {} if has_moved_on else {SLOT: B}
+    ] * 2

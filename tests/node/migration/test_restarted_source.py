@@ -2,7 +2,7 @@
 
 import pytest
 
-from hashslot.cluster.failover.failover_state import RecoveryStage
+from hashslot.cluster.failover import restarts
 from hashslot.cluster.synchronous.sync_state import SyncStage
 from tests.support.engines.socketless import OTHER, two_node_cluster
 from tests.support.fakes.machines import ME, D
@@ -19,6 +19,7 @@ def test_slots_stay_with_a_primary_that_may_lack_data(command, is_synchronous):
         cluster.sync.stage = SyncStage.FENCED
     else:
         cluster.recovery.lacks_data = True
+    cluster.is_confirmed = restarts.is_confirmed(cluster)
     assert "may lack data" in source.error("CLUSTER", *command.split(), OTHER)
 
 
@@ -28,7 +29,7 @@ def test_open_slot_is_not_reported_as_empty_while_a_replica_may_have_its_keys(qu
     cluster = two_node_cluster()
     node = Harness(cluster=cluster)
     getattr(cluster.slotmap, state)[slot] = OTHER
-    cluster.recovery.stage = RecoveryStage.WAITING
+    cluster.is_confirmed = False
     assert "may lack data" in node.error("CLUSTER", *query.format(slot).split())
     assert not node.run("CLUSTER", *query.format(2).split())
 

@@ -48,7 +48,7 @@ def test_restarted_target_ends_the_import_on_its_replica(is_synchronous):
     assert shards.nodes[ME].node.cluster.myself.is_primary
     for name in (ME, D):
         node = shards.nodes[name].node
-        assert not node.databases[0].hidden and not node.cluster.saved_state().mirrored_imports
+        assert not node.databases[0].hidden and not node.cluster.saved_state().imports
     check_key_survives_migration_and_failover(shards)
 
 
@@ -62,6 +62,8 @@ def test_import_that_was_never_ended_spares_keys_that_arrive_one_by_one():
 def test_restarted_target_reports_the_failure_only_once_its_offset_may_grow():
     shards = start_shards()
     restart_during_import(shards, SLOT + 1)  # An empty slot, so that no deletion has to wait.
+    shards.nodes[D].loop.suspend()  # The primary is confirmed as soon as its replica answers.
+    shards.later(500, shards.nodes[D].loop.resume)
     node, frozen_offsets = shards.nodes[ME].node, set()
     for _ in range(800):
         shards.advance(10)
@@ -72,7 +74,7 @@ def test_restarted_target_reports_the_failure_only_once_its_offset_may_grow():
 
 
 @pytest.mark.parametrize("is_source_dead", [True, False], ids=["dead source", "unassigned slot"])
-def test_restarted_target_neither_awaits_nor_takes_slots_that_it_had_not_claimed(is_source_dead):
+def test_restarted_target_hides_its_copy_until_the_grant_is_ruled_out(is_source_dead):
     shards = start_shards()
     shards.nodes[B].node.migrations._have_candidates_reached = lambda offset: False
     shards.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", B)
@@ -84,5 +86,8 @@ def test_restarted_target_neither_awaits_nor_takes_slots_that_it_had_not_claimed
         shards.query(C, "CLUSTER", "DELSLOTS", SLOT)
     shards.nodes[B] = shards.node(PORTS[B], **shards.nodes[B].settings)
     shards.advance(9000)
-    assert shards.nodes[B].node.cluster.slotmap.owner_of(SLOT) != B and not shards.nodes[B].content()
-    assert shards.query(B, "CLUSTER", "SETSLOT", SLOT, "NODE", B) == b"OK"
+    assert shards.nodes[B].node.cluster.slotmap.owner_of(SLOT) != B and not shards.query(B, "KEYS", "*")
+    replies = shards.pipeline(B, f"CLUSTER SETSLOT {SLOT} NODE {B}", f"CLUSTER COUNTKEYSINSLOT {SLOT}")
+    assert replies == [b"OK", 0] and len(shards.query(B, "DISCARDED", "LIST")) == 1
+    shards.advance(1000)
+    assert not shards.nodes[B].node.databases[0].hidden and not shards.nodes[B].node.cluster.slotmap.imports

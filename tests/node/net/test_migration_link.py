@@ -22,7 +22,7 @@ def create_link(lost):
     """Return a link that writes a snapshot as soon as it connects, and sets the event `lost` when it fails the job."""
     migrations = SimpleNamespace(
         on_export_connected=lambda job, write, get_buffered, close, target: write(bytes(SNAPSHOT_BYTES)),
-        step=lambda job, event: getattr(event, "connection_lost", False) and lost.set(),
+        step=lambda job, event: "Connection lost" in getattr(event, "reason", "") and lost.set(),
         get_sender=lambda job: None,
     )
     core = SimpleNamespace(config=Config(), io=SimpleNamespace(clock_ms=int))

@@ -1,5 +1,6 @@
 """A restarted primary writes nothing until it has compared offsets, or it could overtake a replica with more data."""
 
+from hashslot.cluster.failover import restarts
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import NodeFlag
 from tests.support.engines.socketless import OTHER
@@ -11,6 +12,7 @@ def await_replica(cluster):
     cluster.gossip.members.add(replica)
     cluster.gossip.members.set_primary(replica, cluster.myself)
     cluster.ok, cluster.rejoining = False, True
+    cluster.is_confirmed = restarts.is_confirmed(cluster)
 
 
 def test_keys_of_lost_slots_are_only_hidden_while_a_replica_may_be_ahead(tmp_path):
@@ -21,7 +23,7 @@ def test_keys_of_lost_slots_are_only_hidden_while_a_replica_may_be_ahead(tmp_pat
     await_replica(node.cluster)
     node.drop_slots([primary.run("CLUSTER", "KEYSLOT", "k")])
     assert node.replication.offset == 0 and primary.run("KEYS", "*") == []
-    node.cluster.rejoining = False
+    node.cluster.rejoining, node.cluster.is_confirmed = False, True
     while node.migrations.cleaner:
         (primary.io.pending_callbacks or primary.io.timers).pop(0)()
     assert node.replication.offset > 0
@@ -47,6 +49,6 @@ def test_nothing_is_expired_evicted_or_written_while_a_replica_may_be_ahead(tmp_
     new.run("CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", 1)
     node.memory.evict_if_needed()
     assert new.run("DBSIZE") == 1
-    cluster.rejoining = False
+    cluster.rejoining, cluster.is_confirmed = False, True
     node.on_slots_changed()
     assert node.expiry.expire_keys(100_000) == 1

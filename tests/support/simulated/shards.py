@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+import shlex
 from collections.abc import Callable
 from typing import Any
 
+import hiredis
 from msgspec.structs import replace
 
 from hashslot.cluster.nodes_conf import format_nodes_conf
@@ -12,12 +15,35 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.resp import encode_request
 from hashslot.node.state.client import SlowPathFlags
 from tests.support.fakes.machines import ME, B, C, D, make_saved_state, primary, replica
+from tests.support.simulated.network import NetworkLoop
 from tests.support.simulated.world import IP, World, WorldNode
 
 E = NodeId("e" * 40)
 PORTS = {node_id: 7000 + index for index, node_id in enumerate((ME, B, C, D, E))}
+
+
+class WireClient(asyncio.Protocol):
+    """A client on the simulated network, whose requests pass through the node's `Connection`."""
+
+    def __init__(self) -> None:
+        self.replies: list[Any] = []
+        """The replies so far. An error is its text, after a minus sign."""
+        self._reader = hiredis.Reader(replyError=lambda text: f"-{text}")
+
+    def connection_made(self, transport: Any) -> None:
+        self.transport = transport
+
+    def data_received(self, data: bytes) -> None:
+        self._reader.feed(data)
+        while (reply := self._reader.gets()) is not False:
+            self.replies.append(reply)
+
+    def send(self, *requests: str) -> None:
+        """Send `requests`, whose arguments are separated as in a shell, in one write."""
+        self.transport.write(b"".join(encode_request([arg.encode() for arg in shlex.split(each)]) for each in requests))
 
 
 class Shards(World):
@@ -42,6 +68,21 @@ class Shards(World):
         for link in self.links:
             if link.up.remote[1] == PORTS[node_id]:
                 link.cut()
+
+    def send(self, node_id: NodeId, *requests: str) -> WireClient:
+        """Connect a new client to a node, and send `requests` in one pipeline."""
+        loop = NetworkLoop(self.network, IP, "client", lambda context: self.on_error(context["exception"]))
+        connecting = loop.create_task(loop.create_connection(WireClient, IP, PORTS[node_id]))
+        self.until(connecting.done)
+        _, client = connecting.result()
+        client.send(*requests)
+        return client
+
+    def pipeline(self, node_id: NodeId, *requests: str) -> list[Any]:
+        """Like `send`, but wait for the replies and return them."""
+        client = self.send(node_id, *requests)
+        self.until(lambda: len(client.replies) == len(requests), 20_000)
+        return client.replies
 
     def start(self, node_id: NodeId, *args: object) -> Deferred:
         """Send a request to a node from a new client."""

@@ -218,8 +218,8 @@ NEWER = {
     b"syncslots",
 }
 """Added in Redis 7.2, Valkey 8 and Valkey 9. redis-server 7.0 has none of them."""
-REDIS_8 = b"migration"
-"""Added in Redis 8.4. Neither reference server has it."""
+UNREFERENCED = {b"migration", b"handovers"}
+"""Added in Redis 8.4, and by hashslot. Neither reference server has them."""
 
 
 def test_subcommand_metadata_matches_real_servers(real: ServerProcess) -> None:
@@ -230,7 +230,7 @@ def test_subcommand_metadata_matches_real_servers(real: ServerProcess) -> None:
     for name, command in declared.subcommands.items():
         metadata = reported.get(name.decode())
         if metadata is None:
-            assert name == REDIS_8 or (real.kind == "redis" and name in NEWER), name
+            assert name in UNREFERENCED or (real.kind == "redis" and name in NEWER), name
             continue
         flags = {item.name.lower() for item in command.flags}  # type: ignore[union-attr]
         if real.kind == "redis" and name.decode() in LATER_FLAGS:

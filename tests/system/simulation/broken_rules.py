@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from unittest.mock import patch
 
-from hashslot.cluster import claims, epochs
+from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import elections, lease, voting, write_confirmation
 from hashslot.cluster.failover.failover_state import Vote
@@ -136,13 +136,6 @@ RULES: dict[str, BrokenRule] = {
         "have owned .* in epoch",
         "3x2",
         first_seed=300,
-    ),
-    "give a slot back to its previous owner": BrokenRule(
-        _make_patcher((claims, "_slots_imported_from", lambda *_: 0), (claims, "_slots_migrating_to", lambda *_: 0)),
-        ("reshard",),
-        "agreement|owners",
-        "5x1",
-        first_seed=301,
     ),
     "advertise slots that a node no longer claims": BrokenRule(
         _make_patcher((SlotMap, "claimed_bits", SlotMap.bits)),

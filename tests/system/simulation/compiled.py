@@ -27,10 +27,10 @@ COPIED = (
 COMPILED = {
     "hashslot/gossip": "core cron detector events gossip_section ids inbound machine members messages outbox pings "
     "verification",
-    "hashslot/cluster": "claims core epochs events health idle machine roles saved_state settings slotmap transitions",
+    "hashslot/cluster": "core epochs events health idle machine roles saved_state settings slotmap transitions",
     "hashslot/cluster/failover": "elections failover_state lease lease_state manual_failover primary_link "
     "replica_migration restarts voting write_confirmation",
-    "hashslot/cluster/resharding": "unowned_slots",
+    "hashslot/cluster/ownership": "claims pacing transfers",
     "hashslot/cluster/synchronous": "in_sync_set sync_epochs sync_queries sync_state sync_waits",
     "hashslot/node/replies": "gate held_replies reply_tracker",
     "hashslot/simulation": "network nodes serving world",
@@ -44,6 +44,9 @@ from typing import Any
 
 def replace(old: Any, /, **changes: Any) -> Any:
     return type(old)(**{name: getattr(old, name) for name in old.__match_args__} | changes)
+
+def force_setattr(instance: Any, name: str, value: Any) -> None:
+    setattr(instance, name, value)
 """
 _SETUP = """
 import sys
@@ -57,7 +60,9 @@ setup(ext_modules=modules, packages=[], script_args=["build_ext", "--inplace"])
 """
 
 
-def _generate_struct_methods(name: str, fields: list[ast.AnnAssign], options: dict[str | None, object]) -> str:
+def _generate_struct_methods(
+    name: str, fields: list[ast.AnnAssign], options: dict[str | None, object], has_post_init: bool
+) -> str:
     """Return the source of the methods that msgspec would generate for the Struct `name`."""
     names = tuple(ast.unparse(item.target) for item in fields)
     parameters, lines = ["self"], ["pass"]
@@ -72,6 +77,7 @@ def _generate_struct_methods(name: str, fields: list[ast.AnnAssign], options: di
             case default:
                 parameters.append(f"{field}: {kind} = {ast.unparse(default)}")
         lines.append(f"self.{field}: {kind} = {value}")
+    lines += ["self.__post_init__()"] * has_post_init
     text = f"__match_args__: Final = {names}\ndef __init__({', '.join(parameters)}) -> None: {'; '.join(lines)}\n"
     if options.get("eq", True):
         same = "".join(f" and self.{field} == other.{field}" for field in names)
@@ -95,7 +101,8 @@ def _prepare_for_mypyc(source: str) -> str:
             case ast.ClassDef(bases=[ast.Name("Struct" | "NamedTuple")]):
                 fields = [item for item in statement.body if isinstance(item, ast.AnnAssign)]
                 options = {item.arg: ast.literal_eval(item.value) for item in statement.keywords}
-                methods = ast.parse(_generate_struct_methods(statement.name, fields, options)).body
+                has_post_init = any(getattr(item, "name", "") == "__post_init__" for item in statement.body)
+                methods = ast.parse(_generate_struct_methods(statement.name, fields, options, has_post_init)).body
                 statement.body = methods + [item for item in statement.body if item not in fields]
                 statement.bases, statement.keywords = [], []
     return ast.unparse(ast.Module(body, []))

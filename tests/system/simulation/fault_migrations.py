@@ -57,7 +57,7 @@ class FaultRunMigrationHost(MigrationHost):
 
     def before_effect(self, effect: migration.Effect) -> bool:
         node = self.node
-        if effect is JobAction.TAKE_SLOTS:
+        if effect is JobAction.GRANT:
             self.world.counts.migrated += 1
         return (
             isinstance(effect, migration.JobLog)
@@ -78,7 +78,7 @@ class FaultRunMigrationHost(MigrationHost):
                 ImportJob(name, job.source, job.target, job.ranges, self.world.now_ms, timeout_ms=0, tracking=True)
             )
             if self.node.running:
-                self._apply_cluster_effects(self.node.cluster.operations.mirror_import(job.grant, self.node.now_ms))
+                self._apply_cluster_effects(self.node.cluster.operations.record_import(job.grant, self.node.now_ms))
 
     @property
     def has_active_job(self) -> bool:

@@ -15,10 +15,13 @@ from typing import TYPE_CHECKING
 from hashslot.cluster import events
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.ids import NodeId
+from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.serving import ServingNode
+from tests.support.fakes.setslot import apply_replicated_setslot, propagate_setslot
 from tests.system.simulation.fault_migrations import SLOTS, FaultRunMigrationHost
 
 if TYPE_CHECKING:
@@ -93,6 +96,8 @@ class FaultRunNode(ServingNode):
         self.born_ms = 0
         self.data_shard = ""
         self.stream: BufferedStream | None = None
+        self.written_numbers: dict[int, int] = {}
+        """Write -> the handover number of its slot when this node executed it."""
         self._replayed: list[int] = []
         """The prefix of the log whose result `_values` caches for each slot."""
         self._values: list[dict[int, None]] = [{} for _ in SLOTS]
@@ -102,6 +107,9 @@ class FaultRunNode(ServingNode):
 
     def start(self, saved: SavedState | None = None) -> None:
         super().start(saved)
+        self.cluster.is_slot_idle = lambda slot: (
+            not (slot in SLOTS and self.values(slot)) and not self.mover.is_migrating(slot)
+        )
         self.replica_of = None
         self.data_shard = self.data_shard if self.writes else ""
         if self.saved is None:
@@ -156,6 +164,9 @@ class FaultRunNode(ServingNode):
                 return
         self.fault_run.check(self)
         self.refresh_guard()
+        for slot in [slot for effect in effects if isinstance(effect, events.SlotsClosed) for slot in effect.slots]:
+            if self.running and self.incarnation == incarnation:
+                propagate_setslot(self, SetSlotRequest(slot, SlotAction.STABLE))
 
     def crash_if_due(self, effect: object, crash: ScheduledCrash) -> bool:
         """Count `effect` towards the scheduled `crash`, and crash the host if it is due. Return whether the host crashed.
@@ -191,6 +202,7 @@ class FaultRunNode(ServingNode):
         return not self.mover.held[slot]
 
     def on_write_logged(self, slot: int, value: int) -> None:
+        self.written_numbers[value] = self.cluster.handovers.table.get_number(slot)
         self.mover.forward_write(slot, [value])
         self.fault_run.on_write_logged(self)
 
@@ -209,7 +221,19 @@ class FaultRunNode(ServingNode):
             and len(self.writes) == len(primary.writes)
         ):
             self.mover.mirror_imports(primary.mover)
-        return is_connected
+        if primary is not None and (primary.cluster.slotmap.migrating or primary.cluster.slotmap.importing):
+            self._mirror_open_slots(primary)
+        return is_connected and self.running
+
+    def _mirror_open_slots(self, primary: SimNode) -> None:
+        """Apply the SETSLOTs with which `primary` announces its open slots again after a sync."""
+        own, theirs = self.cluster.slotmap, primary.cluster.slotmap
+        for action, marks, known in (
+            (SlotAction.MIGRATING, theirs.migrating, own.migrating),
+            (SlotAction.IMPORTING, theirs.importing, own.importing),
+        ):
+            for slot in sorted(marks.keys() - known.keys()) if primary.cluster.myself.is_primary else ():
+                apply_replicated_setslot(self, SetSlotRequest(slot, action, marks.get(slot, "")))
 
     def _copy_writes(self) -> bool:
         """Copy the primary's new writes, and return whether the link is up."""
@@ -241,6 +265,8 @@ class FaultRunNode(ServingNode):
         if not super().replicate():
             return False
         self.data_shard = primary.cluster.shard_name
+        if self.cluster.slotmap.migrating or self.cluster.slotmap.importing:
+            self.apply_effects(self.cluster.operations.close_open_slots(self.now_ms))
         return True
 
     def change_role(self, effect: events.RoleChanged) -> None:

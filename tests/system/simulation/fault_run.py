@@ -9,8 +9,9 @@ before it is saved, and epochs never decrease. This module adds these invariants
   marked as failed, no other replica has had more data than the winner for a whole node timeout while it was running,
   eligible and free of faults, and the voters were free of faults too.
 - An elected replica has data of the shard whose slots it takes over, including everything that had reached its host.
-- Only one node at a time acknowledges writes to a slot: never while another serves it with a higher epoch, and never
-  with a lower epoch than an earlier acknowledgement.
+- Only one node at a time acknowledges writes to a slot: never while another serves it with a higher *rank* (handover
+  number, then config epoch), and never with a lower rank than an earlier acknowledgement.
+- Only one shard ever owns a slot under one handover number, unless an operator overrides that.
 - No epoch is ever adopted from a node that is not a member.
 """
 
@@ -21,9 +22,11 @@ from collections.abc import Callable, Iterable
 from hashslot.cluster.failover.failover_state import DataOrigin
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.failover.voting import grace_period_ms
+from hashslot.cluster.ownership.numbers import HandoverTable
+from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
 from hashslot.cluster.saved_state import SavedState
 from hashslot.cluster.settings import MachineSettings
-from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
+from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.synchronous.sync_queries import is_in_sync
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
@@ -32,7 +35,7 @@ from hashslot.gossip.messages import NodeFlag
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
-from tests.support.fakes.setslot import set_slot_stable
+from tests.support.fakes.setslot import begin_setslot
 from tests.system.simulation.fault_counts import FaultRunCounts
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.fault_nodes import FaultRunNode, contents, new_random, slot_of
@@ -47,6 +50,15 @@ timeouts and 5 s.
 MOVED_WITHIN_MS = 90_000
 """The limit for migrations to end. A job whose peer has vanished silently waits for a minute."""
 CALM_MS = 3000
+
+
+def _get_rank(node: SimNode, slot: int) -> tuple[int, int]:
+    """Return the handover number of `slot` on `node`, and the node's config epoch."""
+    return node.cluster.handovers.table.get_number(slot), node.cluster.myself.config_epoch
+
+
+def _find_saved_number(node: SimNode, slot: int) -> int:
+    return HandoverTable(node.saved.handovers if node.saved is not None else ()).get_number(slot)
 
 
 class FaultRun(CheckedWorld):
@@ -66,12 +78,15 @@ class FaultRun(CheckedWorld):
         """The hosts that lost their disks, each with its former node ID."""
         self.acks: list[tuple[int, str, int]] = []
         self.late: set[int] = set()
-        self.moved: set[int] = set()
-        """The slots for which a SETSLOT migration has been started."""
-        self._ack_epochs: dict[int, int] = {}
+        self.overridden: set[int] = set()
+        """The slots that an operator has assigned without a handover."""
+        self._ack_ranks: dict[int, tuple[int, int]] = {}
+        self._shards: dict[tuple[int, int], str] = {}
+        """(slot, handover number) -> the shard that has owned the slot under that number."""
+        self._versions: dict[str, tuple[int, int]] = {}
         self._clients = new_random(seed, "clients")
         self._written = 0
-        self.is_over = False
+        self.is_healing = self.is_over = False
 
     def new_host(self, name: str, ip: str, settings: MachineSettings) -> FaultRunNode:
         node = FaultRunNode(self, name, ip, settings)
@@ -97,7 +112,11 @@ class FaultRun(CheckedWorld):
             for epoch, owned in self._owned.items()
             if epoch <= known
         }
-        self._ack_epochs = {slot: min(epoch, known) for slot, epoch in self._ack_epochs.items()}
+        numbers = {slot: max(_find_saved_number(peer, slot) for peer in self.hosts) for slot in SLOTS}
+        self._ack_ranks = {
+            slot: (min(number, numbers[slot]), min(epoch, known)) for slot, (number, epoch) in self._ack_ranks.items()
+        }
+        self._shards = {key: shard for key, shard in self._shards.items() if key[1] <= numbers[key[0]]}
 
     # Faults -------------------------------------------------------------------------------------------------------
 
@@ -156,38 +175,38 @@ class FaultRun(CheckedWorld):
 
     def on_write_acknowledged(self, node: FaultRunNode, value: int) -> None:
         """Record that `node` has acknowledged the write `value`, and check that it was entitled to."""
-        slot, epoch = slot_of(value), node.cluster.myself.config_epoch
+        slot = slot_of(value)
+        rank, highest = _get_rank(node, slot), self._ack_ranks.get(slot, (0, 0))
         self.acks.append((self.now_ms, node.name, value))
         self.counts.acknowledged += 1
+        if node.cluster.slot_owner(slot) is not node.cluster.myself and self._has_moved_with_slot(node, slot, value):
+            return
         successors = [
             other.name
             for other in self.hosts
-            if other is not node
-            and other.running
-            and other.cluster.served_slots[slot]
-            and other.cluster.myself.config_epoch > epoch
+            if other is not node and other.running and other.cluster.served_slots[slot] and _get_rank(other, slot) > rank
         ]
-        # The target obeys SETSLOT NODE without knowing whether the source, or a partitioned successor of the source,
-        # has learned of the move. Until that node sees the claim, it serves the slot too.
-        is_late = slot not in self.moved and (successors or epoch < self._ack_epochs.get(slot, 0))
-        if is_late and not self._has_moved_with_slot(slot, epoch, value):
+        if (
+            slot not in self.overridden
+            and (successors or rank < highest)
+            and not self._has_moved_with_slot(node, slot, value)
+        ):
             self.late.add(value)
             assert self.lenient, (
-                f"{node.name} acknowledges a write to slot {slot} in epoch {epoch}, {successors or 'a peer'} has served "
-                f"it in a greater one, {self}"
+                f"{node.name} acknowledges a write to slot {slot} with rank {rank}, {successors or 'a peer'} has served "
+                f"it with a greater one, {self}"
             )
-        self._ack_epochs[slot] = max(epoch, self._ack_epochs.get(slot, 0))
+        self._ack_ranks[slot] = max(rank, highest)
 
-    def _has_moved_with_slot(self, slot: int, epoch: int, value: int) -> bool:
-        """Return whether a shard that has owned `slot` since `epoch` holds `value`.
+    def _has_moved_with_slot(self, node: FaultRunNode, slot: int, value: int) -> bool:
+        """Return whether `node` has handed `slot` over, or another shard that has owned it since holds `value`.
 
         A withheld reply may be sent after its slot has migrated together with the write.
         """
-        for host in self.hosts:
-            head = host.cluster.shard_primary(host.cluster.myself)
-            if head.config_epoch > epoch and host.cluster.slot_owner(slot) is head and value in host.writes:
-                return True
-        return False
+        number = _get_rank(node, slot)[0]
+        if number > node.written_numbers.get(value, number):
+            return any(value in host.writes for host in self.hosts if host is not node) or value in node.writes
+        return any(_get_rank(host, slot)[0] > number and value in host.writes for host in self.hosts if host is not node)
 
     def on_write_logged(self, node: FaultRunNode) -> None:
         """Schedule the replicas of `node` to read the write that it has just added to its replication stream."""
@@ -217,12 +236,24 @@ class FaultRun(CheckedWorld):
             node.drop_slots()
         if node.mover.jobs:
             node.mover.refresh_owners()
+        if self._versions.get(node.name) != (node.incarnation, cluster.slotmap.version):
+            self._versions[node.name] = node.incarnation, cluster.slotmap.version
+            self._check_numbers(node)
         assert cluster.current_epoch < FORGED_EPOCH, f"{node.name} accepted a stranger's epoch, {self}"
         myself = cluster.myself
         former, node.replica_of = node.replica_of, None if myself.primary is None else myself.primary.id
         if former is not None and myself.is_primary and myself.slot_count:
             self._check_promotion(node, former)
             node.mover.drop_unowned_slots()
+
+    def _check_numbers(self, node: FaultRunNode) -> None:
+        """Check that no other shard has owned a slot of `node` under the same handover number."""
+        own_bits, shard = node.cluster.slotmap.bits(node.id), node.cluster.shard_name
+        for slot in SLOTS:
+            if own_bits >> slot & 1 and slot not in self.overridden:
+                number = _get_rank(node, slot)[0]
+                other = self._shards.setdefault((slot, number), shard)
+                assert other == shard, f"{node.name} is in the second shard to own slot {slot} under number {number}, {self}"
 
     def _check_promotion(self, winner: FaultRunNode, former: NodeId) -> None:
         """Check that `winner` was entitled to replace the primary `former`: its votes, its data, and that no rival was
@@ -274,6 +305,7 @@ class FaultRun(CheckedWorld):
         """End all faults, make the repairs that an operator would make, and wait until all nodes agree and every slot
         is owned.
         """
+        self.is_healing = True
         while self.pending:
             self.pending[0]()
         self.network.heal()
@@ -288,12 +320,12 @@ class FaultRun(CheckedWorld):
         if self.replaced:
             self.run(AGREED_WITHIN_MS // 2)
             self._replace_members()
-        self.run_until(self._has_converged_except_open_slots, AGREED_WITHIN_MS, "agreement after healing")
+        self.run_until(self._agree_on_owners, AGREED_WITHIN_MS, "agreement after healing")
         self.counts.healed_ms = self.now_ms - healed_ms
         self.run_until(
             lambda: not any(host.mover.has_active_job for host in self.hosts), MOVED_WITHIN_MS, "the end of all moves"
         )
-        self.run_until(self._open_slots_have_one_owner, AGREED_WITHIN_MS, "agreement on the owners of open slots")
+        self.run_until(self._agree_on_owners, AGREED_WITHIN_MS, "agreement on the owners of open slots")
         self._close_slots()
         self.run_until(lambda: self.has_converged(self.hosts), AGREED_WITHIN_MS, "agreement after repair")
         self.is_over = True
@@ -308,31 +340,13 @@ class FaultRun(CheckedWorld):
         )
         self.check_end()
 
-    def _has_converged_except_open_slots(self) -> bool:
-        """Return whether all nodes agree on the owners of the slots that are not being imported.
-
-        An importing node learns a slot's owner only from SETSLOT, so its view may be stale until then.
-        """
-        opened = slots_to_bits(slot for host in self.hosts for slot in host.cluster.slotmap.importing)
-        views = {
-            tuple(
-                sorted(
-                    (node, left)
-                    for node in host.cluster.slotmap.owners()
-                    if (left := host.cluster.slotmap.bits(node) & ~opened)
-                )
-            )
-            for host in self.hosts
-        }
-        return len(views) == 1 and all(host.cluster.ok for host in self.hosts)
-
-    def _open_slots_have_one_owner(self) -> bool:
-        """Return whether each importing or migrating slot has one claimant.
-
-        It has two for a round trip after SETSLOT NODE.
-        """
-        opened = {slot for host in self.hosts for slot in (*host.cluster.slotmap.importing, *host.cluster.slotmap.migrating)}
-        return all(len(self._find_claimants(slot)) == 1 for slot in opened)
+    def _agree_on_owners(self) -> bool:
+        """Return whether all nodes are up, agree on the owners and numbers of the slots, and have no handover pending."""
+        clusters = [host.cluster for host in self.hosts]
+        if not all(each.ok and not each.handovers.pending and not each.handovers.wanted for each in clusters):
+            return False
+        maps = {frozenset((node, each.slotmap.bits(node)) for node in each.slotmap.owners()) for each in clusters}
+        return len(maps) == 1 >= len({each.handovers.digest for each in clusters if not each.myself.lacks_numbers})
 
     def _find_claimants(self, slot: int) -> list[FaultRunNode]:
         return [host for host in self.hosts if host.cluster.slotmap.bits(host.id) >> slot & 1]
@@ -396,6 +410,7 @@ class FaultRun(CheckedWorld):
         free = ALL_SLOTS & ~owned
         if free:
             slots = [slot for slot in range(free.bit_length()) if free >> slot & 1 and cluster.slot_owner(slot) is None]
+            self.overridden.update(slots)
             host.apply_effects(cluster.operations.add_slots(slots, host.now_ms))
             host.apply_effects(cluster.operations.bump_epoch(host.now_ms)[2])
         elif cluster.myself.is_primary and not cluster.myself.slot_count:
@@ -410,17 +425,16 @@ class FaultRun(CheckedWorld):
             for slot in [*slotmap.importing, *slotmap.migrating]:
                 owner = self.owner_of(slot)
                 if host.cluster.myself.is_primary and host is not owner:
-                    self.move_keys(slot, host, owner)
+                    self.copy_keys(slot, host, owner)
+                    host.mover.drop([slot])
                 if host.cluster.myself.is_primary:
-                    host.apply_effects(set_slot_stable(host.cluster.operations, slot, host.now_ms))
+                    begin_setslot(host, SetSlotRequest(slot, SlotAction.STABLE))
 
-    def move_keys(self, slot: int, source: FaultRunNode, target: FaultRunNode) -> None:
-        """Move all keys of `slot` from `source` to `target`, as MIGRATE does."""
+    def copy_keys(self, slot: int, source: FaultRunNode, target: FaultRunNode) -> None:
+        """Copy the keys of `slot` from `source` to `target`, as MIGRATE does before it deletes them."""
         there = contents(target.writes)[slot]
-        moved = [value for value in source.values(slot) if value not in there]
-        target.writes = target.writes + moved
-        source.lost_slots.add(slot)
-        source.drop_slots()
+        target.writes = target.writes + [value for value in source.values(slot) if value not in there]
+        self.on_write_logged(target)
 
     def owner_of(self, slot: int) -> FaultRunNode:
         """Return the single node that claims `slot` in its own slot map."""

@@ -9,7 +9,6 @@ from random import Random
 
 from hashslot.cluster.events import ClusterError, LinkAccepted, LinkClosed, MessageReceived
 from hashslot.cluster.failover.manual_failover import FailoverMode
-from hashslot.cluster.operations import SetSlotRequest, SlotAction
 from hashslot.gossip.messages import (
     Fail,
     FailoverAuthAck,
@@ -23,7 +22,8 @@ from hashslot.gossip.messages import (
 )
 from hashslot.simulation.network import NetworkFaults
 from tests.system.simulation.fault_migrations import SLOTS, move
-from tests.system.simulation.fault_nodes import BufferedStream, FaultRunNode, ScheduledCrash, contents
+from tests.system.simulation.fault_nodes import BufferedStream, FaultRunNode, ScheduledCrash
+from tests.system.simulation.fault_reshards import override, reshard
 from tests.system.simulation.fault_run import FORGED_EPOCH, FaultRun
 
 Fault = Callable[[FaultRun, Random], None]
@@ -121,6 +121,25 @@ def clock(fault_run: FaultRun, random: Random) -> None:
     else:
         host.wall_offset_ms += random.choice([-1, 1]) * random.choice([20, 90, 300, 900, 1000, 2500, 10_000, 3_600_000])
     fault_run.register_fault([host], 1, lambda: None)
+
+
+def downgrade(fault_run: FaultRun, random: Random) -> None:
+    """Restart a node as a version without handover numbers, and usually upgrade it again later."""
+    host = _pick_running_host(fault_run, random)
+    if host is None:
+        return
+
+    def restart(*, has_numbers: bool) -> None:
+        host.has_numbers = has_numbers
+        if host.running:
+            host.durable = True
+            host.kill()
+            host.start()
+
+    fault_run.overridden.update(SLOTS)
+    restart(has_numbers=False)
+    if random.random() < 0.7:
+        fault_run.register_fault([host], random.choice(DURATIONS_MS), lambda: restart(has_numbers=True))
 
 
 def slow(fault_run: FaultRun, random: Random) -> None:
@@ -378,75 +397,6 @@ def zone(fault_run: FaultRun, random: Random) -> None:
         fault_run.register_fault([], random.choice((1, 1, 5, 200)), partial(_fail_over, successor))
 
 
-def reshard(fault_run: FaultRun, random: Random) -> None:
-    """Move a slot with SETSLOT and MIGRATE as redis-cli does, with pauses between the steps in which other faults can
-    occur.
-
-    Like redis-cli, this skips slots that are already open. Like a real node, each primary has its replicas apply
-    SETSLOT first (`node/commands/cluster/slots.py`).
-    """
-    primaries = [
-        host for host in _list_running_hosts(fault_run) if host.cluster.myself.is_primary and host.cluster.myself.slot_count
-    ]
-    if len(primaries) < 2:
-        return
-    source, target = random.sample(primaries, 2)
-    opened = {
-        slot
-        for host in _list_running_hosts(fault_run)
-        for slot in (*host.cluster.slotmap.migrating, *host.cluster.slotmap.importing)
-    }
-    slots = [slot for slot in SLOTS if source.cluster.served_slots[slot] and slot not in opened]
-    if not slots:
-        return
-    slot = random.choice(slots)
-    fault_run.moved.add(slot)
-
-    def order(host: FaultRunNode, operation: Callable[[], None]) -> bool:
-        if not host.running or host.paused_events is not None or not host.cluster.myself.is_primary:
-            return False
-        if host.mover.is_migrating(slot):
-            return False
-        incarnation = host.incarnation
-        try:
-            operation()
-        except (ClusterError, KeyError):
-            return False
-        return host.running and host.incarnation == incarnation
-
-    def set_slot(host: FaultRunNode, action: SlotAction, other: FaultRunNode) -> None:
-        operation = SetSlotRequest(slot, action, other.id)
-        host.cluster.operations.validate_setslot(operation, bool(contents(host.writes)[slot]))
-        for replica in _list_running_hosts(fault_run):
-            if replica.following[0] == host.id and replica.cluster.myself.is_replica and replica.replicate():
-                replica.apply_effects(
-                    replica.cluster.operations.set_slot(operation, True, replica.now_ms, from_primary=True)
-                )
-        host.apply_effects(host.cluster.operations.set_slot(operation, bool(contents(host.writes)[slot]), host.now_ms))
-
-    def move() -> None:
-        cluster = source.cluster
-        if source.running and cluster.slot_owner(slot) is cluster.myself and slot in cluster.slotmap.migrating:
-            fault_run.move_keys(slot, source, target)
-            fault_run.counts.moves += 1
-        else:
-            raise ClusterError("ERR not the source any more")
-
-    orders: list[tuple[FaultRunNode, Callable[[], None]]] = [
-        (target, lambda: set_slot(target, SlotAction.IMPORTING, source)),
-        (source, lambda: set_slot(source, SlotAction.MIGRATING, target)),
-        (target, move),
-        (target, lambda: set_slot(target, SlotAction.NODE, target)),
-        (source, lambda: set_slot(source, SlotAction.NODE, target)),
-    ]
-
-    def run_step(step: int) -> None:
-        if step < len(orders) and not fault_run.is_over and order(*orders[step]):
-            fault_run.clock.call_later(random.choice([1, 20, 300, 1500]), lambda: run_step(step + 1))
-
-    run_step(0)
-
-
 KINDS: dict[str, Fault] = {
     first.__name__: first
     for first in (
@@ -470,10 +420,14 @@ KINDS: dict[str, Fault] = {
         join,
         unread,
         zone,
+        override,
+        downgrade,
     )
 }
 UNREALISTIC_KINDS = frozenset(("lossy",))
 """Faults beyond what the protocol is designed to tolerate. They run only on request, and with fewer checks."""
-DEFAULT_KINDS = tuple(kind for kind in KINDS if kind not in UNREALISTIC_KINDS and kind != "zone")
-SYNC_KINDS = (*(kind for kind in DEFAULT_KINDS if kind not in ("blank", "reshard")), "zone")
-"""The faults of synchronous runs. The promise does not cover a lost nodes.conf, or an interrupted key-by-key migration."""
+DEFAULT_KINDS = tuple(
+    kind for kind in KINDS if kind not in UNREALISTIC_KINDS and kind not in ("zone", "override", "downgrade")
+)
+SYNC_KINDS = (*(kind for kind in DEFAULT_KINDS if kind != "blank"), "zone")
+"""The faults of synchronous runs. The promise does not cover a lost nodes.conf."""

@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from hashslot.cluster.failover import restarts
+from hashslot.cluster.events import ClusterError
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.resharding.migration import FINAL_STAGES, ExportJob, ImportJob, JobAction, SendToPeer
-from hashslot.cluster.slotmap import bits_to_slots
+from hashslot.cluster.slotmap import bits_to_slots, name_migration, ranges_to_bits
 from hashslot.cluster.slots import SlotRange
 from hashslot.gossip.ids import NodeId
 from hashslot.simulation.nodes import SimNode
@@ -77,9 +77,6 @@ class MigrationConnection:
 class MigrationHost:
     """The migration jobs of one host. `others` has all hosts by name; `held` counts the pauses of writes on each slot."""
 
-    export_kind: type[ExportJob] = ExportJob
-    import_kind: type[ImportJob] = ImportJob
-
     def __init__(self, world: CheckedWorld, node: SimNode, others: dict[str, MigrationHost]) -> None:
         self.world = world
         self.node = node
@@ -88,8 +85,6 @@ class MigrationHost:
         self.connections: dict[str, MigrationConnection] = {}
         self.held: Counter[int] = Counter()
         self._streaming: dict[str, MigrationConnection] = {}
-        self._epochs: dict[str, int] = {}
-        self._polled_ms: dict[str, int] = {}
         others[node.name] = self
 
     # Data, supplied by subclasses -------------------------------------------------------------------------------------
@@ -135,19 +130,11 @@ class MigrationHost:
         """Drop all jobs and write pauses, because the process has exited."""
         self.jobs, self.connections, self._streaming = [], {}, {}
         self.held.clear()
-        self._polled_ms.clear()
 
     def resume(self) -> None:
         """Recreate the jobs recorded in nodes.conf after a restart, as `node/migration/jobs.py` does."""
-        for grant in self.node.cluster.slotmap.grants.values():
-            job = self.export_kind.from_saved_grant(grant, self.node.id, self.world.now_ms)
-            self.jobs.append(job)
-            self.held.update(job.slots)
-        for grant in self.node.cluster.slotmap.accepted_grants.values():
-            epoch = self.node.cluster.myself.config_epoch
-            self.jobs.append(self.import_kind.from_saved_grant(grant, self.node.id, self.world.now_ms, epoch))
-        for grant in self.node.cluster.slotmap.mirrored_imports.values():
-            self.jobs.append(self.import_kind.from_saved_mirror(grant, self.node.id, self.world.now_ms))
+        for grant in self.node.cluster.slotmap.imports.values():
+            self.jobs.append(ImportJob.from_saved(grant, self.node.id, self.world.now_ms))
 
     def forward_write(self, slot: int, keys: Any) -> None:
         """Forward a client's write to the targets of the exports that are streaming `slot`."""
@@ -168,7 +155,8 @@ class MigrationHost:
 
     def start_export(self, to: MigrationHost, ranges: Sequence[SlotRange], name: str) -> ExportJob:
         """Start exporting `ranges` to the host `to`, as CLUSTER MIGRATESLOTS does."""
-        job = self.export_kind(name, self.node.id, to.node.id, ranges, self.world.now_ms, pause_ms=10_000, timeout_ms=60_000)
+        name = name_migration(name, self.node.cluster.operations.choose_grant_number(ranges_to_bits(ranges), to.node.id))
+        job = ExportJob(name, self.node.id, to.node.id, ranges, self.world.now_ms, pause_ms=10_000, timeout_ms=60_000)
         self.jobs.append(job)
         connection = self.connections[job.name] = MigrationConnection(self.world, self, to)
         connection.send(self, lambda other: other.establish(connection, name, self.node.id, ranges))
@@ -176,18 +164,18 @@ class MigrationHost:
 
     def establish(self, connection: MigrationConnection, name: str, source: NodeId, ranges: Sequence[SlotRange]) -> None:
         """Start the import job `name`, as CLUSTER SYNCSLOTS ESTABLISH does."""
-        job = self.import_kind(name, source, self.node.id, ranges, self.world.now_ms, timeout_ms=60_000)
+        job = ImportJob(name, source, self.node.id, ranges, self.world.now_ms, timeout_ms=60_000)
         cluster = self.node.cluster
         owns = not job.bits & ~cluster.slotmap.bits(source)
         opened = cluster.slotmap.importing or cluster.slotmap.migrating
-        may_import = cluster.myself.is_primary and not restarts.refuses_migrations(cluster)
+        may_import = cluster.myself.is_primary and cluster.is_confirmed
         if not owns or opened or not may_import or any(self.is_migrating(slot) for slot in job.slots):
             connection.closed = True
             return
         self.drop(job.slots)
         self.jobs.append(job)
         self.connections[name] = connection
-        self._apply_cluster_effects(cluster.operations.mirror_import(job.saved_mirror, self.world.now_ms))
+        self._apply_cluster_effects(cluster.operations.record_import(job.grant, self.world.now_ms))
         if job in self.jobs:  # The node may have crashed while saving.
             connection.send(self, lambda other: other.step_named(name, migration.ImportAccepted()))
 
@@ -213,13 +201,13 @@ class MigrationHost:
     def on_connection_lost(self, connection: MigrationConnection) -> None:
         for name, open_connection in list(self.connections.items()):
             if open_connection is connection:
-                self.step_named(name, migration.JobFailure("connection lost", connection_lost=True))
+                self.step_named(name, migration.JobFailure("connection lost"))
 
     def refresh_owners(self) -> None:
         """Report the current slot owners and roles to every unfinished job."""
         for job in self.jobs[:]:
             if job.stage not in FINAL_STAGES:
-                self.step(job, self.node.cluster.operations.ownership_status(job, self._polled_ms.get(job.name)))
+                self.step(job, self.node.cluster.operations.ownership_status(job, self.node.now_ms))
 
     def tick(self) -> None:
         """Run the periodic work of all jobs. Called ten times a second."""
@@ -244,40 +232,29 @@ class MigrationHost:
             case JobAction.PAUSE:
                 self.held.update(job.slots)
             case JobAction.RESUME:
-                if isinstance(job, ExportJob):
-                    self._apply_cluster_effects(orders.revoke_grant(job.name, now_ms))
                 self.held.subtract(job.slots)
             case JobAction.GRANT:
-                assert isinstance(job, ExportJob)
-                self._apply_cluster_effects(orders.grant_slots(job.grant, now_ms))
-            case JobAction.QUERY_TARGET | JobAction.QUERY_SOURCE:
-                self._query_peer(job)
-            case JobAction.RECLAIM:
-                self._polled_ms.pop(job.name, None)
-                self._apply_cluster_effects(orders.reclaim_slots(now_ms))
-            case JobAction.POLL:
-                self._polled_ms.setdefault(job.name, now_ms)
-                self._apply_cluster_effects(orders.ping_primaries(now_ms))
-            case JobAction.RESERVE_EPOCH:
-                self._polled_ms.pop(job.name, None)
-                self._epochs[job.name], effects = orders.reserve_epoch(now_ms)
-                self._apply_cluster_effects(effects)
+                try:
+                    self._apply_cluster_effects(orders.grant_slots(job.grant, now_ms))
+                except ClusterError as error:
+                    self.step(job, migration.GrantRefused(str(error)))
             case JobAction.SYNC_REPLICAS:
                 self._confirm(job, self.node.incarnation)
             case JobAction.TAKE_SLOTS:
-                self._polled_ms.pop(job.name, None)
-                self._apply_cluster_effects(orders.take_slots(job.grant, self._epochs[job.name], now_ms))
+                self._apply_cluster_effects(orders.take_slots(job.grant, now_ms))
+            case JobAction.REQUEST_CANCELLATION:
+                self._apply_cluster_effects(orders.request_cancellation(job.grant, now_ms))
             case JobAction.REMOVE_KEYS:
-                self.drop(bits_to_slots(job.bits & ~self.node.cluster.slotmap.owned_or_importing_bits(self.node.id)))
+                assert isinstance(job, ImportJob)
+                in_use = self.node.cluster.slotmap.owned_or_importing_bits(self.node.id)
+                self.drop(bits_to_slots(job.stale_bits or job.bits & ~in_use))
                 self.step(job, migration.KeysRemoved())
             case JobAction.DISCONNECT:
                 self._streaming.pop(job.name, None)
                 if connection is not None:
                     connection.closed = True
             case JobAction.END:
-                self._polled_ms.pop(job.name, None)
-                if isinstance(job, ImportJob):
-                    self._apply_cluster_effects(orders.revoke_grant(job.name, now_ms))
+                self._apply_cluster_effects(orders.end_migration(job.name, now_ms))
 
     def _send_snapshot(self, job: ExportJob | ImportJob) -> None:
         connection = self.connections[job.name]
@@ -305,26 +282,3 @@ class MigrationHost:
             self.step(job, migration.ReplicasSynced())
         else:
             self.world.clock.call_later(10, lambda: self._confirm(job, incarnation))
-
-    # Querying the peer ------------------------------------------------------------------------------------------------
-
-    def has_taken_over(self, job: ExportJob | ImportJob) -> bool | None:
-        """Return what `node/net/migration_link.py` infers from this host's replies about its peer's `job`."""
-        stage = next((own.stage for own in reversed(self.jobs) if own.name == job.name), None)
-        return migration.infer_takeover(job, stage, self.node.cluster.slotmap.owner_of(job.slots[0]))
-
-    def _query_peer(self, job: ExportJob | ImportJob) -> None:
-        """Ask the peer of `job` whether the target has taken over the slots, and feed the answer to the job."""
-        world, incarnation = self.world, self.node.incarnation
-
-        def answer() -> None:
-            other = next((host for host in self.others.values() if host.node.id == job.peer), None)
-            if other is not None and other.is_up and world.network.can_connect(self.node.name, other.node.name):
-                has_slots = other.has_taken_over(job)
-                world.clock.call_later(world.network.draw_delay_ms(), lambda: on_answer(has_slots))
-
-        def on_answer(has_slots: bool | None) -> None:
-            if self.is_up and self.node.incarnation == incarnation:
-                self.step(job, migration.TakeoverStatus(has_slots))
-
-        world.clock.call_later(world.network.draw_delay_ms(), answer)

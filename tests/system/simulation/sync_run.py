@@ -75,7 +75,7 @@ class SyncFaultRun(FaultRun):
         """Read `slot` from `host` if it would serve that now. Every host is tried, so that a stale one is caught."""
         if not host.running or host.paused_events is not None or not host.cluster.served_slots[slot]:
             return
-        if host.now_ms * 1_000_000 >= host.guard.lease_end_ns or in_sync_set.must_hold_reads(host.cluster, slot):
+        if host.now_ms * 1_000_000 >= host.guard.lease_end_ns:
             return
         start_s, values = self._stamp(), host.values(slot)
 

@@ -16,11 +16,12 @@ from hashslot.cluster.failover.replica_migration import DELAY_MS as MIGRATION_DE
 from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.failover.voting import grace_period_ms
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.cluster.operations import SetSlotRequest, SlotAction
+from hashslot.cluster.ownership.setslot import SlotAction
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
+from tests.support.fakes.setslot import run_setslot
 from tests.system.simulation.shards import own_slot, replicas_of
 
 T = 2000
@@ -287,9 +288,7 @@ def test_importing_state_survives_a_failover_and_a_failback() -> None:
     world, nodes = start_synced_cluster(2805)
     target, source = [node for node in nodes if node.cluster.myself.is_primary][:2]
     replica, slot = replicas_of(nodes, target)[0], own_slot(source)
-    opened = SetSlotRequest(slot, SlotAction.IMPORTING, source.id)
-    replica.apply_effects(replica.cluster.operations.set_slot(opened, False, world.now_ms, from_primary=True))
-    target.apply_effects(target.cluster.operations.set_slot(opened, False, world.now_ms))
+    run_setslot(target, slot, SlotAction.IMPORTING, source)
     for promoted in (replica, target):
         promoted.apply_effects(promoted.cluster.operations.failover(FailoverMode.DEFAULT, world.now_ms))
         world.run_until(lambda promoted=promoted: promoted.cluster.myself.is_primary and world.has_converged(), 2 * T)

@@ -11,11 +11,9 @@ from collections.abc import Callable, Sequence
 from random import Random
 
 import pytest
-from msgspec.structs import replace
 
-from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.resharding import migration
-from hashslot.cluster.resharding.migration import ExportJob, ImportJob, JobAction, Stage
+from hashslot.cluster.resharding.migration import JobAction, Stage
 from hashslot.gossip.ids import random_id
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
@@ -47,7 +45,8 @@ class DictMigrationHost(MigrationHost):
 
     def write(self, slot: int, key: str, value: int) -> bool:
         """Write `key` if this node serves `slot`, and return whether the write was acknowledged."""
-        if not self.is_up or self.held[slot] or not self.node.cluster.served_slots[slot]:
+        cluster = self.node.cluster
+        if not self.is_up or self.held[slot] or cluster.handovers.pending_bits >> slot & 1 or not cluster.served_slots[slot]:
             return False
         self.data[slot][key] = value
         self.forward_write(slot, {key: value})
@@ -76,7 +75,7 @@ class DictMigrationHost(MigrationHost):
 class MigrationWorld(CheckedWorld):
     """Three primaries, between two of which slots migrate while a client writes to them."""
 
-    def __init__(self, seed: int, kind: type[DictMigrationHost] = DictMigrationHost) -> None:
+    def __init__(self, seed: int) -> None:
         super().__init__(seed)
         self.movers: dict[str, DictMigrationHost] = {}
         self.steps = 0
@@ -86,7 +85,7 @@ class MigrationWorld(CheckedWorld):
         self.written = 0
         nodes = self.start_planned_cluster(3, 0)
         others: dict[str, MigrationHost] = {}
-        self.movers = {node.name: kind(self, node, others) for node in nodes}
+        self.movers = {node.name: DictMigrationHost(self, node, others) for node in nodes}
         self.run_until(self.has_converged, 30_000)
         owner = nodes[0].cluster.slot_owner(SLOTS[0])
         assert owner is not None
@@ -241,9 +240,7 @@ def test_repeated_migrations_succeed_under_random_faults(seed: int) -> None:
 
 
 def kill_source_after_grant(seed: int) -> None:
-    """Kill the source right after it grants the handover, partition the target as it takes over, and restart the source
-    first.
-    """
+    """Partition the target as it receives the slots, and restart the source."""
     world = MigrationWorld(seed)
 
     def strike(mover: DictMigrationHost) -> None:
@@ -253,83 +250,12 @@ def kill_source_after_grant(seed: int) -> None:
         world.source.kill()
         world.clock.call_later(500, world.source.restart)
 
-    world.on_effect = (JobAction.TAKE_SLOTS, strike)
+    world.on_effect = (JobAction.GRANT, strike)
     world.move(world.source, world.target)
     world.run(12_000)
     world.settle()
 
 
-@pytest.mark.parametrize("seed", range(6))
-def test_target_that_restarts_empty_drops_an_unannounced_claim(seed: int) -> None:
-    """The target is killed after saving its claim but before announcing it, and restarts before it is marked as failed."""
-    world = MigrationWorld(seed)
-
-    def strike(mover: DictMigrationHost) -> None:
-        world.network.partition(
-            [world.target.node.name], [node.name for node in world.nodes if node is not world.target.node]
-        )
-        world.target.kill()
-        world.network.heal()
-        world.clock.call_later(100 + 300 * seed, lambda: world.target.restart(empty=True))
-
-    world.on_effect = (JobAction.TAKE_SLOTS, strike)
-    world.move(world.source, world.target)
-    world.run(6000)
-    assert world.settle() is world.source
-
-
 @pytest.mark.parametrize("seed", range(3))
 def test_source_remembers_its_grant_after_a_restart(seed: int) -> None:
     kill_source_after_grant(seed)
-
-
-def test_simulation_detects_a_source_that_forgets_its_grant(monkeypatch: pytest.MonkeyPatch) -> None:
-    saved_state = ClusterMachine.saved_state
-    monkeypatch.setattr(ClusterMachine, "saved_state", lambda cluster: replace(saved_state(cluster), grants=()))
-    with pytest.raises(AssertionError, match="acknowledged writes are not at"):
-        kill_source_after_grant(0)
-
-
-# The simulation must detect a broken rule -----------------------------------------------------------------------------
-
-
-class HastyExport(ExportJob):
-    """An export that resumes writes at its timeout, as Valkey does, whatever has happened to the target."""
-
-    def _tick(self, now_ms: int) -> None:
-        if self.stage is Stage.FAILOVER_GRANTED and now_ms - self.updated_ms > 300:
-            self._finish_and_resume(Stage.FAILED, "time is over", now_ms)
-        else:
-            super()._tick(now_ms)
-
-
-class SlowImport(ImportJob):
-    """An import that takes over however late the grant arrives."""
-
-    def _on_peer_message(self, word: migration.SyncSlotsMessage, now_ms: int) -> None:
-        self._requested_ms = now_ms
-        super()._on_peer_message(word, now_ms)
-
-    def _tick(self, now_ms: int) -> None:
-        self._requested_ms = now_ms
-        super()._tick(now_ms)
-
-
-class HastyMigrationHost(DictMigrationHost):
-    export_kind = HastyExport
-    import_kind = SlowImport
-
-
-def test_simulation_detects_a_source_that_resumes_writes_too_early() -> None:
-    caught = 0
-    for step in range(1, STEPS + 1):
-        world = MigrationWorld(step, HastyMigrationHost)
-        world.at_step = (step, lambda mover, w=world: disturb(w, Random(0), "isolate", w.target))
-        world.move(world.source, world.target)
-        world.run(10_000)
-        try:
-            world.settle()
-        except AssertionError as error:
-            assert "acknowledged writes are not at" in str(error)
-            caught += 1
-    assert caught, "a lost write was never noticed"

@@ -11,17 +11,25 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.cluster import claims, operations, roles
+from hashslot.cluster import roles
 from hashslot.cluster.failover import elections, lease, restarts, voting, write_confirmation
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.operations import ClusterOperations
+from hashslot.cluster.ownership import claims, handovers, setslot
 from hashslot.cluster.resharding import migration
+from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
 from tests.support.checked_world import CheckedWorld
 from tests.support.tools import ROOT
 from tests.system.simulation.shards import Shard
 
-ROWS = re.findall(
-    r"^\| (safety|liveness|compatibility) \|.*`(test_\w+)` \|$", (ROOT / "docs/internals/rules.md").read_text(), re.M
-)
+ROWS = [
+    (kind, name)
+    for kind, row in re.findall(
+        r"^\| (safety|liveness|compatibility) \|(.*)$", (ROOT / "docs/internals/rules.md").read_text(), re.M
+    )
+    for name in re.findall(r"`(test_\w+)`", row) or ["a rule without a test"]
+]
 TEST_FILES = {
     name: path
     for directory in (
@@ -107,7 +115,7 @@ DISABLED = {
     "test_best_replica_replaces_a_primary_that_restarts_empty": [
         returning(restarts, "should_wait_for_replica", False),
         returning(restarts, "_can_request_failover", False),
-        returning(restarts, "should_defer_full_sync", False),
+        returning(restarts, "refuses_replica", False),
     ],
     "test_shorter_full_sync_is_refused_only_from_the_synced_primary_and_for_a_limited_time": [
         returning(restarts, "can_accept_full_sync", True)
@@ -116,31 +124,50 @@ DISABLED = {
     "test_winner_serves_only_after_the_restarted_primary_steps_down_or_its_lease_expires": [
         returning(restarts, "on_election_won", None)
     ],
-    "test_restarted_primary_neither_imports_slots_nor_is_copied_before_it_passes_the_fence": [
-        returning(restarts, "refuses_migrations", False)
+    "test_restarted_primary_keeps_its_slots_and_its_epoch_and_is_not_copied_until_it_is_confirmed": [
+        returning(restarts, "is_confirmed", True)
     ],
-    # Slot migration
+    # Slot ownership
+    "test_late_claim_of_the_source_does_not_take_the_slot_back": [
+        without(ClusterMachine, "on_verified_ping", "header, current, now_ms", "header, ALL_SLOTS, now_ms")
+    ],
+    "test_update_from_a_node_that_has_lost_its_numbers_in_a_restart_moves_no_slot": [
+        without(claims, "_find_current_bits", "link.peer_digest", "(sender.handovers and sender.handovers.digest)")
+    ],
+    "test_bystander_without_numbers_neither_undoes_a_handover_nor_stays_wrong": [
+        returning(claims, "_find_current_bits", ALL_SLOTS)
+    ],
+    "test_target_remembers_its_number_after_a_restart": [
+        without(ClusterMachine, "_restore", "self.handovers.store(record)", "pass")
+    ],
+    "test_source_keeps_a_slot_that_it_is_asked_for_until_it_is_empty": [
+        without(handovers, "_serve_requests", "filter(core.is_slot_idle, slots)", "slots")
+    ],
+    "test_handover_is_not_announced_while_a_replica_without_it_could_be_elected": [
+        returning(handovers, "_find_uninformed_replicas", {})
+    ],
+    "test_record_that_no_voter_has_heard_of_never_takes_the_slot_from_the_successor": [
+        without(handovers, "commit_if_ready", "if not lease.is_needed(core):", "if True:")
+    ],
+    "test_replica_that_was_skipped_learns_of_the_handover_from_its_voters": [
+        without(voting, "_send_vote", "if reply_link.is_inbound and", "if False and")
+    ],
     "test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind": [
-        without(migration.ImportJob, "_request_failover_if_ready", "self._replicated", "True"),
-        unchecked(migration.ImportJob, "_on_peer_message"),
+        without(
+            migration.ImportJob,
+            "_tick",
+            "self._give_up(Stage.FAILED, REPLICAS_BEHIND_ERROR, now_ms)",
+            "self._on_replicas_synced(now_ms)",
+        )
     ],
-    "test_promoted_replica_takes_the_slots_of_a_target_that_restarted_empty": [
-        without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if self._claim_epoch < 0 or")
+    "test_promoted_replica_keeps_its_copy_until_the_grant_arrives": [
+        without(migration.ImportJob, "_give_up", "and self.grant.number", "and False")
     ],
-    "test_promoted_replica_keeps_the_keys_while_the_claim_of_a_dead_target_is_in_flight": [
-        returning(migration.ImportJob, "_await_source", False)
+    "test_abandoned_copy_is_not_served_when_the_slot_arrives_in_another_way": [
+        without(ClusterOperations, "ownership_status", "record.number == number", "record.number >= number")
     ],
-    "test_promoted_replica_keeps_the_imported_keys_through_a_restart": [
-        returning(operations.ClusterOperations, "mirror_import", [])
-    ],
-    "test_restarted_target_takes_no_slots_if_some_have_moved_to_a_third_node": [
-        without(migration.ImportJob, "_resolve_doubt", "if status.is_split or", "if")
-    ],
-    "test_target_keeps_slots_that_move_at_random_within_milliseconds": [
-        without(claims, "_postpone_stale_claim", "claimed & ~doubtful", "claimed")
-    ],
-    "test_replica_defends_a_returned_slot_that_a_ping_in_flight_from_its_primary_lacks": [
-        returning(claims, "_slots_returned_since_ping", 0)
+    "test_target_with_keys_refuses_to_close_the_slot": [
+        without(setslot, "choose_procedure", "if is_importing and", "if False and")
     ],
     # Synchronous replication
     "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],
@@ -162,7 +189,6 @@ DISABLED = {
     "test_membership_is_bound_to_one_link": [
         without(in_sync_set, "on_primary_status", "(core.myself.id, sync.link) in status.members", "status.members")
     ],
-    "test_reads_wait_while_a_migrating_slot_changes_hands": [returning(in_sync_set, "must_hold_reads", False)],
     "test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set": [returning(sync_queries, "_was_named_in", False)],
     "test_promise_binds_the_voter": [returning(sync_epochs, "_may_confirm", True)],
     "test_promises_survive_a_restart": [
@@ -182,11 +208,7 @@ DISABLED = {
     "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [returning(restarts, "on_election_won", None)],
 }
 """By the name of a rule's test, the patches that disable the rule."""
-SELF_CHECKING = {
-    "test_broken_rule_is_detected",
-    "test_simulation_detects_a_source_that_forgets_its_grant",
-    "test_simulation_detects_a_source_that_resumes_writes_too_early",
-}
+SELF_CHECKING = {"test_broken_rule_is_detected"}
 """Tests that disable a rule themselves."""
 
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import reduce
+from itertools import pairwise
 from operator import or_
 from random import Random
 
 import pytest
 
-from hashslot.cluster.events import ClusterError, SlotsLost
-from hashslot.cluster.operations import SetSlotRequest, SlotAction
+from hashslot.cluster.events import SlotsLost
+from hashslot.cluster.ownership.setslot import SlotAction
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.gossip.ids import Address
 from hashslot.gossip.members import PRIMARY, Member
@@ -19,7 +19,7 @@ from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
-from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating, set_slot_node, set_slot_stable
+from tests.support.fakes.setslot import run_setslot, set_slot_importing, set_slot_migrating, set_slot_node
 from tests.system.simulation.shards import replicas_of
 
 
@@ -163,15 +163,15 @@ def test_slot_moves_with_the_setslot_sequence_of_redis_cli() -> None:
     world.run(2000)
     assert {owner_names(world, node, 1) for node in nodes} == {"n0"}
     before = target.cluster.myself.config_epoch
-    target.apply_effects(set_slot_node(target.cluster.operations, 1, target.id, True, world.now_ms))
-    assert target.cluster.myself.config_epoch > max(before, 3), "a new epoch for the new owner"
-    source.apply_effects(set_slot_node(source.cluster.operations, 1, target.id, False, world.now_ms))
+    for node in (target, source):
+        run_setslot(node, 1, SlotAction.NODE, target)
+    assert target.cluster.myself.config_epoch == before, "a handover needs no epoch"
     world.run_until(lambda: {owner_names(world, node, 1) for node in nodes} == {"n1"}, 1000)
     world.run_until(world.has_converged, 3000)
     assert target.cluster.served_slots[1] and not source.cluster.slotmap.migrating and not target.cluster.slotmap.importing
 
 
-def test_owner_of_an_importing_slot_changes_only_by_setslot() -> None:
+def test_importing_slot_stays_open_when_it_moves_to_a_third_node() -> None:
     world = CheckedWorld(8)
     nodes = world.create_cluster_by_meet(3)
     world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
@@ -179,13 +179,9 @@ def test_owner_of_an_importing_slot_changes_only_by_setslot() -> None:
     first, _ = source.cluster.slotmap.ranges_of(source.id)[0]
     importer.apply_effects(set_slot_importing(importer.cluster.operations, first, source.id, world.now_ms))
     other.apply_effects(set_slot_importing(other.cluster.operations, first, source.id, world.now_ms))
-    other.apply_effects(set_slot_node(other.cluster.operations, first, other.id, False, world.now_ms))
-    source.apply_effects(set_slot_node(source.cluster.operations, first, other.id, False, world.now_ms))
-    world.run(5000)
-    assert owner_names(world, source, first) == other.name
-    assert owner_names(world, importer, first) == source.name
-    importer.apply_effects(set_slot_stable(importer.cluster.operations, first, world.now_ms))
-    world.run_until(lambda: owner_names(world, importer, first) == other.name, 3000)
+    run_setslot(other, first, SlotAction.NODE, other)
+    world.run_until(lambda: {owner_names(world, node, first) for node in nodes} == {other.name}, 3000)
+    assert first in importer.cluster.slotmap.importing and not importer.lost_slots
 
 
 # --- restarts -------------------------------------------------------------------------------------
@@ -335,7 +331,6 @@ def test_source_that_is_told_to_take_a_slot_back_does_not_outbid_the_target_fore
     target.apply_effects(set_slot_node(target.cluster.operations, 7, target.id, False, world.now_ms))
     world.run_until(lambda: owner_names(world, source, 7) == target.name, 1000)
     world.run(pause_ms)
-    assert target.cluster.slotmap.recent_imports
     if is_marked:
         source.apply_effects(set_slot_importing(source.cluster.operations, 7, target.id, world.now_ms))
     source.apply_effects(set_slot_node(source.cluster.operations, 7, source.id, False, world.now_ms))
@@ -359,7 +354,7 @@ def move_slots_quickly(seed: int, moves: list[tuple[int, int]]) -> None:
             source.apply_effects(set_slot_migrating(source.cluster.operations, slot, target.id, world.now_ms))
             owners[slot] = target
             for node in dict.fromkeys([target, source, *nodes]):
-                node.apply_effects(set_slot_node(node.cluster.operations, slot, target.id, False, world.now_ms))
+                run_setslot(node, slot, SlotAction.NODE, target)
                 world.run(world.random.randrange(3))
                 assert not lost
     world.run_until(world.has_converged, 3000)
@@ -390,8 +385,8 @@ def test_ping_in_flight_does_not_take_back_a_slot_that_has_since_moved_twice() -
     first.apply_effects(first.cluster.outbox.finish())
     for source, target in ((first, second), (second, third)):
         target.apply_effects(set_slot_importing(target.cluster.operations, 7, source.id, world.now_ms))
-        for node in nodes:
-            node.apply_effects(set_slot_node(node.cluster.operations, 7, target.id, False, world.now_ms))
+        for node in (target, *nodes):
+            run_setslot(node, 7, SlotAction.NODE, target)
     world.run(5000)
     assert not third.lost_slots and {owner_names(world, node, 7) for node in nodes} == {third.name}
 
@@ -399,11 +394,11 @@ def test_ping_in_flight_does_not_take_back_a_slot_that_has_since_moved_twice() -
 def take_slot(world: CheckedWorld, target: SimNode, *others: SimNode) -> None:
     """Assign slot 7 to `target` with SETSLOT NODE, on that node and on `others`."""
     for node in (target, *others):
-        node.apply_effects(set_slot_node(node.cluster.operations, 7, target.id, False, world.now_ms))
+        run_setslot(node, 7, SlotAction.NODE, target)
     world.run(300)
 
 
-def test_postponed_claim_is_applied_from_updates_if_the_claimant_is_unreachable() -> None:
+def test_override_is_applied_from_updates_if_the_claimant_is_unreachable() -> None:
     world = CheckedWorld(1, checks_owners=False)
     nodes = first, second, third = world.start_planned_cluster(3, 0)
     world.run(3000)
@@ -423,8 +418,9 @@ def test_ping_in_flight_from_the_source_does_not_take_back_a_slot_that_is_migrat
     first.apply_effects(first.cluster.operations.bump_epoch(world.now_ms)[2])
     first.cluster.gossip.push_state(first.cluster.members[second.id], world.now_ms)
     first.apply_effects(first.cluster.outbox.finish())
-    for node in nodes:
-        node.apply_effects(set_slot_node(node.cluster.operations, 7, second.id, False, world.now_ms))
+    second.apply_effects(set_slot_importing(second.cluster.operations, 7, first.id, world.now_ms))
+    for node in (second, *nodes):
+        run_setslot(node, 7, SlotAction.NODE, second)
     second.apply_effects(set_slot_migrating(second.cluster.operations, 7, third.id, world.now_ms))
     world.run(5000)
     assert not second.lost_slots and {owner_names(world, node, 7) for node in nodes} == {second.name}
@@ -437,21 +433,17 @@ def test_ping_in_flight_from_the_target_does_not_take_a_slot_that_is_migrating_b
     world.run(3000)
     shard = [*replicas_of(nodes, second), second]
 
-    def set_slot(action: SlotAction, peer: SimNode, receivers: list[SimNode]) -> None:
-        request = SetSlotRequest(7, action, peer.id)
-        for node in receivers:
-            is_replica = node.cluster.myself.is_replica
-            node.apply_effects(node.cluster.operations.set_slot(request, False, world.now_ms, from_primary=is_replica))
-
     first.cluster.raise_current_epoch(100)
     first.apply_effects(first.cluster.operations.bump_epoch(world.now_ms)[2])
     for node in shard:
         first.cluster.gossip.push_state(first.cluster.members[node.id], world.now_ms)
     first.apply_effects(first.cluster.outbox.finish())
-    for index in route[1:]:
-        set_slot(SlotAction.NODE, nodes[index], nodes)
-    set_slot(SlotAction.IMPORTING, second, [first])
-    set_slot(SlotAction.MIGRATING, first, shard)
+    for source, target in pairwise(nodes[index] for index in route):
+        run_setslot(target, 7, SlotAction.IMPORTING, source)
+        for node in (target, *nodes[:3]):
+            run_setslot(node, 7, SlotAction.NODE, target)
+    run_setslot(first, 7, SlotAction.IMPORTING, second)
+    run_setslot(second, 7, SlotAction.MIGRATING, first)
     world.run(1000)
     assert not second.lost_slots and all(node.cluster.slotmap.migrating == {7: first.id} for node in shard)
     take_slot(world, first)
@@ -465,21 +457,15 @@ def test_promoted_replica_keeps_a_slot_that_left_its_shard_and_returned_within_m
     world.run(3000)
     primaries, owners = nodes[:3], dict.fromkeys(range(4), nodes[0])
 
-    def set_slot(primary: SimNode, request: SetSlotRequest) -> None:
-        for replica in replicas_of(nodes, primary):
-            with suppress(ClusterError):
-                replica.apply_effects(replica.cluster.operations.set_slot(request, False, world.now_ms, from_primary=True))
-        primary.apply_effects(primary.cluster.operations.set_slot(request, False, world.now_ms))
-
     for _ in range(40):
         slot, target = random.randrange(4), random.choice(primaries)
         source, owners[slot] = owners[slot], target
         if source is not target:
-            set_slot(target, SetSlotRequest(slot, SlotAction.IMPORTING, source.id))
-            set_slot(source, SetSlotRequest(slot, SlotAction.MIGRATING, target.id))
+            run_setslot(target, slot, SlotAction.IMPORTING, source)
+            run_setslot(source, slot, SlotAction.MIGRATING, target)
             world.run(0)
             for node in dict.fromkeys([target, source, *primaries]):
-                set_slot(node, SetSlotRequest(slot, SlotAction.NODE, target.id))
+                run_setslot(node, slot, SlotAction.NODE, target)
                 world.run(world.random.randrange(3))
     (successor,) = replicas_of(nodes, target)
     target.kill()
@@ -487,17 +473,3 @@ def test_promoted_replica_keeps_a_slot_that_left_its_shard_and_returned_within_m
     for slot, owner in owners.items():
         expected = successor if owner is target else owner
         assert {owner_names(world, node, slot) for node in world.list_running_nodes()} == {expected.name}
-
-
-def test_replica_defends_a_returned_slot_that_a_ping_in_flight_from_its_primary_lacks() -> None:
-    world = CheckedWorld(6, checks_owners=False)
-    nodes = first, second, *_ = world.start_planned_cluster(6, 1)
-    world.run(3000)
-    (replica,) = replicas_of(nodes, first)
-    for target in (second, first):
-        first.cluster.gossip.push_state(first.cluster.members[replica.id], world.now_ms)
-        request = SetSlotRequest(7, SlotAction.NODE, target.id)
-        for node in (replica, first, second):
-            node.apply_effects(node.cluster.operations.set_slot(request, False, world.now_ms, from_primary=node is replica))
-    world.run(100)
-    assert replica.cluster.slotmap.recent_import_bits() == 1 << 7

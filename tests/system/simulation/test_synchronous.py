@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import pytest
 from msgspec.structs import replace
 
+from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
-from hashslot.cluster.resharding.migration import JobAction
+from hashslot.cluster.ownership.setslot import SlotAction
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
 from hashslot.cluster.synchronous.sync_state import RoundPhase
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.sync_status import ShardRecord, SyncStage
 from hashslot.verify.checker import check_history
+from tests.support.fakes.setslot import run_setslot
 from tests.system.simulation.fault_migrations import SLOTS
 from tests.system.simulation.fault_nodes import FaultRunNode
 from tests.system.simulation.fault_schedule import SYNC_SHAPES, default_shape, run
@@ -197,15 +201,25 @@ def test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set(shard: S
     shard.world.network.partition([shard.primary.name], [shard.replica.name])  # Only an UPDATE can bring the news.
     shard.world.run(2 * TIMEOUT_MS)
     assert myself.is_replica and myself.config_epoch == config_epoch
+    assert not any("may not take slots" in line for line in shard.primary.logs)
 
 
-def test_restarted_primary_neither_imports_slots_nor_is_copied_before_it_passes_the_fence(shard: Shard) -> None:
+def test_restarted_primary_keeps_its_slots_and_its_epoch_and_is_not_copied_until_it_is_confirmed(shard: Shard) -> None:
     shard.replica.pause()
     shard.primary.kill()
     shard.primary.start()
     for wait_ms in (0, LONG_MS):
         shard.world.run(wait_ms)
-        assert restarts.refuses_replicas(shard.primary.cluster) and restarts.refuses_migrations(shard.primary.cluster)
+        cluster, slot = shard.primary.cluster, SLOTS[0]
+        cluster.raise_current_epoch(cluster.current_epoch + 1)
+        before = cluster.myself.config_epoch, cluster.myself.slot_count
+        with suppress(ClusterError):
+            shard.primary.apply_effects(cluster.operations.bump_epoch(shard.primary.now_ms)[2])
+            shard.primary.apply_effects(cluster.operations.del_slots([slot], shard.primary.now_ms))
+        with suppress(ClusterError):
+            run_setslot(shard.primary, slot, SlotAction.NODE, shard.voters[0])
+        assert (cluster.myself.config_epoch, cluster.myself.slot_count) == before and not cluster.handovers.pending
+        assert restarts.refuses_replica(cluster)
 
 
 def test_files_of_a_replica_that_changes_shard_name_the_old_shard_until_it_has_synced(shard: Shard) -> None:
@@ -216,25 +230,17 @@ def test_files_of_a_replica_that_changes_shard_name_the_old_shard_until_it_has_s
     assert cluster.data_shard_name == new_primary.cluster.shard_name
 
 
-def test_reads_wait_while_a_migrating_slot_changes_hands(shard: Shard) -> None:
-    """The target of a migration accepts writes while the source, which still has its lease, has not seen the claim."""
+def test_isolated_source_serves_no_stale_read_after_a_migration(shard: Shard) -> None:
+    """The target of a migration accepts writes while the source still has its lease."""
     world, source, target = shard.world, shard.primary, shard.voters[0]
-
-    def isolate_source_at_takeover(effect) -> bool:
-        if effect is JobAction.TAKE_SLOTS:
-            shard.isolate(source, shard.replica)
-        return True
-
-    target.mover.before_effect = isolate_source_at_takeover
-    job = source.mover.start_export(target.mover, ((SLOTS[0], SLOTS[0]),), random_id(world.random))
-    world.run_until(lambda: serves(target), TIMEOUT_MS)
-    has_target_held_reads = in_sync_set.must_hold_reads(target.cluster, SLOTS[0])
-    target.mover.on_connection_lost(target.mover.connections[job.name])
-    assert any(shard.write(target, 50) for _ in range(20)) and serves(source)
+    source.mover.start_export(target.mover, ((SLOTS[0], SLOTS[0]),), random_id(world.random))
+    while not serves(target):
+        world.run(1)
+    shard.isolate(source, shard.replica)
+    assert any(shard.write(target, 50) for _ in range(20))
     for _ in range(READ_EVERY):
         assert not shard.write(source, 10)
-    assert not check_history([*world.appends.values(), *world.reads])
-    assert has_target_held_reads, "the source could still have reclaimed the slot"
+    assert world.reads and not check_history([*world.appends.values(), *world.reads])
 
 
 # Liveness and settings ------------------------------------------------------------------------------------------------

@@ -3,29 +3,30 @@
 import pytest
 
 from hashslot.cluster.events import Persist, SendMessage
-from hashslot.cluster.resharding.pacing import PERIOD_MS
-from hashslot.gossip.members import Member
+from hashslot.cluster.ownership.pacing import PERIOD_MS
+from hashslot.cluster.ownership.setslot import SlotAction
 from tests.support.checked_world import CheckedWorld
-from tests.support.fakes.setslot import set_slot_importing, set_slot_migrating, set_slot_node
+from tests.support.fakes.machines import ME, NOW, THIRD, B, D, FakeCluster, effects_of_type
+from tests.support.fakes.setslot import run_setslot, set_slot_importing, set_slot_node
 
 SLOTS = range(20)
 
 
 def reshard(seed):
-    """Move slots as redis-cli does. Return the world, the three primaries, and the effects of SETSLOT NODE on each."""
+    """Move slots as redis-cli does. Return the world, the three primaries, and the effects on each."""
     world = CheckedWorld(seed)
     world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 10_000)
     world.run(10_000)
     source, target, other = (next(n for n in world.nodes if n.cluster.served_slots[slot]) for slot in (0, 8000, 16_000))
-    effects = {target: [], source: [], other: []}
+    effects = {node: [] for node in world.nodes}
+    world.watch = lambda node, _, new: effects[node].extend(new)
     for slot in SLOTS:
-        target.apply_effects(set_slot_importing(target.cluster.operations, slot, source.id, world.now_ms))
-        source.apply_effects(set_slot_migrating(source.cluster.operations, slot, target.id, world.now_ms))
-        for node, seen in effects.items():
-            seen += (new := set_slot_node(node.cluster.operations, slot, target.id, False, world.now_ms))
-            node.apply_effects(new)
-        world.run(5)
+        run_setslot(target, slot, SlotAction.IMPORTING, source)
+        run_setslot(source, slot, SlotAction.MIGRATING, target)
+        for node in (target, source, other):
+            run_setslot(node, slot, SlotAction.NODE, target)
+    world.watch = None
     return world, (source, target, other), effects
 
 
@@ -36,8 +37,8 @@ def has_saved_move(node, target):
 
 def test_only_the_source_and_the_target_save_each_slot_and_all_others_follow_soon():
     world, (source, target, other), effects = reshard(1)
-    assert sum(isinstance(effect, SendMessage) for effect in effects[target]) == len(world.nodes) - 1
-    assert [effects[node].count(Persist(True)) for node in (source, target, other)] == [len(SLOTS), len(SLOTS), 0]
+    assert [effects[node].count(Persist(True)) for node in (source, target)] == [2 * len(SLOTS)] * 2, "a mark and a record"
+    assert effects[other].count(Persist(True)) <= 1 and len(effects_of_type(effects[other], SendMessage)) < len(SLOTS)
     world.run(2 * PERIOD_MS)
     assert all(has_saved_move(node, target) for node in world.nodes)
 
@@ -54,7 +55,10 @@ def test_crash_before_the_announcement_and_the_save_undoes_no_move(victims):
     assert owners == {primaries[1].cluster.shard_name}
 
 
-def test_each_import_is_announced_if_a_replica_of_the_target_may_not_receive_setslot(monkeypatch):
-    monkeypatch.setattr(Member, "is_hashslot", False)
-    world, (_, target, _), effects = reshard(1)
-    assert sum(isinstance(effect, SendMessage) for effect in effects[target]) == len(SLOTS) * (len(world.nodes) - 1)
+@pytest.mark.parametrize(("redis", "announcements"), [([B], 1), ([B, D], len(SLOTS))], ids=["source", "replica"])
+def test_each_import_is_announced_only_if_a_replica_of_the_target_may_not_receive_setslot(redis, announcements):
+    fake, sent = FakeCluster(redis=redis), []
+    for slot in SLOTS:
+        set_slot_importing(fake.cluster.operations, THIRD + slot, B, NOW)
+        sent += effects_of_type(set_slot_node(fake.cluster.operations, THIRD + slot, ME, False, NOW), SendMessage)
+    assert len(sent) == announcements * len(fake.peers)

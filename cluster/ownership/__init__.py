@@ -1,0 +1,1 @@
+"""Decide which shard owns each slot. docs/internals/ownership.md explains the rules."""

@@ -1,0 +1,181 @@
+"""Resolve slot claims: each primary advertises the slots it owns, and between equal handover numbers the higher config
+epoch wins.
+
+This corresponds to Redis's `clusterUpdateSlotsConfigWith` and its callers. It decides failovers, an operator's overrides,
+and moves that involve a node without handover numbers. Only claims by primaries count, and only from a verified message
+(`gossip/verification.py`): the primary's own ping, or an UPDATE. Unlike in Redis:
+
+- A claim takes a slot from another shard only if its sender has this node's number for the slot (`handovers.py`). A
+  sender without numbers is taken to have it, except in an UPDATE about a move between two shards that have them.
+- A newcomer takes no slots from a healthy owner (`transfers.get_protected_bits`), and a primary that is outside its
+  synchronous shard's in-sync set takes none at all. The owner outbids them, so that they stop claiming the slots.
+"""
+
+from __future__ import annotations
+
+from hashslot.cluster import epochs, roles
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import Level
+from hashslot.cluster.ownership import handovers, transfers
+from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.cluster.synchronous import sync_queries
+from hashslot.gossip import verification
+from hashslot.gossip.members import BusLink, Member
+from hashslot.gossip.messages import NO_SLOTS, SLOT_BITMAP_BYTES, BusHeader, Update
+
+
+def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, current: int, now_ms: int) -> None:
+    """Update the slot map from what `sender` claims in a trusted ping (one on a link that this node opened).
+
+    `current` is the bitmask of the slots for which `sender` has this node's handover numbers. Also sends `sender` UPDATEs
+    about slots that others own in a higher config epoch, and resolves a config epoch collision with this node.
+    """
+    shard_primary = sender if sender.is_primary else sender.primary
+    if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
+        claimed = int.from_bytes(header.slots, "little")
+        if sender.is_primary and epochs.is_plausible(core, header.config_epoch):
+            apply_claim(core, sender, header.config_epoch, claimed, current, now_ms)
+        _send_updates(core, sender, header.config_epoch, claimed, sender.link)
+    if not sender.slot_count and header.slots == NO_SLOTS and sender.handovers is not None:
+        sender.has_joined_empty |= sender.handovers.digest == core.handovers.digest
+    if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
+        epochs.resolve_collision(core, sender, now_ms)
+
+
+def _differs_from_slot_map(core: ClusterCore, shard_primary: Member, header: BusHeader) -> bool:
+    """Return whether the slots claimed in `header` differ from those that this node has recorded for `shard_primary`.
+
+    Also true if some of the recorded slots are flagged as no longer claimed by `shard_primary`, because `header` may
+    claim them again. And true if a replica has missed its primary's config epoch, without which it gets no votes.
+    """
+    slotmap = core.slotmap
+    if header.primary is not None and header.config_epoch < shard_primary.config_epoch:
+        return True
+    unclaimed = slotmap.unclaimed and slotmap.unclaimed & slotmap.bits(shard_primary.id)
+    return slotmap.bitmap(shard_primary.id) != header.slots or bool(unclaimed)
+
+
+def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeader, link: BusLink) -> None:
+    """Send `sender` UPDATEs on `link` if its `header` claims slots that other nodes own in a higher config epoch.
+
+    The slot map is not changed: `link` is inbound, so the sender's identity is unproven. The real `sender` does trust
+    the UPDATEs, because they arrive on a link that it opened. They go out before the PONG, so the sender learns that it
+    has lost the slots before the PONG can renew its lease.
+    """
+    shard_primary = sender if sender.is_primary else sender.primary
+    if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
+        _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
+
+
+def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, now_ms: int) -> None:
+    """Apply a trusted UPDATE message, in which `sender` says that the primary `update.node` owns certain slots.
+
+    Marks `update.node` as a primary and assigns it those of the slots that it wins. The message is ignored if its config
+    epoch is below the one recorded for `update.node`.
+    """
+    member, epoch = core.members.get(update.node), update.config_epoch
+    if member is None or member.in_handshake or member.config_epoch > epoch or not epochs.is_plausible(core, epoch):
+        return
+    if member is core.myself:
+        core.outbox.log(Level.NOTICE, "Discarding UPDATE message about myself.")
+        return
+    if member.config_epoch < epoch:
+        roles.set_primary_role(core, member)
+        core.raise_config_epoch(member, epoch)
+        core.outbox.mark_changed()
+    claimed = int.from_bytes(update.slots, "little")
+    current = _find_current_bits(core, sender, member, link)
+    if member.is_primary:
+        apply_claim(core, member, epoch, claimed, current, now_ms, is_complete=False)
+    disputed = claimed & ~current & core.slotmap.bits(core.shard_primary(core.myself).id)
+    if disputed and sender.lacks_numbers and core.get_shard_name(member) != core.shard_name:
+        core.handovers.disputed |= disputed if core.myself.is_replica else 0
+        transfers.outbid(core, epoch, f"{sender.display_name} still assigns slots to {member.display_name}", now_ms)
+    elif disputed:
+        verification.request_verification(core.gossip, member, now_ms)
+
+
+def _find_current_bits(core: ClusterCore, sender: Member, subject: Member, link: BusLink) -> int:
+    """Return the bitmask of the slots that an UPDATE from `sender` about `subject` may take from other shards.
+
+    Only a digest from the same `link` counts, because a restart can take the sender back to older numbers.
+    """
+    slotmap, state = core.slotmap, core.handovers
+    if not state.digest or link.peer_digest == state.digest:
+        return ALL_SLOTS
+    if subject.lacks_numbers:
+        return ALL_SLOTS if sender.lacks_numbers else 0
+    bits = 0
+    for node in slotmap.owners():
+        bits |= slotmap.bits(node) if core.members[node].lacks_numbers else 0
+    return bits
+
+
+def apply_claim(
+    core: ClusterCore, claimant: Member, epoch: int, claimed: int, current: int, now_ms: int, *, is_complete: bool = True
+) -> None:
+    """Assign to `claimant` the `claimed` slots that it wins: mainly unowned ones and those of a lower config epoch.
+
+    Args:
+        epoch: The config epoch of the claim.
+        claimed: The slots that the claimant advertises as its own, as a bitmask (bit n is slot n).
+        current: The slots for which the claim has this node's handover numbers.
+        is_complete: The claim lists all the claimant's slots, so it has given up the others.
+    """
+    slotmap, own_bits = core.slotmap, core.slotmap.bits(core.shard_primary(core.myself).id)
+    held, shard = slotmap.bits(claimant.id), core.get_shard_name(claimant)
+    handovers.record_override(core, held & claimed & current & slotmap.unclaimed, claimant)  # SETSLOT NODE named it first.
+    if is_complete:
+        slotmap.unclaimed = slotmap.unclaimed & ~(held & current) | (held & current & ~claimed)
+    won, inherited = claimed & current & ~held, 0
+    for node in slotmap.owners():
+        owner = core.members[node]
+        if owner.config_epoch >= epoch:
+            won &= ~slotmap.claimed_bits(node)
+        elif owner is not claimant and core.get_shard_name(owner) == shard and slotmap.bits(node) & claimed:
+            # A failover passes on all slots of the shard, including those that the successor has yet to learn of.
+            inherited |= slotmap.bits(node) & (claimed if claimant.lacks_numbers else ALL_SLOTS)
+    if not won | inherited:
+        return
+    is_deposed, header = sync_queries.is_deposed(core, claimant), claimant.verified_header
+    refused = ALL_SLOTS if is_deposed else transfers.get_protected_bits(core, claimant)
+    if (won | inherited) & refused:
+        description = f"claim by {claimant.display_name}, which may not take slots, in epoch {epoch}"
+        verification.log_rejection(core.gossip, description, claimant.link, now_ms)
+        # A newcomer that serves its own cluster protects its slots in the same way, and would outbid this node in turn.
+        will_yield = is_deposed or claimant.lacks_numbers or (header is not None and not header.cluster_ok)
+        if will_yield and (won | inherited) & refused & slotmap.bits(core.myself.id):
+            transfers.outbid(core, epoch, f"{claimant.display_name} claims this node's slots without their data", now_ms)
+        won, inherited = won & ~refused, inherited & ~refused
+    handovers.record_override(core, won & ~inherited, claimant)
+    # Redis before 7.2 has no shard IDs, and a replica may have moved into this shard without this node's knowledge.
+    transfers.transfer_slots(core, won | inherited, claimant, is_failover=not claimed & ~own_bits)
+    slotmap.unclaimed |= inherited & current & ~claimed
+    roles.follow_new_primary(core)
+
+
+def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, link: BusLink | None) -> None:
+    """Send `sender` an UPDATE on `link` for each node that owns some of the `claimed` slots in an epoch above `epoch`.
+
+    `claimed` is a bitmask of the slots that `sender` claims, and `epoch` the config epoch of that claim. Does nothing
+    if `link` is None.
+
+    Redis names one such owner per ping. This names all of them at once: a primary that was suspended past the end of
+    its lease pings only twice before it serves again, and must not keep slots that a second or third new owner has by
+    then.
+    """
+    if link is None:
+        return
+    slotmap = core.slotmap
+    disputed = claimed & ~slotmap.bits(sender.id)
+    for node in slotmap.owners():
+        owner = core.members[node]
+        owner_slots = slotmap.claimed_bits(node)
+        if owner is not sender and owner.config_epoch > epoch and owner_slots & disputed:
+            core.outbox.log(
+                Level.VERBOSE,
+                f"Node {sender.id} has old slots configuration, sending an UPDATE message about {node}",
+            )
+            # Include only slots that the owner claims. The receiver would give up any others and leave them unowned.
+            update = Update(core.build_header(), owner.config_epoch, node, owner_slots.to_bytes(SLOT_BITMAP_BYTES, "little"))
+            core.outbox.send(link.id, update)

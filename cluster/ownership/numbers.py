@@ -1,0 +1,120 @@
+"""The handover number of each slot, and the handovers that a node takes part in. `handovers.py` has the rules."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator
+from operator import attrgetter
+
+from msgspec import Struct, field
+
+from hashslot.cluster.slotmap import SlotGrant
+from hashslot.cluster.slots import bits_to_ranges
+from hashslot.gossip.handover_status import Record
+
+_PRIME, _BASE = 2**61 - 1, 0x9E3779B97F4A7C15
+_FIRST, _LAST = attrgetter("first"), attrgetter("last")
+
+
+def make_records(bits: int, number: int, shard: str) -> list[Record]:
+    """Return the records of a handover of the slots in the bitmask `bits`."""
+    return [Record(first, last, number, shard) for first, last in bits_to_ranges(bits)]
+
+
+def records_to_bits(records: Iterable[Record]) -> int:
+    """Return the bitmask of the slots of `records`."""
+    bits = 0
+    for record in records:
+        bits |= record.bits
+    return bits
+
+
+class HandoverTable:
+    """The latest known record of each slot, as runs of adjacent slots. A slot that has never moved has the number 0."""
+
+    def __init__(self, records: Iterable[Record] = ()) -> None:
+        """Create a table of `records`, which must be sorted and must not overlap."""
+        self.records = list(records)
+
+    def split(self, first: int, last: int) -> Iterator[Record]:
+        """Yield records for exactly the slots from `first` to `last`. Those that have never moved have no shard."""
+        start, end = bisect_left(self.records, first, key=_LAST), bisect_right(self.records, last, key=_FIRST)
+        for run in self.records[start:end]:
+            if first < run.first:
+                yield Record(first, run.first - 1, 0, "")
+            yield Record(max(first, run.first), min(last, run.last), run.number, run.shard)
+            first = run.last + 1
+        if first <= last:
+            yield Record(first, last, 0, "")
+
+    def get_number(self, slot: int) -> int:
+        """Return the handover number of `slot`."""
+        return next(self.split(slot, slot)).number
+
+    def select(self, bits: int) -> list[Record]:
+        """Return records for exactly the slots in the bitmask `bits`."""
+        return [part for first, last in bits_to_ranges(bits) for part in self.split(first, last)]
+
+    def list_news(self, records: Iterable[Record]) -> list[Record]:
+        """Return the parts of `records` that have a greater number than this table."""
+        return [
+            Record(part.first, part.last, record.number, record.shard)
+            for record in records
+            for part in self.split(record.first, record.last)
+            if part.number < record.number
+        ]
+
+    def choose_number(self, bits: int, *, is_grant: bool) -> int:
+        """Return the number for a handover of the slots `bits`. It is odd for a grant, and even otherwise.
+
+        So no other handover can be mistaken for the grant that the target of an atomic migration waits for.
+        """
+        number = 1 + max(part.number for part in self.select(bits))
+        return number + (number % 2 != is_grant)
+
+    def store(self, record: Record) -> None:
+        """Replace the records of the slots of `record` by it, and join it with equal neighbours."""
+        first, last, number, shard = record
+        start, end = bisect_left(self.records, first - 1, key=_LAST), bisect_right(self.records, last + 1, key=_FIRST)
+        rests = []
+        for run in self.records[start:end]:
+            if (run.number, run.shard) == (number, shard):
+                first, last = min(first, run.first), max(last, run.last)
+                continue
+            if run.first < record.first:
+                rests.append(run._replace(last=record.first - 1))
+            if run.last > record.last:
+                rests.append(run._replace(first=record.last + 1))
+        self.records[start:end] = sorted([*rests, Record(first, last, number, shard)])
+
+
+class Handovers(Struct):
+    """A node's handover numbers, and the handovers in progress."""
+
+    table: HandoverTable = field(default_factory=HandoverTable)
+    """Invariant: a number never decreases, and no node knows it before the shard that owned the slot has committed it."""
+    digest: int = 0
+    """A checksum of the numbers in `table`, which does not depend on the order in which they were learned."""
+    pending: dict[Record, int] = field(default_factory=dict)
+    """Handover that this shard has begun but not committed -> since when this node has known of it."""
+    offers: tuple[Record, ...] = ()
+    """Those of `pending` that this primary asks the voters to commit, because a replica is unreachable."""
+    wanted: int = 0
+    """The bitmask of the slots that SETSLOT NODE has made this primary ask their owners for."""
+    cancelling: dict[str, SlotGrant] = field(default_factory=dict)
+    """Migration name -> an atomic import that this primary asks the owner of its slots to rule out."""
+    disputed: int = 0
+    """On a replica: the bitmask of its shard's slots that a node without numbers still assigns to another shard."""
+
+    def store(self, record: Record) -> None:
+        """Enter `record` in the table, and update the digest."""
+        for first, last, number, _ in self.table.split(record.first, record.last):
+            assert number <= record.number, "a handover number never decreases"
+            weight = pow(_BASE, last + 1, _PRIME) - pow(_BASE, first, _PRIME)
+            self.digest = (self.digest + (record.number - number) * weight) % _PRIME
+        self.table.store(record)
+
+    @property
+    def pending_bits(self) -> int:
+        """The bitmask of the slots of the pending handovers. Their owner accepts no writes to them."""
+        return records_to_bits(self.pending)

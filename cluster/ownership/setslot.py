@@ -1,0 +1,243 @@
+"""The rules of CLUSTER SETSLOT: which requests a node accepts, and how SETSLOT NODE changes the owner of a slot."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from msgspec import Struct
+
+from hashslot.cluster import epochs
+from hashslot.cluster.core import ClusterCore
+from hashslot.cluster.events import ClusterError, Level, SlotsClosed
+from hashslot.cluster.ownership import handovers, pacing, transfers
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.members import Member
+
+UNCONFIRMED_ERROR = (
+    "ERR This node has just restarted and may lack data that a replica has: retry once its cluster state is ok, "
+    "or CLUSTER FORGET the other nodes of its shard"
+)
+_IN_PROGRESS = "ERR A failover or slot handover may be in progress on this node: check CLUSTER NODES and try again"
+
+
+class SlotAction(Enum):
+    """The subcommands of CLUSTER SETSLOT. The values are their lowercase names."""
+
+    MIGRATING = "migrating"
+    IMPORTING = "importing"
+    STABLE = "stable"
+    NODE = "node"
+
+
+class SetSlotRequest(Struct, frozen=True):
+    """The arguments of one CLUSTER SETSLOT. `node` is the node ID that it names, or "" for STABLE."""
+
+    slot: int
+    action: SlotAction
+    node: str = ""
+    from_primary: bool = False
+    """The command is replicated. A replica records the same state, so that it can continue after a failover."""
+    may_wait: bool = True
+    """The reply can wait for another node. That is not so in a transaction."""
+
+
+class Procedure(Enum):
+    """How a node carries out a SETSLOT."""
+
+    REPLICATED = "The replicas apply it first, as in Valkey: a change of marks, or a move without handover numbers."
+    HINT = "It concerns other shards, so it only changes this node's redirects until the slot's owner claims it."
+    HANDOVER = "This node owns the slot, and hands it over."
+    REQUEST = "This node is importing the slot, and asks its owner to hand it over."
+    OVERRIDE = "This node takes the slot under a new config epoch, without asking. Its replicas follow that claim."
+    IGNORED = "This replica has learned more on the cluster bus than its stream has reached."
+
+
+def require_confirmed(core: ClusterCore) -> None:
+    """Raise ClusterError if this primary must keep its slots and offset, because it may lack keys that a replica has."""
+    if not core.is_confirmed:
+        raise ClusterError(UNCONFIRMED_ERROR)
+
+
+def check_role(core: ClusterCore, *, from_primary: bool) -> None:
+    """Raise ClusterError on a replica, unless the SETSLOT is `from_primary`. Call this before parsing the arguments."""
+    if core.myself.is_replica and not from_primary:
+        raise ClusterError("ERR Please use SETSLOT only with masters.")
+
+
+def choose_procedure(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> Procedure:
+    """Return how this node would carry out `request`.
+
+    Raises: ClusterError, with Redis's reply if it has one, if the request is refused.
+    """
+    check_role(core, from_primary=request.from_primary)
+    if request.action is SlotAction.NODE:
+        return _choose_for_new_owner(core, request, has_keys_in_slot, now_ms)
+    if not request.from_primary:
+        require_confirmed(core)
+    slot, own_primary, owner = request.slot, core.shard_primary(core.myself), core.slot_owner(request.slot)
+    if request.action is SlotAction.STABLE:
+        return Procedure.REPLICATED
+    is_migrating = request.action is SlotAction.MIGRATING
+    errors = (f"ERR I'm already the owner of hash slot {slot}", f"ERR I'm not the owner of hash slot {slot}")
+    if (owner is own_primary) != is_migrating:
+        if not request.from_primary:
+            raise ClusterError(errors[is_migrating])
+        if own_primary.lacks_numbers:  # Others follow each move with SETSLOT STABLE.
+            return Procedure.IGNORED
+    if _find_primary(core, request, "ERR I don't know about node {}") is own_primary:
+        raise ClusterError(errors[not is_migrating])  # Redis accepts this, and then redirects clients to itself.
+    return Procedure.REPLICATED
+
+
+def _choose_for_new_owner(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> Procedure:
+    """Like `choose_procedure`, for SETSLOT NODE."""
+    slot, myself, owner = request.slot, core.myself, core.slot_owner(request.slot)
+    member, own_primary = _find_primary(core, request, "ERR Unknown node {}"), core.shard_primary(myself)
+    if own_primary is not owner and own_primary is not member:
+        return Procedure.HINT
+    if request.from_primary:
+        is_outdated = member is not own_primary and handovers.is_numbered_move(core, member)
+        return Procedure.IGNORED if is_outdated else Procedure.REPLICATED
+    require_confirmed(core)
+    if member is not myself:
+        return _choose_for_source(core, slot, member, has_keys_in_slot)
+    is_numbered = not any(replica.lacks_numbers for replica in myself.replicas)
+    if owner is not None and owner is not myself:
+        is_numbered = handovers.is_numbered_move(core, owner)
+        if is_numbered and slot in core.slotmap.importing and not owner.is_failed and request.may_wait:
+            return Procedure.REQUEST
+    if core.handovers.pending_bits >> slot & 1 or (owner is not myself and not epochs.may_bump(core, now_ms)):
+        raise ClusterError(_IN_PROGRESS)
+    return Procedure.OVERRIDE if is_numbered else Procedure.REPLICATED
+
+
+def _choose_for_source(core: ClusterCore, slot: int, target: Member, has_keys_in_slot: bool) -> Procedure:
+    """Like `choose_procedure`, for a SETSLOT NODE that gives this node's `slot` to `target`."""
+    if has_keys_in_slot:
+        raise ClusterError(
+            f"ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
+        )
+    shard = core.get_shard_name(target)
+    if core.is_failing_over or any(each.bits >> slot & 1 and each.shard != shard for each in core.handovers.pending):
+        raise ClusterError(_IN_PROGRESS)
+    if not handovers.is_numbered_move(core, target):
+        return Procedure.REPLICATED
+    if (other := core.slotmap.migrating.get(slot, target.id)) != target.id:
+        raise ClusterError(
+            f"ERR Can't assign hashslot {slot} to {target.id} while it is migrating to {other}, which may hold its keys. "
+            "Complete that move, or end it with SETSLOT STABLE on both nodes."
+        )
+    return Procedure.HANDOVER
+
+
+def _find_primary(core: ClusterCore, request: SetSlotRequest, error: str) -> Member:
+    """Return the node that `request` names. For a replicated request, return its successor if it has been replaced since.
+
+    Raises: ClusterError if it is a replica or is in handshake, or with the message `error` if it is unknown.
+    """
+    member = core.members.get(NodeId(request.node))
+    if member is None:
+        raise ClusterError(error.format(request.node))
+    member = core.shard_primary(member) if request.from_primary else member
+    if member.is_replica or member.in_handshake:
+        raise ClusterError("ERR Target node is not a master")
+    return member
+
+
+def find_target_to_close_first(core: ClusterCore, request: SetSlotRequest) -> NodeId | None:
+    """Return the live target of a migration that `request` would end or redirect on a synchronous source.
+
+    That target must close the slot first. A client that has been sent ASK could otherwise write there too.
+    """
+    target = core.members.get(core.slotmap.migrating.get(request.slot, NodeId("")))
+    if target is None or target.is_failed or request.from_primary or not core.settings.sync_eligible:
+        return None
+    is_ended = request.node != target.id and (request.action is not SlotAction.NODE or request.node == core.myself.id)
+    return target.id if is_ended and handovers.is_numbered_move(core, target) else None
+
+
+def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: bool, now_ms: int) -> None:
+    """Carry out `request`, or begin to.
+
+    Unlike in Redis, migrating and importing marks are fsynced. After a power loss, a source without its mark would
+    serve the keys that have moved as missing, and a target without its mark would not serve them at all.
+
+    Raises: ClusterError if the request is refused.
+    """
+    procedure = choose_procedure(core, request, has_keys_in_slot, now_ms)
+    slotmap, slot, bit = core.slotmap, request.slot, 1 << request.slot
+    if procedure is Procedure.IGNORED:
+        return
+    if request.action is SlotAction.STABLE:
+        if has_keys_in_slot and slot in slotmap.importing and not request.from_primary:
+            # This cannot be refused, because `redis-cli --cluster fix` begins with it.
+            advice = "If they stay here, run `hashslot cluster fix --search-multiple-owners`."
+            core.outbox.log(
+                Level.WARNING, f"Slot {slot} is closed, but has imported keys that no client can reach. {advice}"
+            )
+        slotmap.close_slot(slot)
+        core.outbox.mark_changed(durable=False)
+        return
+    member = _find_primary(core, request, "")
+    if request.action is not SlotAction.NODE:
+        slotmap.close_slot(slot)
+        (slotmap.migrating if request.action is SlotAction.MIGRATING else slotmap.importing)[slot] = member.id
+        core.outbox.mark_changed()
+    elif procedure is Procedure.REQUEST:
+        core.handovers.wanted |= bit
+        handovers.send_requests(core)
+    elif procedure is Procedure.HANDOVER:
+        number = core.handovers.table.choose_number(bit, is_grant=False)
+        if handovers.may_hand_over(core, bit, number):  # Otherwise it is already pending.
+            handovers.begin_handover(core, bit, number, core.get_shard_name(member), now_ms)
+    elif member is core.myself:
+        _take_slot(core, slot, has_keys_in_slot)
+    elif member is not core.slot_owner(slot):
+        _assign_to_other(core, slot, member, now_ms)
+
+
+def get_awaited_bits(core: ClusterCore) -> int:
+    """Return the bitmask of the slots whose handover this primary has begun or asked for, and that has yet to end."""
+    return core.handovers.pending_bits | core.handovers.wanted if core.myself.is_primary else 0
+
+
+def end_wait(core: ClusterCore, request: SetSlotRequest, *, is_last: bool = True) -> str:
+    """Return the error reply to the SETSLOT NODE `request`, or "" if the slot has moved.
+
+    Also stops asking for the slot if the request `is_last` of those that wait for it.
+    """
+    slot, owner, member = request.slot, core.slot_owner(request.slot), core.members.get(NodeId(request.node))
+    core.handovers.wanted &= ~(is_last << slot)
+    if owner is not None and member is not None and core.get_shard_name(owner) == core.get_shard_name(member):
+        return ""
+    if member is not core.myself:
+        return f"NOREPLICAS The handover of hashslot {slot} is waiting for this node's replicas: check CLUSTER HANDOVERS"
+    return (
+        f"ERR The owner of hashslot {slot} has not handed it over. It still holds keys for it, is unreachable, or is "
+        "waiting for its replicas. Migrate the remaining keys and try again, or run `hashslot cluster fix`."
+    )
+
+
+def _take_slot(core: ClusterCore, slot: int, has_keys_in_slot: bool) -> None:
+    """Make this primary the owner of `slot` under the highest config epoch, or end the migration of its own empty slot."""
+    if core.slot_owner(slot) is not core.myself:
+        transfers.transfer_slots(core, 1 << slot, core.myself)
+        handovers.record_override(core, 1 << slot, core.myself)
+        if epochs.bump_config_epoch_if_needed(core):
+            core.outbox.log(Level.NOTICE, f"configEpoch updated after importing slot {slot}")
+        core.slotmap.news.is_unannounced = True
+    elif slot in core.slotmap.migrating and not has_keys_in_slot:
+        core.slotmap.close_slot(slot)
+        core.outbox.put(SlotsClosed((slot,)))
+        core.outbox.mark_changed(durable=False)
+
+
+def _assign_to_other(core: ClusterCore, slot: int, member: Member, now_ms: int) -> None:
+    """Record the other node `member` as the owner of `slot`, until a claim shows otherwise."""
+    if pacing.is_foreign_move(core, 1 << slot, member):
+        pacing.record_foreign_move(core, 1 << slot, member, now_ms)
+    elif core.myself.is_primary:
+        transfers.transfer_slots(core, 1 << slot, member)
+    else:
+        core.assign_slots(1 << slot, member)
+    core.slotmap.unclaimed |= 1 << slot

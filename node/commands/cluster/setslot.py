@@ -1,0 +1,288 @@
+"""CLUSTER SETSLOT, which moves a slot key by key, and CLUSTER HANDOVERS. `cluster/ownership/setslot.py` has the rules.
+
+The subcommands join the command group of `commands.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hashslot.cluster.events import ClusterError
+from hashslot.cluster.ownership import setslot as rules
+from hashslot.cluster.ownership.setslot import Procedure, SetSlotRequest, SlotAction
+from hashslot.cluster.slots import SlotError, parse_slot
+from hashslot.gossip.ids import NodeId
+from hashslot.node.base.version import NOT_IN_REDIS
+from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.cluster import commands as cluster_commands
+from hashslot.node.commands.cluster.commands import (
+    ADMIN_FLAGS,
+    NONDETERMINISTIC,
+    QUERY_FLAGS,
+    apply_cluster_effects,
+    parse_node_id,
+    require_cluster,
+    subcommand,
+    subcommand_arity_error,
+)
+from hashslot.node.commands.cluster.discarded import postpone_while_discarding
+from hashslot.node.commands.cluster.slot_migration import check_no_atomic_migration
+from hashslot.node.migration.handover_waits import SETSLOT_TIMEOUT_MS
+from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import NO_REPLICAS, CommandError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.protocol.resp import OK, Reply
+from hashslot.node.state.context import Context
+from hashslot.node.state.node_io import PeerFailure, PeerReply
+
+group = cluster_commands.group
+"""The CLUSTER command group, extended with the subcommands of this module."""
+
+_BAD_SETSLOT = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"
+
+
+@subcommand(
+    "CLUSTER SETSLOT slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT timeout]",
+    arity=-4,
+    flags=ADMIN_FLAGS,
+    since="3.0.0",
+    summary="Marks a slot as importing, migrating or stable, or sets its owner.",
+    history=(("8.0.0", "Takes `TIMEOUT`."),),
+    changes=(
+        NewOptions(NOT_IN_REDIS, "TIMEOUT", "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"),
+    ),
+)
+def setslot(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER SETSLOT: mark a slot as importing, migrating or stable, or set its owner.
+
+    The checks run in Redis's order: the node's role, then the slot, then the other arguments.
+    """
+    cluster = require_cluster(ctx)
+    try:
+        rules.check_role(cluster, from_primary=ctx.client.is_primary)
+        slot = parse_slot(args[2])
+    except ClusterError as error:
+        raise CommandError(str(error)) from None
+    except SlotError as error:
+        raise CommandError(f"ERR {error}") from None
+    check_no_atomic_migration(ctx, slot, names_owner=args[3].lower() == b"node")
+    request, options_index = _parse_request(ctx, slot, args)
+    procedure = _choose_procedure(ctx, request)
+    timeout_ms = _parse_setslot_timeout(args, options_index)
+    command, client_id = args[:options_index], ctx.client.id
+    if procedure is Procedure.IGNORED:
+        if request.action is SlotAction.IMPORTING:  # The slot may be returning before this replica has seen it leave.
+            ctx.node.migrations.cleaner.forget_losses()
+        return OK
+    if request.action is SlotAction.IMPORTING or (request.action is SlotAction.NODE and request.node == cluster.myself.id):
+        postpone_while_discarding(ctx, args, [slot])
+    if procedure in (Procedure.HANDOVER, Procedure.REQUEST) and request.may_wait:
+        _apply(ctx, request, is_batched=True)
+        ctx.node.setslot_batch.defer_reply()
+        return ctx.node.migrations.wait_for_handover(client_id, request, timeout_ms)
+    if (target := rules.find_target_to_close_first(cluster, request)) is not None:
+        return _close_target_first(ctx, request, target, timeout_ms, lambda: _run(ctx, request, command, timeout_ms))
+    return _run(ctx, request, command, timeout_ms)
+
+
+def _run(ctx: Context, request: SetSlotRequest, command: Args, timeout_ms: int) -> Reply:
+    """Propagate the SETSLOT `command` if its procedure asks for that, apply its parsed `request`, and return the reply.
+
+    As in Valkey 8, replicas apply a change first, so that one that is promoted during a migration can continue it. A move
+    between other shards waits neither for them nor for nodes.conf.
+    """
+    node, procedure = ctx.node, _choose_procedure(ctx, request)
+    is_wanted = procedure is Procedure.REPLICATED or (procedure is Procedure.HINT and not node.replication.is_stream_frozen)
+    is_propagated = is_wanted and not request.from_primary and node.migrations.may_propagate_setslot()
+    if is_propagated:
+        node.propagator.propagate_within_shard(node.databases[0], command)
+    if procedure is Procedure.HINT or not request.may_wait:
+        _apply(ctx, request, is_batched=False)
+        return OK
+    if is_propagated:
+        return _apply_after_replicas(ctx, request, timeout_ms)
+    _apply(ctx, request, is_batched=True)
+    return node.setslot_batch.defer_reply()
+
+
+def _choose_procedure(ctx: Context, request: SetSlotRequest) -> Procedure:
+    """Return how this node would carry out `request` now. Raises: CommandError if it would refuse it."""
+    try:
+        has_keys = _has_keys_in_slot(ctx, request.slot)
+        return rules.choose_procedure(require_cluster(ctx), request, has_keys, ctx.node.io.monotonic_ms())
+    except ClusterError as error:
+        raise CommandError(str(error)) from None
+
+
+def _apply(ctx: Context, request: SetSlotRequest, *, is_batched: bool) -> None:
+    """Apply `request` to the cluster state. If `is_batched`, the caller must have `SetslotBatch` save the change.
+
+    Raises: CommandError if the request is refused.
+    """
+    has_keys, now_ms = _has_keys_in_slot(ctx, request.slot), ctx.node.io.monotonic_ms()
+    try:
+        effects = require_cluster(ctx).operations.set_slot(request, has_keys, now_ms, batched=is_batched)
+    except ClusterError as error:
+        raise CommandError(str(error)) from None
+    if effects or not is_batched:
+        apply_cluster_effects(ctx, effects)
+    ctx.node.migrations.pause_pending_slots()
+    if request.slot in ctx.node.databases[0].hidden:
+        ctx.node.migrations.check_ownership()  # Old keys must go before the next request of the pipeline adds new ones.
+
+
+def _parse_request(ctx: Context, slot: int, args: Args) -> tuple[SetSlotRequest, int]:
+    """Parse the action and node ID of a CLUSTER SETSLOT for `slot`. Return the request and the index of the next argument.
+
+    Raises: CommandError if the action is unknown, its node ID is missing, or anything but TIMEOUT follows.
+    """
+    try:
+        action = SlotAction(args[3].lower().decode("ascii", "replace"))
+    except ValueError:
+        raise CommandError(_BAD_SETSLOT) from None
+    index = 4 if action is SlotAction.STABLE else 5
+    if not index <= len(args) <= index + 2 or (len(args) > index and args[index].lower() != b"timeout"):
+        raise CommandError(_BAD_SETSLOT)
+    node = "" if action is SlotAction.STABLE else parse_node_id(args[4])
+    from_primary = ctx.client.is_primary
+    return SetSlotRequest(slot, action, node, from_primary, ctx.may_block or from_primary), index
+
+
+def _parse_setslot_timeout(args: Args, index: int) -> int:
+    """Return how many milliseconds CLUSTER SETSLOT may wait: its TIMEOUT option at `args[index]`, or the default.
+
+    0 means no timeout.
+
+    Raises: CommandError if the value is missing, negative or not an integer.
+    """
+    if len(args) == index:
+        return SETSLOT_TIMEOUT_MS
+    if len(args) == index + 1:
+        raise CommandError("ERR Missing timeout value")
+    timeout_ms = parse_integer(args[index + 1], "ERR timeout is not an integer or out of range")
+    if timeout_ms < 0:
+        raise CommandError("ERR timeout is negative")
+    return timeout_ms
+
+
+def _has_keys_in_slot(ctx: Context, slot: int) -> bool:
+    """Return whether this node holds any key in `slot`."""
+    return bool(ctx.node.databases[0].slots[slot])
+
+
+def _resolve_with(reply: Deferred, run: Callable[[], Reply]) -> None:
+    """Resolve `reply` with the result or the error of `run`, which may itself be deferred."""
+    try:
+        result = run()
+    except CommandError as error:
+        result = error
+    if isinstance(result, Deferred):
+        result.when_ready(lambda: reply.resolve(result.value))
+    else:
+        reply.resolve(result)
+
+
+def _apply_after_replicas(ctx: Context, request: SetSlotRequest, timeout_ms: int) -> Deferred:
+    """Apply the propagated `request` on this primary once its replicas have it, and return the deferred reply.
+
+    That is a NOREPLICAS error if they do not within `timeout_ms` (0 means no timeout).
+    """
+    node, reply = ctx.node, Deferred(blocks_client=True)
+
+    def finish() -> Reply:
+        """Apply the SETSLOT. If that fails, have the replicas take back the mark that they may have set."""
+        try:
+            if not replicated.value:
+                raise CommandError(NO_REPLICAS)
+            _apply(ctx, request, is_batched=True)
+        except CommandError:
+            node.io.call_later(0, restore_marks)
+            raise
+        return node.setslot_batch.defer_reply()
+
+    def restore_marks() -> None:
+        """Send the replicas the state that the slot has here."""
+        if require_cluster(ctx).myself.is_primary:
+            node.migrations.propagate_marks([request.slot])
+            node.replication.flush()
+
+    # The replicas have applied the change, so it must be applied here even if the client disconnects meanwhile. The
+    # gate drops a disconnected client's Deferred, so it gets a separate one.
+    replicated = _wait_for_replicas(ctx, timeout_ms)
+    replicated.when_ready(lambda: _resolve_with(reply, finish))
+    return reply
+
+
+def _wait_for_replicas(ctx: Context, timeout_ms: int) -> Deferred:
+    """Return whether all online replicas, or a synchronous shard's in-sync set, have the stream within `timeout_ms`."""
+    node, replication = ctx.node, ctx.node.replication
+    offset, count = replication.offset, len(replication.primary_side.online_replicas)
+    replication.request_acks()
+    if replication.held_replies.is_synchronous:
+        committed = Deferred()
+        replication.held_replies.call_when_released(offset, lambda kept: node.io.call_soon(lambda: committed.resolve(kept)))
+        if timeout_ms:
+            node.io.call_later(timeout_ms, lambda: committed.resolve(False))
+        return committed
+
+    def have_replicas_acknowledged() -> Reply:
+        """Return whether as many replicas as were online, or all that still are, have acknowledged `offset`."""
+        return node.reply_gate.count_replicas_at(offset) >= min(count, len(replication.primary_side.online_replicas))
+
+    deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
+    return node.reply_gate.wait(offset, have_replicas_acknowledged, replicas=count, deadline_ms=deadline_ms)
+
+
+def _close_target_first(
+    ctx: Context, request: SetSlotRequest, target: NodeId, timeout_ms: int, run: Callable[[], Reply]
+) -> Deferred:
+    """Send `target` SETSLOT STABLE for the slot of `request`, and if that succeeds, reply with the result of `run`."""
+    refusal = f"ERR Can't end the migration of hashslot {request.slot} before its target {target} has closed the slot"
+    if not request.may_wait:
+        raise CommandError(f"{refusal}: send this command outside a transaction")
+    reply = Deferred(blocks_client=True)
+
+    def on_answer(answer: PeerReply) -> None:
+        """Go on with the request if the target has closed the slot."""
+        if isinstance(answer, CommandError):
+            reply.resolve(CommandError(f"{refusal}. It replied: {answer.text}"))
+        elif isinstance(answer, PeerFailure):
+            reply.resolve(CommandError(f"{refusal}: retry once it is reachable, or marked as failed"))
+        else:
+            _resolve_with(reply, run)
+            ctx.node.replication.flush()
+
+    ctx.node.io.send_to_peer(target, [b"CLUSTER", b"SETSLOT", b"%d" % request.slot, b"STABLE"], on_answer, timeout_ms / 1000)
+    return reply
+
+
+@subcommand(
+    "CLUSTER HANDOVERS [slot]",
+    arity=-2,
+    flags=QUERY_FLAGS,
+    since="0.4.0",
+    redis_since=NOT_IN_REDIS,
+    is_always_accepted=True,
+    summary="Lists the handover numbers of the slots that have moved, or of one slot.",
+    complexity="O(N) for N ranges of slots.",
+    hints=NONDETERMINISTIC,
+)
+def handovers(ctx: Context, args: Args) -> Reply:
+    """Handle CLUSTER HANDOVERS: reply with this node's records, followed by its shard's pending handovers."""
+    state = require_cluster(ctx).handovers
+    if len(args) > 3:
+        raise subcommand_arity_error(args)
+    records, pending = state.table.records, sorted(state.pending)
+    if len(args) == 3:
+        try:
+            slot = parse_slot(args[2])
+        except SlotError as error:
+            raise CommandError(f"ERR {error}") from None
+        records = list(state.table.split(slot, slot))
+        pending = [each._replace(first=slot, last=slot) for each in pending if each.first <= slot <= each.last]
+    return [
+        {b"slots": [each.first, each.last], b"number": each.number, b"shard": each.shard.encode(), b"state": stage}
+        for stage, listed in ((b"committed", records), (b"pending", pending))
+        for each in listed
+    ]

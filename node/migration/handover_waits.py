@@ -1,0 +1,71 @@
+"""The SETSLOT NODE commands that wait for a handover of their slot (`cluster/ownership/handovers.py`). No I/O.
+
+A pipeline of SETSLOTs for different slots runs on meanwhile, so that its handovers share their messages and saves.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.ownership import setslot
+from hashslot.cluster.ownership.setslot import SetSlotRequest
+from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.registry import Args, Command
+from hashslot.node.protocol.resp import OK
+from hashslot.node.text.numbers import parse_int
+
+SETSLOT_TIMEOUT_MS = 2000
+"""How long SETSLOT waits for other nodes if it has no TIMEOUT option, as in Valkey."""
+
+
+class _Wait(NamedTuple):
+    """One waiting command. A `deadline_ms` of 0 means none."""
+
+    request: SetSlotRequest
+    deadline_ms: int
+    reply: Deferred
+
+
+class HandoverWaits:
+    """The waiting commands, by client and slot."""
+
+    def __init__(self) -> None:
+        """Start with no commands."""
+        self._waits: dict[int, dict[int, _Wait]] = {}
+
+    def __bool__(self) -> bool:
+        """Return whether any command is waiting."""
+        return bool(self._waits)
+
+    def add(self, client_id: int, request: SetSlotRequest, deadline_ms: int) -> Deferred:
+        """Return the pending reply to `request`, which has just begun a handover or asked for one."""
+        reply = Deferred()
+        self._waits.setdefault(client_id, {})[request.slot] = _Wait(request, deadline_ms, reply)
+        return reply
+
+    def limit_waits(self, client_id: int, deadline_ms: int) -> None:
+        """End the waits of a client that has disconnected by `deadline_ms`, even those without a timeout."""
+        waits = self._waits.get(client_id, {})
+        for slot, wait in waits.items():
+            waits[slot] = wait._replace(deadline_ms=min(wait.deadline_ms or deadline_ms, deadline_ms))
+
+    def must_postpone(self, client_id: int, command: Command, args: Args) -> bool:
+        """Return whether a later request of a client could observe that its SETSLOT NODE has yet to take effect."""
+        waits = self._waits.get(client_id)
+        return waits is not None and (command.name != "cluster|setslot" or parse_int(args[2]) in waits)
+
+    def answer_ended(self, cluster: ClusterMachine, now_ms: int) -> bool:
+        """Answer the commands whose handovers have been saved or have timed out. Return whether there were any."""
+        awaited_bits, ended = setslot.get_awaited_bits(cluster), list[_Wait]()
+        for client_id, waits in list(self._waits.items()):
+            slots = [slot for slot, wait in waits.items() if not awaited_bits >> slot & 1 or 0 < wait.deadline_ms <= now_ms]
+            ended += map(waits.pop, slots)
+            if not waits:
+                del self._waits[client_id]
+        for request, _, reply in ended:
+            is_last = not any(request.slot in waits for waits in self._waits.values())
+            error = setslot.end_wait(cluster, request, is_last=is_last)
+            reply.resolve(CommandError(error) if error else OK)
+        return bool(ended)

@@ -1,0 +1,399 @@
+"""The rules of docs/internals/ownership.md, each in the scenario that needs it. `test_rules.py` disables them in turn."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster.events import ClusterError
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.ownership import setslot
+from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
+from hashslot.cluster.resharding.migration import JobAction, Stage
+from hashslot.gossip.ids import random_id
+from hashslot.gossip.messages import MessageType
+from hashslot.simulation.world import BUS_PORT, PORT
+from tests.support.fakes.setslot import begin_setslot, run_setslot
+from tests.system.simulation.fault_migrations import SLOTS
+from tests.system.simulation.shards import TIMEOUT_MS, Shard
+
+SLOT = SLOTS[0]
+IMPORTING, MIGRATING, NODE, STABLE = SlotAction.IMPORTING, SlotAction.MIGRATING, SlotAction.NODE, SlotAction.STABLE
+both_modes = pytest.mark.parametrize("is_synchronous", [False, True])
+
+
+def move_keys(source, target):
+    """Open the slot on both nodes, and migrate its keys."""
+    run_setslot(target, SLOT, IMPORTING, source)
+    run_setslot(source, SLOT, MIGRATING, target)
+    source.world.copy_keys(SLOT, source, target)
+    source.mover.drop([SLOT])
+    source.world.run(200)
+
+
+def move_key_by_key(source, target):
+    move_keys(source, target)
+    run_setslot(target, SLOT, NODE, target)
+
+
+def start_atomic_move(source, target):
+    return source.mover.start_export(target.mover, ((SLOT, SLOT),), random_id(source.world.random))
+
+
+def on_effect(host, action, strike):
+    """Call `strike` just before a migration job of `host` first applies `action`."""
+
+    def before_effect(effect):
+        if effect is action:
+            del host.mover.before_effect
+            strike()
+        return host.running
+
+    host.mover.before_effect = before_effect
+
+
+def restart(host, *, has_data=True):
+    host.durable = has_data
+    host.kill(silent=True)
+    host.start()
+
+
+def assert_settles_on(shard, *candidates):
+    """Heal the network, and check that all running nodes name one of `candidates`, which has every acknowledged write."""
+    world = shard.world
+    world.network.heal()
+    world.run(3 * TIMEOUT_MS)
+    running = world.list_running_nodes()
+    world.run_until(lambda: world.has_converged() and not any(host.mover.has_active_job for host in running), 30_000)
+    (owner,) = [host for host in running if host.cluster.served_slots[SLOT]]
+    assert owner in candidates
+    assert {value for _, _, value in world.acks} <= set(owner.values(SLOT))
+    assert shard.write(owner)
+
+
+def raise_epoch(host):
+    host.cluster.raise_current_epoch(host.cluster.current_epoch + 100)
+    host.apply_effects(host.cluster.operations.bump_epoch(host.now_ms)[2])
+
+
+# The greater number wins ----------------------------------------------------------------------------------------------
+
+
+@both_modes
+def test_late_claim_of_the_source_does_not_take_the_slot_back(is_synchronous):
+    """A ping from before the handover, in a higher epoch than the target's, arrives after the record."""
+    shard = Shard(sync_eligible=is_synchronous)
+    world, source, target = shard.world, shard.primary, shard.voters[0]
+    move_keys(source, target)
+    world.network.extra_delay_ms[source.name, target.name] = 900
+    raise_epoch(source)
+    source.cluster.gossip.push_state(source.cluster.members[target.id], source.now_ms)
+    run_setslot(source, SLOT, NODE, target)
+    world.run_until(lambda: target.cluster.served_slots[SLOT], 800)
+    assert_settles_on(shard, target)
+
+
+def test_target_remembers_its_number_after_a_restart():
+    shard = Shard(sync_eligible=False)
+    source, target, other = shard.primary, *shard.voters
+    raise_epoch(source)
+    shard.world.run(500)
+    shard.isolate(other)
+    move_key_by_key(source, target)
+    shard.world.network.heal()
+    shard.isolate(target, other)
+    restart(target)
+    shard.world.run(1000)
+    assert target.cluster.slot_owner(SLOT) is target.cluster.myself
+    assert_settles_on(shard, target, *shard.list_replicas()[1])
+
+
+def test_update_from_a_node_that_has_lost_its_numbers_in_a_restart_moves_no_slot():
+    shard = Shard(sync_eligible=False)
+    source, target, other = shard.primary, *shard.voters
+    raise_epoch(source)
+    shard.world.run(500)
+    move_keys(source, target)
+    stale_state = other.synced
+    run_setslot(target, SLOT, NODE, target)
+    shard.world.run(500)
+    other.kill()
+    other.saved = stale_state
+    shard.isolate(target, other)
+    other.start()
+    shard.world.run(1000)
+    assert_settles_on(shard, target)
+
+
+def test_record_reaches_a_target_that_the_source_cannot_reach():
+    shard = Shard(sync_eligible=False)
+    source, target = shard.primary, shard.voters[0]
+    move_keys(source, target)
+    shard.world.network.partition([source.name], [target.name])
+    run_setslot(source, SLOT, NODE, target)
+    shard.world.run_until(lambda: target.cluster.served_slots[SLOT], TIMEOUT_MS)
+
+
+def test_node_that_joins_later_can_take_a_slot_whose_last_owner_was_forgotten():
+    shard = Shard(sync_eligible=False)
+    world, target = shard.world, shard.voters[0]
+    move_key_by_key(shard.primary, target)
+    gone = [target, *shard.list_replicas()[1]]
+    for host in gone:
+        host.kill()
+    for host in world.list_running_nodes():
+        for each in gone:
+            host.apply_effects(host.cluster.operations.forget(each.id, host.now_ms))
+    (newcomer,) = world.start_new_nodes(1)
+    world.overridden.update(SLOTS)
+    free = [slot for slot in range(16_384) if shard.primary.cluster.slot_owner(slot) is None]
+    newcomer.apply_effects(newcomer.cluster.operations.add_slots(free, newcomer.now_ms))
+    newcomer.apply_effects(newcomer.cluster.operations.meet(shard.primary.ip, PORT, BUS_PORT, newcomer.now_ms))
+    world.run_until(lambda: world.has_converged() and newcomer.cluster.served_slots[SLOT], 5 * TIMEOUT_MS)
+    assert len({host.cluster.handovers.digest for host in world.list_running_nodes()}) == 1
+
+
+# Only the owner hands over ----------------------------------------------------------------------------------------------
+
+
+def test_source_keeps_a_slot_that_it_is_asked_for_until_it_is_empty():
+    shard = Shard(sync_eligible=False)
+    source, target = shard.primary, shard.voters[0]
+    run_setslot(target, SLOT, IMPORTING, source)
+    begin_setslot(target, request := SetSlotRequest(SLOT, NODE, target.id))
+    shard.world.run(TIMEOUT_MS)
+    assert "has not handed it over" in setslot.end_wait(target.cluster, request)
+    move_key_by_key(source, target)
+    assert_settles_on(shard, target)
+
+
+def test_target_with_keys_refuses_to_close_the_slot():
+    shard = Shard(sync_eligible=False)
+    source, target = shard.primary, shard.voters[0]
+    move_keys(source, target)
+    try:
+        begin_setslot(target, SetSlotRequest(SLOT, STABLE), has_keys_in_slot=True)
+    except ClusterError as error:
+        assert "hashslot cluster fix" in str(error)
+    assert SLOT in target.cluster.slotmap.importing
+
+
+@both_modes
+def test_handover_is_not_announced_while_a_replica_without_it_could_be_elected(is_synchronous):
+    shard = Shard(shards=5, sync_eligible=is_synchronous)
+    source, target = shard.primary, shard.voters[0]
+    shard.isolate(source, target)
+    source.mover.drop([SLOT])
+    begin_setslot(source, SetSlotRequest(SLOT, NODE, target.id))
+    shard.world.run_until(lambda: shard.replica.cluster.served_slots[SLOT], 5 * TIMEOUT_MS)
+    assert shard.write(shard.replica, TIMEOUT_MS)
+    assert_settles_on(shard, shard.replica)
+
+
+@pytest.mark.parametrize("delay_ms", [0, 1, 2, 3, 5, 300, 1003])
+def test_record_that_no_voter_has_heard_of_never_takes_the_slot_from_the_successor(delay_ms):
+    shard = Shard(sync_eligible=False)
+    world, source, target, replica = shard.world, shard.primary, shard.voters[0], shard.replica
+    world.network.partition([source.name], [replica.name])
+    source.mover.drop([SLOT])
+    begin_setslot(source, SetSlotRequest(SLOT, NODE, target.id))
+    for _ in range(delay_ms or TIMEOUT_MS):
+        if source.cluster.handovers.pending and not source.cluster.handovers.offers:
+            world.run(1)
+    world.network.extra_delay_ms.update({(source.name, host.name): 60_000 for host in world.hosts})
+    source.kill(silent=True)
+    world.run_until(lambda: replica.cluster.myself.is_primary, 3 * TIMEOUT_MS)
+    world.acks.clear()
+    owner = next(host for host in (replica, target) if shard.write(host, TIMEOUT_MS))
+    source.start()
+    assert_settles_on(shard, owner)
+
+
+@both_modes
+def test_handover_goes_on_without_a_dead_replica(is_synchronous):
+    shard = Shard(sync_eligible=is_synchronous)
+    source, target = shard.primary, shard.voters[0]
+    move_keys(source, target)
+    shard.replica.kill(silent=True)
+    run_setslot(target, SLOT, NODE, target)
+    assert_settles_on(shard, target)
+
+
+def test_replica_that_was_skipped_learns_of_the_handover_from_its_voters():
+    shard = Shard(shards=5, sync_eligible=False)
+    world, source, target, replica = shard.world, shard.primary, shard.voters[0], shard.replica
+    move_keys(source, target)
+    world.network.partition([replica.name], [source.name, target.name])
+    replica.step = lambda event: None
+    run_setslot(target, SLOT, NODE, target)
+    world.run(10)
+    del replica.step
+    send = replica._send
+    replica._send = lambda link, message: getattr(message, "type", None) is MessageType.PING or send(link, message)
+    assert replica.cluster.slotmap.owner_of(SLOT) == source.id
+    shard.fail_over(replica, FailoverMode.FORCE)
+    while replica.cluster.myself.is_replica:
+        world.run(1)
+    assert replica.cluster.slotmap.owner_of(SLOT) == target.id
+
+
+@both_modes
+@pytest.mark.parametrize("successor", ["its replica", "its restarted replica", "itself"])
+def test_pending_handover_is_committed_by_the_successor_of_the_source(is_synchronous, successor):
+    shard = Shard(sync_eligible=is_synchronous)
+    world, source, target, replica = shard.world, shard.primary, shard.voters[0], shard.replica
+    move_keys(source, target)
+    world.network.one_way_blocks.add((replica.name, source.name))
+    begin_setslot(source, SetSlotRequest(SLOT, NODE, target.id))
+    world.run(50)
+    assert source.cluster.handovers.pending and replica.cluster.handovers.pending
+    source.durable = True
+    source.kill()
+    if successor == "itself":
+        source.start()
+    elif successor == "its restarted replica":
+        restart(replica)
+        world.run(500)
+        shard.fail_over(replica, FailoverMode.FORCE)
+    world.run(3 * TIMEOUT_MS)
+    assert_settles_on(shard, target)
+
+
+# Atomic migrations ------------------------------------------------------------------------------------------------------
+
+
+@both_modes
+@pytest.mark.parametrize("restarts_again", [False, True])
+def test_promoted_replica_keeps_its_copy_until_the_grant_arrives(is_synchronous, restarts_again):
+    shard = Shard(sync_eligible=is_synchronous)
+    world, source, target = shard.world, shard.primary, shard.voters[0]
+    (successor,) = shard.list_replicas()[1]
+
+    def strike():
+        target.kill()
+        for host in (source, shard.replica):
+            world.clock.call_later(0, host.pause)
+            world.network.partitioned_pairs.update(frozenset((host.name, other.name)) for other in shard.others)
+
+    on_effect(source, JobAction.GRANT, strike)
+    start_atomic_move(source, target)
+    world.run_until(lambda: not target.running, TIMEOUT_MS)
+    successor.replica_of = None  # This promotion is not an election.
+    shard.fail_over(successor, FailoverMode.TAKEOVER)
+    world.run(500)
+    if restarts_again:
+        restart(successor)
+    world.run(70_000)
+    assert successor.mover.has_active_job, "no timeout ends the wait"
+    source.resume()
+    shard.replica.resume()
+    assert_settles_on(shard, successor)
+
+
+@both_modes
+def test_replica_that_missed_the_record_takes_the_slots_of_a_target_that_restarted_empty(is_synchronous):
+    shard = Shard(sync_eligible=is_synchronous)
+    world, source, target = shard.world, shard.primary, shard.voters[0]
+    (successor,) = shard.list_replicas()[1]
+    on_effect(source, JobAction.GRANT, lambda: shard.isolate(successor))
+    job = start_atomic_move(source, target)
+    world.run_until(lambda: job.stage is Stage.SUCCESS, TIMEOUT_MS)
+    restart(target, has_data=False)
+    world.run(50)
+    assert_settles_on(shard, successor)
+
+
+@both_modes
+def test_restarted_target_has_the_grant_ruled_out_and_the_source_serves_again(is_synchronous):
+    shard = Shard(sync_eligible=is_synchronous)
+    source, target = shard.primary, shard.voters[0]
+    on_effect(source, JobAction.PAUSE, lambda: restart(target))
+    job = start_atomic_move(source, target)
+    shard.world.run_until(lambda: job.stage is Stage.FAILED, 10 * TIMEOUT_MS)
+    assert_settles_on(shard, source)
+    assert source.cluster.handovers.table.get_number(SLOT) > job.grant.number and not target.values(SLOT)
+
+
+def test_abandoned_copy_is_not_served_when_the_slot_arrives_in_another_way():
+    shard = Shard(sync_eligible=False)
+    world, source, target = shard.world, shard.primary, shard.voters[0]
+
+    def strike():
+        target.durable = True
+        target.kill()
+
+    on_effect(source, JobAction.PAUSE, strike)
+    job = start_atomic_move(source, target)
+    world.run_until(lambda: job.stage is Stage.FAILED, TIMEOUT_MS)
+    assert target.values(SLOT)
+    source.mover.drop([SLOT])
+    world.acks.clear()
+    run_setslot(source, SLOT, NODE, target)
+    target.start()
+    world.run_until(lambda: target.cluster.served_slots[SLOT], 2 * TIMEOUT_MS)
+    assert not target.values(SLOT), "deleted keys have returned"
+
+
+# Overrides --------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("pause_ms", [10, 1500])
+def test_later_of_two_overrides_wins_and_epochs_stop_growing(pause_ms):
+    shard = Shard(sync_eligible=False)
+    world, first, second = shard.world, *shard.voters
+    move_key_by_key(shard.primary, first)
+    world.overridden.add(SLOT)
+    for host in (second, shard.primary, first, second):
+        world.run(pause_ms)
+        run_setslot(host, SLOT, NODE, host)
+    world.acks.clear()
+    assert_settles_on(shard, second)
+    assert second.cluster.current_epoch < 50
+
+
+# Nodes without numbers --------------------------------------------------------------------------------------------------
+
+
+def remove_numbers(shard, *hosts):
+    for host in hosts:
+        host.has_numbers = False
+        restart(host)
+    shard.world.run(2 * TIMEOUT_MS)
+    shard.world.run_until(shard.world.has_converged, 5 * TIMEOUT_MS)
+
+
+def test_bystander_without_numbers_neither_undoes_a_handover_nor_stays_wrong():
+    shard = Shard(sync_eligible=False)
+    world, source, target, other = shard.world, shard.primary, *shard.voters
+    remove_numbers(shard, other)
+    move_keys(source, target)
+    shard.isolate(other)
+    run_setslot(target, SLOT, NODE, target)
+    world.run(100)
+    other.cluster.raise_current_epoch(500)
+    other.cluster.raise_config_epoch(other.cluster.members[source.id], 500)  # The last that it has heard from the source.
+    source.cluster.raise_current_epoch(500)
+    source.cluster.raise_config_epoch(source.cluster.myself, 500)
+    source.kill()
+    world.network.heal()
+    world.run(500)
+    assert target.values(SLOT) and other.cluster.slotmap.owner_of(SLOT) == target.id
+
+
+@pytest.mark.parametrize("is_atomic", [False, True])
+@pytest.mark.parametrize("old", ["source", "target", "replica of the source"])
+def test_slot_moves_without_a_number_until_the_upgrade_is_complete(old, is_atomic):
+    shard = Shard(sync_eligible=False)
+    world, source, target = shard.world, shard.primary, shard.voters[0]
+    host = {"source": source, "target": target}.get(old, shard.replica)
+    move = start_atomic_move if is_atomic else move_key_by_key
+    remove_numbers(shard, host)
+    world.overridden.add(SLOT)
+    move(source, target)
+    assert_settles_on(shard, target)
+    assert not target.cluster.handovers.digest
+    host.has_numbers = True
+    restart(host)
+    assert_settles_on(shard, target)
+    move(target, source)
+    assert_settles_on(shard, source)
+    assert all(host.cluster.handovers.table.get_number(SLOT) for host in world.hosts)
