@@ -608,8 +608,10 @@ class ClusterBus:
 
     def _on_data_dropped(self, effect: events.DataDropped) -> None:
         """Delete all keys in all databases, because CLUSTER RESET was run on this replica."""
-        self._node.flush_databases(self._node.databases)
-        self._node.replication.change_id()  # A partial resync with the former primary would not bring the keys back.
+        node = self._node
+        node.flush_databases(node.databases)
+        node.replication.change_id()  # A partial resync with the former primary would not bring the keys back.
+        node.propagator.propagate_within_shard(node.databases[0], [b"FLUSHALL"])  # Nor may the AOF, as it does in Redis.
 
     def _pause_writes(self, effect: events.PauseWrites) -> None:
         """Pause client writes until `effect.until_ms` for a manual failover.
