@@ -115,6 +115,7 @@ class InterruptedOperations:
         elif own.myself.is_voter or own.myself.primary is not None:
             return len(views) == len(self._world.hosts)
         elif primaries:
+            self._send(host, "FLUSHALL")  # A crash just after RESET brings back the keys of the last fsync or snapshot.
             self._send(host, "CLUSTER", "REPLICATE", primaries[0].node_id)
         return False
 

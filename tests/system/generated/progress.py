@@ -102,10 +102,9 @@ class ProgressChecker:
         return has_new_voters and any(other not in views or not self._are_connected((host, other)) for other in hosts)
 
     def _is_slot_open(self, slot: int) -> bool:
-        """Return whether a node has `slot` marked as migrating, or waits for the other side of its atomic migration."""
-        slotmaps = [self._get_view(host).slotmap for host in self._world.hosts]
-        grants = [grant for each in slotmaps for grant in (*each.grants.values(), *each.accepted_grants.values())]
-        return any(slot in each.migrating for each in slotmaps) or any(grant.bits >> slot & 1 for grant in grants)
+        """Return whether a node has `slot` marked as migrating, or its handover is pending."""
+        views = [self._get_view(host) for host in self._world.hosts]
+        return any(slot in view.slotmap.migrating or view.handovers.pending_bits >> slot & 1 for view in views)
 
     def _describe(self, host: Host) -> str:
         view = self._get_view(host)

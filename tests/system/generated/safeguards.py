@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from hashslot.cluster import catalog
+from hashslot.cluster import catalog, roles
+from hashslot.cluster.failover import isolated_primary, restarts
+from hashslot.cluster.ownership import claims, handovers
+from hashslot.gossip import detector
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.base.files import Durability
@@ -12,6 +15,7 @@ from hashslot.node.net import bus
 from hashslot.node.persistence import storage
 from hashslot.node.queries import catalog_exchange
 from hashslot.node.queries.catalog_keeper import CatalogKeeper
+from tests.support.disabling import returning, without
 from tests.support.simulated.patching import replace_everywhere
 from tests.system.generated.thresholds import migrate_as_commands
 
@@ -55,7 +59,33 @@ def _trust_announced_catalogs() -> None:
     catalog_exchange._follow_announcement = lambda node, announced, is_committed: follow(node, announced, True)
 
 
+def _move_slots_as_in_redis() -> None:
+    returning(handovers, "is_numbered_move", False).start()
+
+
+def _confirm_restarted_primaries_at_once() -> None:
+    returning(restarts, "is_confirmed", True).start()
+
+
+def _leave_replicas_with_old_epochs() -> None:
+    without(claims, "_differs_from_slot_map", "if header.primary is not None and", "if False and").start()
+
+
+def _leave_open_slots_with_former_primaries() -> None:
+    returning(roles, "retarget_open_slots", None).start()
+
+
+def _keep_primaries_that_their_replicas_reach() -> None:
+    replace_everywhere(detector.__name__, "is_own_primary_reported", lambda *_: False)
+    returning(isolated_primary, "should_replace", False).start()
+
+
 REMOVALS = {
+    "handover-numbers": _move_slots_as_in_redis,
+    "restart-confirmation": _confirm_restarted_primaries_at_once,
+    "replica-epoch-update": _leave_replicas_with_old_epochs,
+    "open-slot-update": _leave_open_slots_with_former_primaries,
+    "isolated-primary-failover": _keep_primaries_that_their_replicas_reach,
     "aof-fsync": _skip_aof_fsync,
     "import-fsync": _skip_fsync_of_imports,
     "nodes-conf-fsync": _rename_unsynced_nodes_conf,

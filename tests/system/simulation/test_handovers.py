@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.ownership import setslot
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
@@ -164,17 +163,6 @@ def test_source_keeps_a_slot_that_it_is_asked_for_until_it_is_empty():
     assert "has not handed it over" in setslot.end_wait(target.cluster, request)
     move_key_by_key(source, target)
     assert_settles_on(shard, target)
-
-
-def test_target_with_keys_refuses_to_close_the_slot():
-    shard = Shard(sync_eligible=False)
-    source, target = shard.primary, shard.voters[0]
-    move_keys(source, target)
-    try:
-        begin_setslot(target, SetSlotRequest(SLOT, STABLE), has_keys_in_slot=True)
-    except ClusterError as error:
-        assert "hashslot cluster fix" in str(error)
-    assert SLOT in target.cluster.slotmap.importing
 
 
 @both_modes

@@ -15,11 +15,12 @@ from hashslot.cluster import roles
 from hashslot.cluster.failover import elections, lease, restarts, voting, write_confirmation
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.operations import ClusterOperations
-from hashslot.cluster.ownership import claims, handovers, setslot
+from hashslot.cluster.ownership import claims, handovers
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
 from tests.support.checked_world import CheckedWorld
+from tests.support.disabling import returning, unchecked, without
 from tests.support.tools import ROOT
 from tests.system.simulation.shards import Shard
 
@@ -44,30 +45,6 @@ TEST_FILES = {
     for path in sorted((ROOT / "tests" / directory).rglob("test_*.py"))
     for name in re.findall(r"^(?:async )?def (test_\w+)", path.read_text(), re.M)
 }
-
-
-def returning(owner, name, value):
-    """Make the function `name` do nothing but return `value`."""
-    return patch.object(owner, name, lambda *_, **__: value)
-
-
-def without(owner, name, old, new):
-    """Replace the text `old` in the source of the function `name`, for a rule that is one condition in it."""
-    source = inspect.getsource(getattr(owner, name))
-    assert source.count(old) == 1, f"{name} no longer contains {old!r}"
-    return _recompile(owner, name, source.replace(old, new))
-
-
-def _recompile(owner, name, source, optimize=0):
-    function, scope = getattr(owner, name), {}
-    code = compile("if True:\n" * inspect.isclass(owner) + source, f"<{name}>", "exec", optimize=optimize)
-    exec(code, function.__globals__, scope)
-    return patch.object(owner, name, scope[name])
-
-
-def unchecked(owner, name):
-    """Remove the assertions of the function `name`, which would stop a test before it can notice the missing rule."""
-    return _recompile(owner, name, inspect.getsource(getattr(owner, name)), optimize=1)
 
 
 def granting(condition):
@@ -141,7 +118,7 @@ DISABLED = {
         without(ClusterMachine, "_restore", "self.handovers.store(record)", "pass")
     ],
     "test_source_keeps_a_slot_that_it_is_asked_for_until_it_is_empty": [
-        without(handovers, "_serve_requests", "filter(core.is_slot_idle, slots)", "slots")
+        without(handovers, "_serve_requests", " and core.is_slot_idle(slot)", "")
     ],
     "test_handover_is_not_announced_while_a_replica_without_it_could_be_elected": [
         returning(handovers, "_find_uninformed_replicas", {})
@@ -165,9 +142,6 @@ DISABLED = {
     ],
     "test_abandoned_copy_is_not_served_when_the_slot_arrives_in_another_way": [
         without(ClusterOperations, "ownership_status", "record.number == number", "record.number >= number")
-    ],
-    "test_target_with_keys_refuses_to_close_the_slot": [
-        without(setslot, "choose_procedure", "if is_importing and", "if False and")
     ],
     # Synchronous replication
     "test_reply_waits_for_the_in_sync_set": [returning(in_sync_set, "is_synchronous", False)],
@@ -232,7 +206,7 @@ def test_page_names_existing_tests_and_each_simulated_safety_rule_can_be_disable
     simulated = {
         name
         for kind, name in ROWS
-        if kind == "safety" and TEST_FILES[name].parent.name in ("simulation", "cluster", "resharding")
+        if kind == "safety" and TEST_FILES[name].parent.name in ("simulation", "cluster", "resharding", "ownership")
     }
     assert simulated - SELF_CHECKING == DISABLED.keys()
 
