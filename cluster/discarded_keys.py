@@ -26,7 +26,7 @@ class DiscardCause(StrEnum):
     STRAY = "stray"
     """The keys were in slots that another node owns, and an atomic import of those slots began."""
     IMPORT = "import"
-    """An import was aborted after a restart or a failover had left its outcome in doubt."""
+    """The outcome of an import was in doubt, and its source no longer owns the slots."""
     UNKNOWN = "unknown"
     """The set's file has no readable record."""
 
