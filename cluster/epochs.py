@@ -79,12 +79,13 @@ def max_known_epoch(core: ClusterCore) -> int:
 
 
 def next_election_epoch(core: ClusterCore) -> int:
-    """Return the epoch for a new election: the next multiple of (number of nodes + 1) above the current epoch.
+    """Return the epoch for a new election: a multiple of (number of nodes + 1), which no node takes without one.
 
-    Nodes never take such an epoch without an election, so it does not collide with a bumped config epoch.
+    It is above every epoch that a node can take next. Otherwise a primary that took one just before it failed, unknown to
+    the others, would return and win its shard back from its successor.
     """
     stride = _epoch_stride(core)
-    return core.current_epoch // stride * stride + stride
+    return (core.current_epoch + 2 * stride - 1) // stride * stride
 
 
 def next_own_epoch(core: ClusterCore) -> int:

@@ -317,9 +317,10 @@ class ClusterOperations:
         if (number := job.grant.number) and (job.name in slotmap.imports or not is_import):
             records = core.handovers.table.select(job.bits)
             taken_bits = records_to_bits(record for record in records if record.number == number)
-            taken_bits &= slotmap.bits(target) if is_import else ALL_SLOTS
+            others = sum(slotmap.bits(each.id) for each in owners if each is not core.myself)
+            taken_bits &= slotmap.bits(target) if is_import else others  # The target's shard may have left the cluster.
             is_ruled_out = any(record.number >= number for record in records)
-            is_ruled_out |= any(each is core.myself or each.lacks_numbers for each in owners)
+            is_ruled_out |= is_import and any(each is core.myself or each.lacks_numbers for each in owners)
         elif number:
             taken_bits, is_ruled_out = job.bits & slotmap.bits(target), True
         source = core.members.get(job.source)
@@ -338,6 +339,7 @@ class ClusterOperations:
     def bump_epoch(self, now_ms: int) -> tuple[bool, int, list[Effect]]:
         """CLUSTER BUMPEPOCH: return whether a new config epoch was taken, the resulting config epoch, and the effects."""
         bumped = epochs.may_bump(self._core, now_ms) and epochs.bump_config_epoch_if_needed(self._core)
+        self._core.slotmap.news.is_unannounced |= bumped
         return bumped, self._core.myself.config_epoch, self._finish_step(now_ms)
 
     def set_config_epoch(self, epoch: int, now_ms: int) -> list[Effect]:

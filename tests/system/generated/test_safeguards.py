@@ -14,7 +14,25 @@ from tests.system.generated.safeguards import REMOVALS
 
 _TWO_NODES = Features(native=NATIVE, shards=2, replicas=0, appendfsync="always")
 _EVERYSEC = replace(_TWO_NODES, appendfsync="everysec")
+_SIX_NODES = Features(native=NATIVE, appendfsync="always", node_timeout_ms=1000, moving_keys=1)
 _CASES = {
+    "handover-numbers": (
+        0,
+        replace(_SIX_NODES, sync=True),
+        "append_and_read",
+        "slow_down_bus_links move_slot_back_and_forth kill_process",
+        "lost data",
+    ),
+    "restart-confirmation": (0, replace(_SIX_NODES, appendfsync=""), "append_and_read", "kill_process bump_epoch", "lost data"),
+    "replica-epoch-update": (
+        0,
+        _SIX_NODES,
+        "append_and_read",
+        "pause_process bump_epoch kill_process check_progress",
+        "no progress",
+    ),
+    "open-slot-update": (0, _SIX_NODES, "append_and_read", "start_key_migration kill_process", "endless redirects"),
+    "isolated-primary-failover": (0, _SIX_NODES, "append_and_read", "partition_from_other_shards check_progress", "no progress"),
     "aof-fsync": (0, _TWO_NODES, "append_and_read", "power_off_all_hosts", "lost data"),
     "import-fsync": (3, _EVERYSEC, "append_and_read", "start_atomic_migration power_off_all_hosts", "lost data"),
     "nodes-conf-fsync": (0, _TWO_NODES, "append_and_read", "start_key_migration power_off_all_hosts", "lost node"),

@@ -601,3 +601,21 @@ def test_a_vote_that_is_not_saved_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
     nodes[0].kill()
     with pytest.raises(AssertionError, match="votes before it is saved"):
         world.run(3 * T)
+
+
+@pytest.mark.parametrize("index", range(3))
+def test_primary_that_bumped_its_epoch_unheard_does_not_win_its_shard_back(index: int) -> None:
+    shard = Shard(sync_eligible=False)
+    world, (primary, other) = shard.world, [[shard.primary, *shard.voters][(index + step) % 3] for step in (0, 1)]
+    (replica,) = replicas_of(world.hosts, primary)
+    for _ in range(2):  # Afterwards `other` has the highest epoch, and its remainder differs with `index`.
+        for host in (primary, other):
+            host.apply_effects(host.cluster.operations.bump_epoch(host.now_ms)[2])
+            world.run(500)
+    shard.isolate(primary)
+    bumped, _, effects = primary.cluster.operations.bump_epoch(primary.now_ms)
+    primary.apply_effects(effects)
+    world.run_until(lambda: replica.cluster.myself.is_primary, 10_000)
+    world.network.heal()
+    world.run(10_000)
+    assert bumped and replica.cluster.myself.slot_count and primary.cluster.myself.is_replica

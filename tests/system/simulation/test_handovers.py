@@ -182,16 +182,18 @@ def test_record_that_no_voter_has_heard_of_never_takes_the_slot_from_the_success
     shard = Shard(sync_eligible=False)
     world, source, target, replica = shard.world, shard.primary, shard.voters[0], shard.replica
     world.network.partition([source.name], [replica.name])
+    world.network.extra_delay_ms.update({(source.name, host.name): 3 for host in world.hosts})
     source.mover.drop([SLOT])
     begin_setslot(source, SetSlotRequest(SLOT, NODE, target.id))
     for _ in range(delay_ms or TIMEOUT_MS):
         if source.cluster.handovers.pending and not source.cluster.handovers.offers:
             world.run(1)
-    world.network.extra_delay_ms.update({(source.name, host.name): 60_000 for host in world.hosts})
+    world.network.one_way_blocks.update((source.name, host.name) for host in world.hosts)  # Also of what is in flight.
     source.kill(silent=True)
     world.run_until(lambda: replica.cluster.myself.is_primary, 3 * TIMEOUT_MS)
     world.acks.clear()
     owner = next(host for host in (replica, target) if shard.write(host, TIMEOUT_MS))
+    world.network.heal()
     source.start()
     assert_settles_on(shard, owner)
 

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
-from hashslot.cluster import roles
+from hashslot.cluster import epochs, roles
 from hashslot.cluster.failover import elections, lease, restarts, voting, write_confirmation
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.operations import ClusterOperations
@@ -82,6 +82,9 @@ DISABLED = {
     ],
     "test_partitioned_primary_loses_at_most_100_ms_of_acknowledged_writes": [
         returning(write_confirmation, "is_needed", False)
+    ],
+    "test_primary_that_bumped_its_epoch_unheard_does_not_win_its_shard_back": [
+        without(epochs, "next_election_epoch", "2 * stride - 1", "stride")
     ],
     # Restarts
     "test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard": [returning(roles, "has_left_shard", False)],
