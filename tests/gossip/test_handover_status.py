@@ -26,6 +26,7 @@ STATUS = HandoverStatus(
     records=(Record(0, 5, 1, B), Record(6, 6, MAX_NUMBER, C), Record(9, 16383, 2, B)),
     pending=(Record(0, 0, 3, C),),
     requests=(Record(6, 6, 0, B),),
+    offers=(Record(0, 0, 3, C),),
 )
 
 
@@ -48,8 +49,9 @@ def test_status_round_trips_with_padding(status):
 
 
 def test_format_is_stable():
-    expected = frame([7, {B: run(0, 5, 1) + run(9, 9, 4), C: run(6, 6)}, {}, {C: run(1, 1, 0)}])
-    status = HandoverStatus(7, (Record(0, 5, 1, B), Record(6, 6, 2, C), Record(9, 9, 4, B)), (), (Record(1, 1, 0, C),))
+    expected = frame([7, {B: run(0, 5, 1) + run(9, 9, 4), C: run(6, 6)}, {}, {C: run(1, 1, 0)}, {B: run(3, 3)}])
+    records = (Record(0, 5, 1, B), Record(6, 6, 2, C), Record(9, 9, 4, B))
+    status = HandoverStatus(7, records, (), (Record(1, 1, 0, C),), (Record(3, 3, 2, B),))
     assert encode_handover_status(status) == expected
 
 
@@ -64,7 +66,7 @@ def test_largest_table_fits_a_ping_with_8_bytes_for_each_record_and_45_for_each_
     assert decode(encode_ping(status)).extensions.handovers == status
 
 
-@pytest.mark.parametrize("field", [1, 2, 3], ids=["records", "pending", "requests"])
+@pytest.mark.parametrize("field", [1, 2, 3, 4], ids=["records", "pending", "requests", "offers"])
 @pytest.mark.parametrize(
     ("packed", "reason"),
     [
@@ -83,13 +85,13 @@ def test_largest_table_fits_a_ping_with_8_bytes_for_each_record_and_45_for_each_
     ],
 )
 def test_malformed_records_are_refused(field, packed, reason):
-    value = [1, {}, {}, {}]
+    value = [1, {}, {}, {}, {}]
     value[field] = packed
     with pytest.raises(CodecError, match=reason):
         decode_handover_status(frame(value))
 
 
-@pytest.mark.parametrize("value", [[-1, {}, {}, {}], [1.5, {}, {}, {}], [1, {}, {}], [1, {}, {}, {}, {}], {}, None])
+@pytest.mark.parametrize("value", [[-1, *[{}] * 4], [1.5, *[{}] * 4], [1, *[{}] * 3], [1, *[{}] * 5], {}, None])
 def test_status_of_another_shape_is_refused(value):
     with pytest.raises(CodecError):
         decode_handover_status(frame(value))

@@ -241,7 +241,7 @@ def test_update_from_redis_reports_a_failover_of_a_numbered_shard():
 def test_records_of_a_newcomer_take_no_slot_from_a_healthy_owner():
     fake = FakeCluster(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), primary(D, 0))
     fake.restart()  # It no longer knows that D has joined empty.
-    fake.run(0, silent=[D])
+    fake.run(2500, silent=[D])
     fake[D].learn(Record(MINE, THEIRS, 8, D)).claim(50)
     assert (fake.owner(MINE), fake.owner(THEIRS), fake.cluster.handovers.digest) == (ME, B, 0)
 

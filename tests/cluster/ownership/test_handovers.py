@@ -33,7 +33,7 @@ from tests.support.fakes.machines import (
 from tests.support.fakes.setslot import set_slot_migrating, set_slot_node
 
 MINE, THEIRS, OTHERS = SLOTS[ME][7], SLOTS[B][7], SLOTS[C][7]
-GIVEN = Record(MINE, MINE, 2, B)
+GIVEN, LEAVING = Record(MINE, MINE, 2, B), Record(THEIRS, THEIRS, 2, C)
 T = SETTINGS.node_timeout_ms
 
 
@@ -54,6 +54,17 @@ def list_messages(effects, link):
 
 def list_statuses(effects, link):
     return [message.extensions.handovers for message in list_messages(effects, link) if isinstance(message, Ping)]
+
+
+def list_offers(fake: FakeCluster):
+    return fake.cluster.build_handover_status(fake.cluster.members[C], None).offers
+
+
+def request_vote(fake: FakeCluster):
+    """Let B fail, and its replica E ask for a vote. Return the effects of that request."""
+    fake.run(2 * T, silent=[B])
+    fake.cluster.operations.inject_failures([B], fake.now_ms)
+    return fake[E].send(FailoverAuthRequest(replace(fake[E].build_header(), current_epoch=6)))
 
 
 def take_over(fake: FakeCluster):
@@ -87,22 +98,55 @@ def test_source_waits_for_each_replica_to_repeat_the_very_record():
     assert SlotsLost((MINE,)) in fake[E].answer()
 
 
-def test_silent_replica_is_skipped_after_a_second_if_a_majority_answers():
+def test_silent_replica_is_skipped_after_a_second_if_a_voter_accepts_the_offer():
     fake = FakeCluster()
     begin(fake)
     fake.run(REPLICA_WAIT_MS - 100, silent=[D])
-    assert fake.owner(MINE) == ME
-    fake.run(200, silent=[C, D])
-    assert fake.owner(MINE) == B
+    assert not list_offers(fake)
+    fake.run(500, silent=[C, D])
+    assert list_offers(fake) == (GIVEN,) and fake.owner(MINE) == ME
+    assert SlotsLost((MINE,)) in fake[C].learn(GIVEN).answer()
+    assert not list_offers(fake) and not fake.cluster.handovers.pending
 
 
-def test_disconnected_replica_is_skipped_as_soon_as_a_majority_answers():
+def test_handover_without_a_disconnected_replica_is_offered_as_soon_as_a_majority_answers():
     fake = FakeCluster()
+    link, _ = connect(fake, B)
     fake.now_ms += 1
     fake.cluster.step(LinkClosed(fake.cluster.members[D].link.id), fake.now_ms)
     begin(fake)
-    assert fake.owner(MINE) == ME
-    assert SlotsLost((MINE,)) in fake[C].answer()
+    assert not list_offers(fake)
+    assert list_statuses(fake[B].answer(), link)[-1].offers == (GIVEN,)
+
+
+def test_only_voter_commits_a_handover_without_its_silent_replica():
+    fake = FakeCluster(primary(ME, 1, NodeFlag.MYSELF), primary(E, 0), replica(D, ME))
+    set_slot_node(fake.cluster.operations, MINE, E, False, NOW)
+    fake.run(REPLICA_WAIT_MS, silent=[D])
+    assert fake.owner(MINE) == E
+
+
+def test_voter_sends_the_record_of_an_offer_back_at_once():
+    fake = FakeCluster()
+    link, _ = connect(fake, B)
+    fake[B].offers = (LEAVING,)
+    effects = fake[B].answer()
+    assert list_statuses(effects, link)[-1].records == (LEAVING,)
+
+
+@pytest.mark.parametrize("case", ["voted for a successor", "knows of a successor", "slot of another shard", "old number"])
+def test_voter_accepts_no_offer_from_a_primary_that_may_not_own_the_slot(case):
+    fake = FakeCluster()
+    if case == "voted for a successor":
+        request_vote(fake)
+    elif case == "knows of a successor":
+        fake[E].claim(9)
+    elif case == "old number":
+        fake[C].learn(Record(THEIRS, THEIRS, 1, B)).answer()
+    records = list(fake.cluster.handovers.table.records)
+    fake[B].offers = (Record(OTHERS, OTHERS, 2, ME) if case == "slot of another shard" else LEAVING,)
+    fake[B].answer()
+    assert fake.cluster.handovers.table.records == records
 
 
 @pytest.mark.parametrize("reachable_ms", [0, REPLICA_WAIT_MS // 2])
@@ -114,7 +158,7 @@ def test_source_that_is_isolated_while_it_waits_for_its_replica_commits_nothing(
     if reachable_ms:
         fake.run(reachable_ms, silent=[D])
     fake.run(2 * T, silent=[B, C, D, E])
-    assert fake.owner(MINE) == ME and list(fake.cluster.handovers.pending) == [GIVEN]
+    assert fake.owner(MINE) == ME and list(fake.cluster.handovers.pending) == [GIVEN] and not list_offers(fake)
 
 
 def test_source_without_a_lease_commits_only_when_it_has_one_again():
@@ -166,6 +210,14 @@ def test_source_hands_over_only_the_requested_slots_that_are_its_own_empty_and_n
     fake[B].requests = (Record(0, 4, 0, B), Record(OTHERS, OTHERS, 0, B))
     fake.run(200)
     assert sorted(fake.cluster.handovers.pending) == [Record(0, 0, 2, B), Record(3, 4, 2, B)]
+
+
+def test_source_hands_over_a_requested_slot_that_it_has_deleted():
+    fake = FakeCluster()
+    fake.cluster.operations.del_slots([MINE], NOW)
+    fake[B].requests, fake[D].pending = (Record(MINE, MINE, 0, B),), (GIVEN,)
+    fake.run(0)
+    assert fake.owner(MINE) == B
 
 
 def test_old_request_does_not_take_a_slot_that_has_returned_since():
@@ -231,8 +283,6 @@ def test_work_for_requests_grows_linearly_with_their_ranges(number):
 
 # The source's replicas ------------------------------------------------------------------------------------------------
 
-LEAVING = Record(THEIRS, THEIRS, 2, C)
-
 
 def replica_with_pending_handover() -> FakeCluster:
     fake = FakeCluster.of_replica()
@@ -288,10 +338,7 @@ def test_voter_sends_its_records_before_its_vote():
     fake = FakeCluster()
     link, _ = connect(fake, E)
     fake[C].learn(LEAVING).answer()
-    fake.run(2 * T, silent=[B])
-    fake.cluster.operations.inject_failures([B], fake.now_ms)
-    effects = fake[E].send(FailoverAuthRequest(replace(fake[E].build_header(), current_epoch=6)))
-    *_, records, vote = list_messages(effects, link)
+    *_, records, vote = list_messages(request_vote(fake), link)
     assert records.extensions.handovers.records == (LEAVING,) and isinstance(vote, FailoverAuthAck)
 
 
@@ -316,7 +363,7 @@ def test_record_gives_the_slot_to_the_current_primary_of_its_shard():
 def test_record_without_a_greater_number_changes_nothing(number):
     fake = FakeCluster()
     fake[B].learn(Record(THEIRS, THEIRS, 4, ME)).answer()
-    fake[C].learn(Record(THEIRS, THEIRS, number, C)).answer()
+    fake[E].learn(Record(THEIRS, THEIRS, number, C)).answer()
     assert fake.owner(THEIRS) == ME and fake.cluster.handovers.table.records == [Record(THEIRS, THEIRS, 4, ME)]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from hashslot.cluster.events import ClusterError, Persist, RoleChanged, SlotsClosed, SlotsLost
+from hashslot.cluster.events import ClusterError, Log, Persist, RoleChanged, SlotsClosed, SlotsLost
 from hashslot.cluster.failover import manual_failover
 from hashslot.cluster.ownership import setslot
 from hashslot.cluster.ownership.setslot import Procedure, SetSlotRequest, SlotAction
@@ -149,6 +149,13 @@ def test_importing_node_stops_asking_after_its_timeout_and_keeps_importing():
     assert fake.owner(THEIRS) == ME, "the owner had already begun the handover"
 
 
+def test_importing_node_goes_on_asking_while_another_client_waits():
+    fake = FakeCluster()
+    run(fake, THEIRS, IMPORTING, B)
+    run(fake, THEIRS, NODE, ME)
+    assert setslot.end_wait(fake.cluster, SetSlotRequest(THEIRS, NODE, ME), is_last=False) and list_requests(fake, B)
+
+
 def test_request_follows_a_failover_of_the_owner():
     fake = FakeCluster()
     run(fake, THEIRS, IMPORTING, B)
@@ -213,19 +220,15 @@ def test_record_names_the_shard_of_an_override_that_this_node_was_told_about_fir
 # STABLE, MIGRATING and IMPORTING --------------------------------------------------------------------------------------
 
 
-def test_target_does_not_close_a_slot_in_which_it_has_keys():
-    fake = FakeCluster()
+@pytest.mark.parametrize("redis", [(), (B,)], ids=["numbered", "redis"])
+@pytest.mark.parametrize("has_keys", [False, True])
+def test_target_closes_a_slot_and_warns_if_it_has_keys_in_it(has_keys, redis):
+    """`redis-cli --cluster fix` begins with SETSLOT STABLE on the node that has the most keys."""
+    fake = FakeCluster(redis=redis)
     run(fake, THEIRS, IMPORTING, B)
-    check_refused(fake, "Can't close hashslot", THEIRS, STABLE, has_keys=True)
-    run(fake, THEIRS, STABLE)
+    _, effects = run(fake, THEIRS, STABLE, has_keys=has_keys)
     assert not fake.cluster.slotmap.importing
-
-
-def test_target_of_a_redis_source_closes_a_slot_with_keys_like_redis():
-    fake = FakeCluster(redis=[B])
-    run(fake, THEIRS, IMPORTING, B)
-    run(fake, THEIRS, STABLE, has_keys=True)
-    assert not fake.cluster.slotmap.importing
+    assert any("no client can reach" in log.text for log in effects_of_type(effects, Log)) == has_keys
 
 
 @pytest.mark.parametrize(
@@ -235,6 +238,7 @@ def test_target_of_a_redis_source_closes_a_slot_with_keys_like_redis():
         (MIGRATING, C, "", B),
         (MIGRATING, B, "", None),
         (NODE, B, "", None),
+        (NODE, ME, "", B),
         (STABLE, "", "default mode", None),
         (STABLE, "", "failed target", None),
         (STABLE, "", "redis target", None),

@@ -160,6 +160,7 @@ class PeerNode:
         self.numbers = Handovers()
         self.pending: tuple[Record, ...] = ()
         self.requests: tuple[Record, ...] = ()
+        self.offers: tuple[Record, ...] = ()
         self.offset = 0
 
     def learn(self, *records: Record) -> PeerNode:
@@ -185,7 +186,7 @@ class PeerNode:
     def build_ping(self, kind: MessageType = MessageType.PONG, *, with_records: bool = True) -> Ping:
         """Return a message of type `kind` with this peer's state."""
         records = tuple(self.numbers.table.records) if with_records else ()
-        status = HandoverStatus(self.numbers.digest, records, self.pending, self.requests)
+        status = HandoverStatus(self.numbers.digest, records, self.pending, self.requests, self.offers)
         extensions = Extensions(shard_id=self.shard, handovers=status if self.is_numbered else HandoverStatus())
         return ping(self.build_header(), kind=kind, extensions=extensions)
 
