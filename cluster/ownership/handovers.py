@@ -231,6 +231,7 @@ def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current
         offers = [part for each in status.offers for part in make_records(each.bits & owned, *each[2:])]
         if offers := state.table.list_news(offers):
             _apply_records(core, offers, now_ms)
+            core.outbox.mark_changed()  # No other voter may have the record.
             core.slotmap.news.receivers.add(sender.id)
         _serve_requests(core, sender, status.requests, current, now_ms)
 

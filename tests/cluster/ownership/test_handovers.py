@@ -126,12 +126,12 @@ def test_only_voter_commits_a_handover_without_its_silent_replica():
     assert fake.owner(MINE) == E
 
 
-def test_voter_sends_the_record_of_an_offer_back_at_once():
+def test_voter_saves_an_offer_before_it_answers():
     fake = FakeCluster()
     link, _ = connect(fake, B)
     fake[B].offers = (LEAVING,)
     effects = fake[B].answer()
-    assert list_statuses(effects, link)[-1].records == (LEAVING,)
+    assert effects[0] == Persist() and list_statuses(effects, link)[-1].records == (LEAVING,)
 
 
 @pytest.mark.parametrize("case", ["voted for a successor", "knows of a successor", "slot of another shard", "old number"])
