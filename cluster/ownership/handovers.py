@@ -92,18 +92,18 @@ def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record
 def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
     """Commit those pending handovers of this primary that none of its successors can miss, and offer those that are due."""
     state, slotmap = core.handovers, core.slotmap
-    was_offering, state.offers = bool(state.offers), ()
+    offered, state.offers = set(state.offers), ()
     may_be_replaced = lease.has_expired(core, now_ms) or core.lease.revalidating_since_ms or not core.is_confirmed
     if may_be_replaced or core.succession.former_primary or core.sync.stage is SyncStage.PENDING:
         return
     missing = _find_uninformed_replicas(core, now_ms)
     ready = [record for record in state.pending if record not in missing or not state.table.list_news([record])]
     due = sorted(record for record in missing if _may_skip(core, missing[record], state.pending[record], now_ms))
-    if not lease.is_needed(core):
+    if all(voter.lacks_numbers for voter in lease.other_voters(core)):
         ready += due
     elif due:
         state.offers = tuple(due)
-        slotmap.news.receivers.update(() if was_offering else set(slotmap.owners()) - {core.myself.id})
+        slotmap.news.receivers.update(() if offered.issuperset(due) else set(slotmap.owners()) - {core.myself.id})
     if not ready:
         return
     owned = [part for each in ready for part in make_records(each.bits & slotmap.bits(core.myself.id), *each[2:])]

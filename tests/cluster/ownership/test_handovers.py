@@ -119,11 +119,22 @@ def test_handover_without_a_disconnected_replica_is_offered_as_soon_as_a_majorit
     assert list_statuses(fake[B].answer(), link)[-1].offers == (GIVEN,)
 
 
-def test_only_voter_commits_a_handover_without_its_silent_replica():
-    fake = FakeCluster(primary(ME, 1, NodeFlag.MYSELF), primary(E, 0), replica(D, ME))
+@pytest.mark.parametrize("redis", [(), (B, C)], ids=["only voter", "redis voters"])
+def test_source_commits_without_its_silent_replica_if_no_voter_could_accept_an_offer(redis):
+    voters = [primary(node, epoch) for epoch, node in enumerate(redis, 2)]
+    fake = FakeCluster(primary(ME, 1, NodeFlag.MYSELF), primary(E, 0), replica(D, ME), *voters, redis=redis)
     set_slot_node(fake.cluster.operations, MINE, E, False, NOW)
-    fake.run(REPLICA_WAIT_MS, silent=[D])
+    fake.run(REPLICA_WAIT_MS + 200, silent=[D])
     assert fake.owner(MINE) == E
+
+
+def test_each_new_offer_is_sent_at_once():
+    fake = FakeCluster()
+    link, _ = connect(fake, B)
+    fake.cluster.step(LinkClosed(fake.cluster.members[D].link.id), fake.now_ms)
+    for slot in (MINE, MINE + 2):
+        effects = set_slot_node(fake.cluster.operations, slot, B, False, fake.now_ms)
+        assert list_statuses(effects, link)[-1].offers[-1] == Record(slot, slot, 2, B)
 
 
 def test_voter_saves_an_offer_before_it_answers():
