@@ -317,8 +317,7 @@ class ClusterOperations:
         if (number := job.grant.number) and (job.name in slotmap.imports or not is_import):
             records = core.handovers.table.select(job.bits)
             taken_bits = records_to_bits(record for record in records if record.number == number)
-            others = sum(slotmap.bits(each.id) for each in owners if each is not core.myself)
-            taken_bits &= slotmap.bits(target) if is_import else others  # The target's shard may have left the cluster.
+            taken_bits &= slotmap.bits(target) if is_import else ~slotmap.bits(core.myself.id)
             is_ruled_out = any(record.number >= number for record in records)
             is_ruled_out |= is_import and any(each is core.myself or each.lacks_numbers for each in owners)
         elif number:

@@ -16,7 +16,7 @@ Everything travels in the `HandoverStatus` of pings. Nodes compare digests, and 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
@@ -97,8 +97,11 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
     if may_be_replaced or core.succession.former_primary or core.sync.stage is SyncStage.PENDING:
         return
     missing = _find_uninformed_replicas(core, now_ms)
-    ready = [record for record in state.pending if record not in missing or not state.table.list_news([record])]
-    due = sorted(record for record in missing if _may_skip(core, missing[record], state.pending[record], now_ms))
+    undecided = {shard for shard in {each.shard for each in state.pending} if _is_target_undecided(core, shard)}
+    waiting = {each for each in state.pending if each in missing or each.shard in undecided}
+    ready = [each for each in state.pending if each not in waiting or not state.table.list_news([each])]
+    due = sorted(each for each in waiting if each.shard not in undecided)
+    due = [each for each in due if _may_skip(core, missing[each], state.pending[each], now_ms)]
     if all(voter.lacks_numbers for voter in lease.other_voters(core)):
         ready += due
     elif due:
@@ -106,8 +109,7 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
         slotmap.news.receivers.update(() if offered.issuperset(due) else set(slotmap.owners()) - {core.myself.id})
     if not ready:
         return
-    owned = [part for each in ready for part in make_records(each.bits & slotmap.bits(core.myself.id), *each[2:])]
-    _apply_records(core, state.table.list_news(owned), now_ms)
+    _apply_records(core, _select_news(core, _mask_departed(core, ready), slotmap.bits(core.myself.id)), now_ms)
     for record in ready:
         state.pending.pop(record, None)
         if record.number % 2:  # Only key-by-key moves come in numbers that are worth combining.
@@ -117,6 +119,12 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
     slotmap.news.is_unannounced = True
     slotmap.version += 1
     core.outbox.mark_changed()
+
+
+def _is_target_undecided(core: ClusterCore, shard: str) -> bool:
+    """Return whether this node knows no primary of `shard`, and yet cannot tell that the shard has left the cluster."""
+    members = (each for each in core.members.values() if not each.lacks_numbers)
+    return not core.find_shard_primary(shard) and any(each.shard_id in (None, shard) for each in members)
 
 
 def _find_uninformed_replicas(core: ClusterCore, now_ms: int) -> dict[Record, list[Member]]:
@@ -157,16 +165,29 @@ def build_status(core: ClusterCore, receiver: Member | None, known_digest: int |
     state, myself = core.handovers, core.myself
     if not (state.digest or state.pending or state.wanted or state.cancelling):
         return NO_HANDOVERS
-    records: tuple[Record, ...] = ()
-    if known_digest not in (None, state.digest):
-        shards = set(map(core.get_shard_name, core.members.values()))
-        records = tuple([each if each.shard in shards else each._replace(shard=NO_SHARD) for each in state.table.records])
+    records = () if known_digest in (None, state.digest) else _mask_departed(core, state.table.records)
     if not (state.pending or state.wanted or state.cancelling):
         return HandoverStatus(state.digest, records)
     is_in_shard = receiver is None or receiver.primary is myself or receiver is myself.primary
-    pending, offers = tuple(sorted(state.pending)), tuple(each for each in state.offers if each in state.pending)
+    pending, offers = tuple(sorted(state.pending)), _mask_departed(core, sorted(state.pending.keys() & state.offers))
     requests = () if receiver is None else _list_requests(core, receiver)
     return HandoverStatus(state.digest, records, pending * is_in_shard, requests, offers * myself.is_primary)
+
+
+def _mask_departed(core: ClusterCore, records: Iterable[Record]) -> tuple[Record, ...]:
+    """Return `records`, with `NO_SHARD` for each shard that has no member."""
+    shards = set(map(core.get_shard_name, core.members.values()))
+    return tuple([each if each.shard in shards else each._replace(shard=NO_SHARD) for each in records])
+
+
+def _select_news(core: ClusterCore, records: Iterable[Record], bits: int) -> list[Record]:
+    """Return the parts of `records` that concern the slots `bits`, and are newer than this node's.
+
+    A record of an unknown shard is left for later, because its slots would be free for an outdated claim.
+    """
+    news = core.handovers.table.list_news(records)
+    known = {NO_SHARD, *(shard for shard in {record.shard for record in news} if core.find_shard_primary(shard))}
+    return [part for each in news if each.shard in known for part in make_records(each.bits & bits, *each[2:])]
 
 
 def _list_requests(core: ClusterCore, owner: Member) -> tuple[Record, ...]:
@@ -186,22 +207,15 @@ def send_requests(core: ClusterCore) -> None:
 
 
 def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now_ms: int) -> int:
-    """Apply the newer records in the verified `status`. Return the bitmask of the slots for which `sender` is up to date.
-
-    A record of an unknown shard is left for later, because its slots would be free for an outdated claim.
-    """
+    """Apply the newer records in the verified `status`. Return the bitmask of the slots for which `sender` is up to date."""
     state = core.handovers
     sender.handovers = HandoverStatus(status.digest, (), status.pending, status.requests, status.offers)
     if status.digest == state.digest:
         return ALL_SLOTS
     if status.digest and not status.records:
         return 0  # This node's numbers have changed since the sender last saw their digest.
-    news = state.table.list_news(set(status.records).difference(state.table.records))
-    known = {NO_SHARD, *(shard for shard in {record.shard for record in news} if core.find_shard_primary(shard))}
     allowed = ~transfers.get_protected_bits(core, sender)
-    _apply_records(
-        core, [part for each in news if each.shard in known for part in make_records(each.bits & allowed, *each[2:])], now_ms
-    )
+    _apply_records(core, _select_news(core, set(status.records).difference(state.table.records), allowed), now_ms)
     if status.digest == state.digest:
         return ALL_SLOTS
     own, other = set(state.table.records), set(status.records)
@@ -228,8 +242,7 @@ def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current
     elif (status.requests or status.offers) and sender.is_primary and core.myself.is_primary:
         # A voter that has voted for a successor of the sender, or knows of one, accepts nothing.
         owned = core.slotmap.bits(sender.id) & current * (core.myself.is_voter and not sender.lease_blocked_until_ms)
-        offers = [part for each in status.offers for part in make_records(each.bits & owned, *each[2:])]
-        if offers := state.table.list_news(offers):
+        if offers := _select_news(core, status.offers, owned):
             _apply_records(core, offers, now_ms)
             core.outbox.mark_changed()  # No other voter may have the record.
             core.slotmap.news.receivers.add(sender.id)

@@ -87,7 +87,7 @@ class ExportJob(MigrationJob):
                 if event.owner != self.source or not event.is_primary:
                     self._finish_and_resume(Stage.FAILED, "Slots are no longer owned by myself", now_ms)
                 elif event.is_ruled_out:
-                    self._finish_and_resume(Stage.FAILED, "The target has given up, or has left the cluster", now_ms)
+                    self._finish_and_resume(Stage.FAILED, "The target has given up, or has left its shard", now_ms)
             case GrantRefused(reason):
                 self._finish_and_resume(Stage.FAILED, reason, now_ms)
             case JobTick():

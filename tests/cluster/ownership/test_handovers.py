@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from hashslot.cluster.events import ClusterError, Persist, SendMessage, SlotsLost
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.ownership.handovers import NO_SHARD, REPLICA_WAIT_MS
+from hashslot.cluster.resharding.migration import ExportJob, Stage
 from hashslot.cluster.slotmap import SlotGrant, name_migration
 from hashslot.gossip.events import LinkClosed
 from hashslot.gossip.handover_status import MAX_NUMBER, NO_HANDOVERS, Record
@@ -170,6 +171,64 @@ def test_source_that_is_isolated_while_it_waits_for_its_replica_commits_nothing(
         fake.run(reachable_ms, silent=[D])
     fake.run(2 * T, silent=[B, C, D, E])
     assert fake.owner(MINE) == ME and list(fake.cluster.handovers.pending) == [GIVEN] and not list_offers(fake)
+
+
+def restart_without_shard_id(fake: FakeCluster, node) -> None:
+    """Restart the machine as if it knew `node` only from gossip. Its shard ID is STRANGER."""
+    fake[node].shard, fake.cluster.members[node].shard_id = STRANGER, None
+    fake.restart()
+
+
+def test_successor_commits_a_handover_only_when_it_knows_the_shard_of_the_target():
+    """It would pass the record on as one of a shard that has left, and no node would serve the slot."""
+    fake = FakeCluster.of_replica()
+    restart_without_shard_id(fake, D)
+    fake[B].pending = (LEAVING._replace(shard=STRANGER),)
+    fake.run(0, silent=[D])
+    take_over(fake)
+    fake.run(500, silent=[B, D])
+    assert fake.cluster.handovers.pending and not fake.cluster.handovers.digest
+    fake.run(0, silent=[B])
+    assert fake.owner(THEIRS) == D and not fake.cluster.handovers.pending
+
+
+def test_pending_handover_to_an_unknown_shard_ends_when_a_greater_number_arrives():
+    fake = FakeCluster.of_replica()
+    restart_without_shard_id(fake, D)
+    fake[B].pending = (LEAVING._replace(shard=STRANGER),)
+    fake.run(0, silent=[D])
+    take_over(fake)
+    fake[C].learn(LEAVING._replace(number=4))
+    fake.run(500, silent=[B, D])
+    assert fake.owner(THEIRS) == C and not fake.cluster.handovers.pending
+
+
+def test_voter_accepts_an_offer_only_when_it_knows_the_shard_of_the_target():
+    fake = FakeCluster()
+    restart_without_shard_id(fake, C)
+    fake[B].offers = (LEAVING._replace(shard=STRANGER),)
+    fake.run(0, silent=[C])
+    assert fake.owner(THEIRS) == B and not fake.cluster.handovers.digest
+    fake.run(100)
+    assert fake.owner(THEIRS) == C
+
+
+@pytest.mark.parametrize("is_offered", [False, True])
+def test_source_keeps_the_slot_and_its_keys_if_the_shard_of_the_target_has_left(is_offered):
+    fake = FakeCluster(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, ME), primary(E, 0))
+    job = ExportJob(name_migration("f" * 40, 1), ME, E, [(MINE, MINE)], NOW, pause_ms=T, timeout_ms=T)
+    fake.cluster.operations.grant_slots(job.grant, NOW)
+    fake.cluster.operations.forget(E, NOW)
+    if is_offered:
+        effects = fake.run(REPLICA_WAIT_MS + 200, silent=[D])
+        effects += fake[C].learn(*list_offers(fake)).answer()
+    else:
+        fake[D].pending = tuple(fake.cluster.handovers.pending)
+        effects = fake.run(0)
+    assert fake.cluster.served_slots[MINE] and not effects_of_type(effects, SlotsLost)
+    assert fake.cluster.handovers.table.records == [Record(MINE, MINE, 1, NO_SHARD)] and not fake.cluster.handovers.pending
+    job.step(fake.cluster.operations.ownership_status(job, fake.now_ms), fake.now_ms)
+    assert job.stage is Stage.FAILED
 
 
 def test_source_without_a_lease_commits_only_when_it_has_one_again():
