@@ -74,7 +74,8 @@ def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record
     `current` is the bitmask of the slots for which `sender` has this node's numbers.
     """
     slotmap, table = core.slotmap, core.handovers.table
-    for asked in sorted({request.number for request in requests}):
+    # A sender that has just changed shard repeats its request when this node has learned that.
+    for asked in sorted({request.number for request in requests if request.shard == core.get_shard_name(sender)}):
         group = [request for request in requests if request.number == asked]
         bits = records_to_bits(table.list_news(group) if asked else group) & current & ~core.handovers.pending_bits
         if asked:  # A handover to its own shard raises the number above that of the grant.

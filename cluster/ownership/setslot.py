@@ -122,6 +122,8 @@ def _choose_for_source(core: ClusterCore, slot: int, target: Member, has_keys_in
         raise ClusterError(_IN_PROGRESS)
     if not handovers.is_numbered_move(core, target):
         return Procedure.REPLICATED
+    if target.shard_id is None:
+        raise ClusterError(f"ERR Node {target.id} has not answered this node yet: check CLUSTER NODES and try again")
     if (other := core.slotmap.migrating.get(slot, target.id)) != target.id:
         raise ClusterError(
             f"ERR Can't assign hashslot {slot} to {target.id} while it is migrating to {other}, which may hold its keys. "

@@ -290,6 +290,14 @@ def test_source_hands_over_a_requested_slot_that_it_has_deleted():
     assert fake.owner(MINE) == B
 
 
+def test_request_waits_until_the_owner_has_learned_the_new_shard_of_its_sender():
+    fake = FakeCluster()
+    fake[E].shard, fake[E].primary, fake[E].bits = STRANGER, None, 0
+    fake[E].requests = (Record(MINE, MINE, 0, STRANGER),)
+    fake.run(100)
+    assert list(fake.cluster.handovers.pending) == [Record(MINE, MINE, 2, STRANGER)]
+
+
 def test_old_request_does_not_take_a_slot_that_has_returned_since():
     fake = FakeCluster()
     fake[B].requests = (Record(MINE, MINE, 0, B),)

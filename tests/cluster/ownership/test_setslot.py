@@ -96,6 +96,12 @@ def test_pending_handover_outlasts_its_command_and_can_be_repeated_but_not_contr
         check_refused(fake, "may be in progress", MINE, NODE, node)
 
 
+def test_owner_hands_nothing_to_a_node_that_it_knows_only_from_gossip():
+    fake = FakeCluster()
+    fake.cluster.members[C].shard_id = None
+    check_refused(fake, "has not answered", MINE, NODE, C)
+
+
 def test_owner_hands_nothing_over_during_a_manual_failover():
     fake = FakeCluster()
     manual_failover.on_mfstart(fake.cluster, fake.cluster.members[D], NOW)
