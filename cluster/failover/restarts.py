@@ -318,13 +318,15 @@ def _request_failover(core: ClusterCore, primary: Member, now_ms: int) -> None:
 
 def tick(core: ClusterCore, now_ms: int) -> None:
     """Abandon this replica's attempt to replace its restarted primary if it has taken longer than `max_wait_ms`."""
-    primary = core.myself.primary
+    primary, state = core.myself.primary, core.handovers
+    if primary is not None:
+        state.cancelling.clear()
     if not core.challenge.is_open or (primary is not None and is_fenced(primary)):
         return
-    get_number = core.handovers.table.get_number
-    is_undecided = any(get_number(each.ranges[0][0]) < each.number for each in core.slotmap.imports.values())
-    if is_undecided and primary is not None and not primary.slot_count:
-        core.challenge.since_ms = now_ms  # This replica can stand only when its shard receives the slots that it holds.
+    for job, grant in core.slotmap.imports.items() if primary is not None and not primary.slot_count else ():
+        if state.table.get_number(grant.ranges[0][0]) < grant.number:
+            core.challenge.since_ms = now_ms  # This replica can stand only when its shard receives the slots that it holds.
+            state.cancelling[job] = grant  # The primary may have forgotten the import, and would never have it decided.
     is_late = now_ms - core.challenge.since_ms > max_wait_ms(core.settings.node_timeout_ms)
     if is_late or not sync_queries.is_in_sync(core, core.myself):
         _abandon_failover(core)

@@ -69,7 +69,7 @@ def begin_handover(core: ClusterCore, bits: int, number: int, shard: str, now_ms
 
 
 def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record], current: int, now_ms: int) -> None:
-    """Hand the primary `sender` the empty slots that it asks for, and rule out the imports that it wants to cancel.
+    """Hand `sender` the empty slots that it asks for, and rule out the imports that it wants to cancel.
 
     `current` is the bitmask of the slots for which `sender` has this node's numbers.
     """
@@ -192,7 +192,7 @@ def _select_news(core: ClusterCore, records: Iterable[Record], bits: int) -> lis
 
 
 def _list_requests(core: ClusterCore, owner: Member) -> tuple[Record, ...]:
-    """Return what this primary asks of `owner`. A slot's import is cancelled before the slot is asked for."""
+    """Return what this node asks of `owner`. A slot's import is cancelled before the slot is asked for."""
     state, bits, requests = core.handovers, core.slotmap.bits(owner.id), list[Record]()
     for cancelled in state.cancelling.values():
         requests += make_records(cancelled.bits & bits, cancelled.number, core.shard_name)
@@ -201,7 +201,7 @@ def _list_requests(core: ClusterCore, owner: Member) -> tuple[Record, ...]:
 
 
 def send_requests(core: ClusterCore) -> None:
-    """Have this primary's requests sent to the owners of their slots. Called again on every tick, until they are served."""
+    """Have this node's requests sent to the owners of their slots. Called again on every tick, until they are served."""
     state, slotmap = core.handovers, core.slotmap
     if state.wanted or state.cancelling:
         slotmap.news.receivers.update(node for node in slotmap.owners() if _list_requests(core, core.members[node]))
@@ -225,7 +225,7 @@ def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now
 
 
 def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current: int, now_ms: int) -> None:
-    """Save the pending handovers of this replica's primary, or serve the requests and offers of another primary.
+    """Save the pending handovers of this replica's primary, or serve the requests and offers of another shard.
 
     `current` is the result of `merge_records` for the same `status`.
     """
@@ -240,14 +240,15 @@ def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current
             state.pending = pending
             core.outbox.mark_changed(update_state=False, durable=is_new)
             core.slotmap.news.receivers.update([sender.id] * is_new)
-    elif (status.requests or status.offers) and sender.is_primary and core.myself.is_primary:
+    elif (status.requests or status.offers) and core.myself.is_primary:
         # A voter that has voted for a successor of the sender, or knows of one, accepts nothing.
         owned = core.slotmap.bits(sender.id) & current * (core.myself.is_voter and not sender.lease_blocked_until_ms)
         if offers := _select_news(core, status.offers, owned):
             _apply_records(core, offers, now_ms)
             core.outbox.mark_changed()  # No other voter may have the record.
             core.slotmap.news.receivers.add(sender.id)
-        _serve_requests(core, sender, status.requests, current, now_ms)
+        requests = [each for each in status.requests if each.number or sender.is_primary]  # A replica may only cancel.
+        _serve_requests(core, sender, requests, current, now_ms)
 
 
 def _apply_records(core: ClusterCore, records: list[Record], now_ms: int) -> None:

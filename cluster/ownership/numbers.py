@@ -102,7 +102,7 @@ class Handovers(Struct):
     wanted: int = 0
     """The bitmask of the slots that SETSLOT NODE has made this primary ask their owners for."""
     cancelling: dict[str, SlotGrant] = field(default_factory=dict)
-    """Migration name -> an atomic import that this primary asks the owner of its slots to rule out."""
+    """Migration name -> an atomic import that this node asks the owner of its slots to rule out."""
     disputed: int = 0
     """On a replica: the bitmask of its shard's slots that a node without numbers still assigns to another shard."""
 

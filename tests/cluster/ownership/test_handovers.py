@@ -307,7 +307,7 @@ def test_old_request_does_not_take_a_slot_that_has_returned_since():
 
 
 @pytest.mark.parametrize("sender", ["a replica", "an unverified link"])
-def test_request_counts_only_from_a_verified_primary(sender):
+def test_request_for_a_slot_counts_only_from_a_verified_primary(sender):
     fake = FakeCluster()
     fake[B].requests = fake[E].requests = (Record(MINE, MINE, 0, B),)
     fake[E].answer() if sender == "a replica" else connect(fake, B)
@@ -324,6 +324,13 @@ def test_owner_rules_out_a_grant_once_by_a_handover_to_its_own_shard():
     assert fake.cluster.served_slots[MINE] and not effects_of_type(effects, SlotsLost)
     with pytest.raises(ClusterError, match="try again"):
         fake.cluster.operations.grant_slots(SlotGrant(name_migration("f" * 40, 1), B, ((MINE, MINE),)), NOW)
+
+
+def test_owner_rules_out_a_grant_for_a_replica_of_the_target():
+    fake = FakeCluster()
+    fake[E].requests = (Record(MINE, MINE, 1, B),)
+    fake[E].answer()
+    assert list(fake.cluster.handovers.pending) == [Record(MINE, MINE, 2, ME)]
 
 
 def test_pending_grant_is_not_ruled_out():
