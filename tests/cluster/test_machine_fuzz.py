@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -23,9 +24,11 @@ from hashslot.cluster.events import (
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.ownership.handovers import NO_SHARD
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.cluster.synchronous.sync_state import next_sync_epoch
+from hashslot.gossip.handover_status import MAX_NUMBER, HandoverStatus, Record, decode_handover_status, encode_handover_status
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL, PRIMARY, REPLICA
 from hashslot.gossip.messages import (
@@ -192,6 +195,19 @@ class MemberFuzzer(MachineFuzzer):
             asked=epoch, link=2, records=(ShardRecord(cluster.shard_name, epoch, random.choice((0, epoch))),),
         )  # fmt: skip
 
+    def _records(self) -> tuple[Record, ...]:
+        random = self.random
+        edges = sorted(random.sample((0, 1, 2, 5461, 6000, 6001, 10922, SLOT_COUNT), random.randint(2, 4)))
+        numbers, shards = (0, 0, *range(8), MAX_NUMBER), (*POOL[:5], NO_SHARD, self.cluster.shard_name)
+        return tuple(Record(first, end - 1, random.choice(numbers), random.choice(shards)) for first, end in pairwise(edges))
+
+    def _handover_status(self) -> HandoverStatus:
+        state = self.cluster.handovers
+        status = HandoverStatus(state.digest, pending=tuple(sorted(state.pending)))
+        if self.random.random() < self._oddity:
+            status = replace(status, digest=self.random.randrange(2), records=self._records())
+        return self._distort(status, pending=self._records(), requests=self._records(), offers=self._records())
+
     def _send_from(self, member) -> list[object]:
         random, cluster = self.random, self.cluster
         owner, epoch = cluster.shard_primary(member), cluster.current_epoch
@@ -205,7 +221,9 @@ class MemberFuzzer(MachineFuzzer):
             head, current_epoch=random.choice((0, epoch + 1, 2**64 - 1)), config_epoch=epoch + 2, slots=self._slots(),
             primary=random.choice((None, *cluster.members)), offset=99, message_flags=MessageFlag(random.randrange(256)),
         )  # fmt: skip
-        pong = ping(head, kind=MessageType.PONG, extensions=Extensions(sync=self._status(member)))
+        shard = ShardId(self._node()) if random.random() < self._oddity / 4 else member.shard_id
+        extensions = Extensions(shard_id=shard, sync=self._status(member), handovers=self._handover_status())
+        pong = ping(head, kind=MessageType.PONG, extensions=extensions)
         request = FailoverAuthRequest(replace(head, current_epoch=epoch + 1, message_flags=MessageFlag.FORCE_VOTE))
         other = self._message()
         other = other if isinstance(other, LightPublish) else replace(other, header=head)
@@ -257,6 +275,8 @@ def check_invariants(cluster: ClusterMachine) -> None:
         assert member.slot_count == table.count(member.id)
         for link in (member.link, member.inbound_link):
             assert link is None or (cluster.gossip.links[link.id] is link and link.member is member)
+    status = cluster.build_handover_status(None, 0)
+    assert decode_handover_status(encode_handover_status(status)) == status
     myself = cluster.myself
     assert bool(myself.flags & PRIMARY) != bool(myself.flags & REPLICA)
     assert not myself.flags & (PFAIL | FAIL | HANDSHAKE)
