@@ -28,7 +28,13 @@ from hashslot.cluster.ownership.handovers import NO_SHARD
 from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.cluster.synchronous.sync_state import next_sync_epoch
-from hashslot.gossip.handover_status import MAX_NUMBER, HandoverStatus, Record, decode_handover_status, encode_handover_status
+from hashslot.gossip.handover_status import (
+    MAX_NUMBER,
+    HandoverStatus,
+    Record,
+    decode_handover_status,
+    encode_handover_status,
+)
 from hashslot.gossip.ids import NodeId, ShardId
 from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL, PRIMARY, REPLICA
 from hashslot.gossip.messages import (

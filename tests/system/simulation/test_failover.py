@@ -22,7 +22,7 @@ from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
 from tests.support.fakes.setslot import run_setslot
-from tests.system.simulation.shards import own_slot, replicas_of
+from tests.system.simulation.shards import Shard, own_slot, replicas_of
 
 T = 2000
 BAR_MS = 4500 * T // 2000
