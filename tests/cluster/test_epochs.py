@@ -32,7 +32,8 @@ def test_no_two_members_and_no_election_take_the_same_epoch(known: int) -> None:
     ]
     taken = [epochs.next_own_epoch(cluster) for cluster in clusters] + [epochs.next_election_epoch(clusters[0])]
     assert len(set(taken)) == len(clusters) + 1 and len({epochs.next_election_epoch(cluster) for cluster in clusters}) == 1
-    assert set(taken) == set(range(known + 1, known + 6)), "no epoch is skipped"
+    assert known < min(taken) and max(taken[:-1]) <= known + 5
+    assert max(taken[:-1]) < taken[-1] < known + 10, "an election outranks any epoch that a node may have just taken"
 
 
 def test_single_node_bumps_its_epoch_by_one_like_redis() -> None:

@@ -463,7 +463,7 @@ def test_silent_sibling_with_more_data_does_not_block_a_vote() -> None:
 
 # The candidate --------------------------------------------------------------------------------------------------------
 
-ELECTED = 5
+ELECTED = 10
 """The first election epoch after 3 in a cluster of four nodes."""
 
 

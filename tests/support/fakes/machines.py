@@ -205,7 +205,7 @@ class PeerNode:
         return effects
 
     def claim(self, epoch: int, *, gets: Iterable[int] = (), gives: Iterable[int] = ()) -> list[Effect]:
-        """Answer as a primary in the config `epoch` that has gained the slots `gets` and lost `gives`. Return the effects."""
+        """Answer as a primary in the config `epoch` that has gained `gets` and lost `gives`. Return the effects."""
         self.primary, self.epoch, self.bits = None, epoch, (self.bits | slots_to_bits(gets)) & ~slots_to_bits(gives)
         return self.answer()
 
