@@ -130,6 +130,7 @@ def test_epoch_on_a_lost_disk_counts_only_if_another_node_knew_it(epoch_known: b
     first.kill()
     first.lose_disk()
 
+    fault_run.overridden.update(slots)
     second.apply_effects(second.cluster.operations.del_slots(slots, second.now_ms))
     second.apply_effects(second.cluster.operations.add_slots(slots, second.now_ms))
     second.cluster.myself.config_epoch = epoch - 1

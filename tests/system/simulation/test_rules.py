@@ -127,7 +127,7 @@ DISABLED = {
         returning(handovers, "_find_uninformed_replicas", {})
     ],
     "test_record_that_no_voter_has_heard_of_never_takes_the_slot_from_the_successor": [
-        without(handovers, "commit_if_ready", "if not lease.is_needed(core):", "if True:")
+        without(handovers, "commit_if_ready", "if all(voter.lacks_numbers", "if all(True")
     ],
     "test_replica_that_was_skipped_learns_of_the_handover_from_its_voters": [
         without(voting, "_send_vote", "if reply_link.is_inbound and", "if False and")
