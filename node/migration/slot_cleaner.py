@@ -41,6 +41,7 @@ from hashslot.node.state.core import NodeCore
 HANDOVER_OPTION = b"HANDOVER"
 _NO_TARGET = b"-"
 _REPLICA = int(SlowPathFlags.REPLICA)
+_OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
 _KEYS_PER_SLICE = 512
 _KEYS_PER_COMMAND = 128
 _FROZEN_RETRY_MS = 10
@@ -357,8 +358,13 @@ class SlotCleaner:
         return 1 if self._slots else _FROZEN_RETRY_MS if self._unconfirmed else None
 
     def _must_keep_offset(self) -> bool:
-        """Return whether this node has restarted and must propagate nothing yet."""
-        return self._core.cluster is not None and not self._core.cluster.is_confirmed
+        """Return whether this node has restarted and must propagate nothing yet.
+
+        The stream's flag follows the cluster state only after a step's effects, and the step that confirms this node may
+        also commit a handover.
+        """
+        core = self._core
+        return core.cluster is not None and (not core.cluster.is_confirmed or bool(core.flags.mask & _OFFSET_FROZEN))
 
     def _delete_keys(self, slot: int, count: int) -> int:
         """Delete up to `count` keys of `slot`, and propagate that as UNLINK commands.
