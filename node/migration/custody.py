@@ -121,7 +121,7 @@ class CustodyTracker:
             return 0
         bits = left_bits & self._find_committed_bits()
         for target, granted_bits in self._announced.items():
-            bits |= left_bits & granted_bits & ~self._find_bits_outside_shard_of(target)
+            bits |= left_bits & granted_bits & self._find_bits_of_shard(self._find_shard_of(target))
         self._announced = {node: rest for node, old in self._announced.items() if (rest := old & ~left_bits)}
         if not self._flags.mask & SlowPathFlags.LOADING:
             keys = self._database.slots
@@ -132,19 +132,25 @@ class CustodyTracker:
         """Return the bitmask of the slots whose handover was pending at the last `update`, and has been committed since.
 
         A primary hands a slot over without a grant only if it is empty. If it has keys nevertheless, they must be saved.
+        So must those of a slot that is unassigned, because its target has left the cluster.
         """
         cluster, bits = self._cluster, 0
         for record in self._pending:
             if record.number % 2 or self._primary_id != cluster.myself.id:
                 parts = cluster.handovers.table.split(record.first, record.last)
-                bits |= records_to_bits(part for part in parts if (part.number, part.shard) == (record.number, record.shard))
+                committed = (part for part in parts if (part.number, part.shard) == (record.number, record.shard))
+                bits |= records_to_bits(committed) & self._find_bits_of_shard(record.shard)
         return bits
 
-    def _find_bits_outside_shard_of(self, node_id: NodeId) -> int:
-        """Return the bitmask of the slots whose owner is in another shard than the node `node_id`."""
+    def _find_shard_of(self, node_id: NodeId) -> str | None:
+        """Return the name of the shard of the node `node_id`, or None if that node has been forgotten."""
+        member = self._cluster.members.get(node_id)
+        return None if member is None else self._cluster.get_shard_name(member)
+
+    def _find_bits_of_shard(self, shard: str | None) -> int:
+        """Return the bitmask of the slots that a node of `shard` owns."""
         cluster, bits = self._cluster, 0
-        shard = cluster.get_shard_name(cluster.members[node_id]) if node_id in cluster.members else None
         for owner in cluster.slotmap.owners():
-            if cluster.get_shard_name(cluster.members[owner]) != shard:
+            if cluster.get_shard_name(cluster.members[owner]) == shard:
                 bits |= cluster.slotmap.bits(owner)
         return bits

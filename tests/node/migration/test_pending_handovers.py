@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from hashslot.cluster.ownership import handovers
@@ -144,3 +146,22 @@ def test_slot_stays_with_a_target_that_dies_after_its_grant(is_synchronous):
     world.nodes[B] = world.node(PORTS[B], **world.nodes[B].settings)
     world.advance(8000)
     assert world.query(B, "GET", "b") == b"1"
+
+
+@both_modes
+@pytest.mark.parametrize("is_inherited", [False, True], ids=["source", "successor"])
+def test_keys_are_saved_if_their_grant_is_committed_to_a_forgotten_shard(is_inherited, is_synchronous, no_commits):
+    world = start_shards(sync_eligible=is_synchronous)
+    world.pipeline(ME, "SET b 1")
+    begin(world, EXPORT)
+    source = D if is_inherited else ME
+    if is_inherited:
+        fail_over(world)
+    world.nodes[B].loop.close()
+    for node_id in {source, C, D}:
+        assert world.query(node_id, "CLUSTER", "FORGET", B) == b"OK"
+    no_commits.undo()
+    world.advance(3000)
+    assert world.nodes[source].node.cluster.slotmap.owner_of(SLOT) is None and not world.nodes[source].content()
+    (listed,) = world.pipeline(source, "DISCARDED LIST")[0]
+    assert (saved := json.loads(listed))["state"] == "saved" and saved["saved_count"] == 1
