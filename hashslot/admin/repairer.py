@@ -231,20 +231,21 @@ class Repairer:
         # NODE on an importing slot closes it. Any other open state needs STABLE.
         migrating = [slot for slot in slots if slot in view.migrating]
         self._setslot(new_owner, migrating, "STABLE")
-        if repair.ownerless and repair.current_owner is not None:
-            self._take_from_unreachable_owner(new_owner, [slot for slot in slots if slot in view.importing])
+        if repair.ownerless:
+            self._take_without_handover(new_owner, [slot for slot in slots if slot in view.importing])
         self._setslot(new_owner, slots, "NODE", new_owner)
         self._setslot(new_owner, slots, "STABLE")
 
-    def _take_from_unreachable_owner(self, node: NodeId, slots: Sequence[int]) -> None:
-        """Make `node` the owner of the `slots` that it is importing. SETSLOT NODE would ask their owner to hand them over.
+    def _take_without_handover(self, node: NodeId, slots: Sequence[int]) -> None:
+        """Make `node` the owner of the ownerless `slots` that it is importing.
 
-        It does not if the owner is marked as failed, but that takes a majority of the primaries.
+        SETSLOT NODE would ask their last owner to hand them over, which is unreachable or has given them up.
         """
         if slots:
             connection = self._cluster.connection_to(node)
             connection.execute_many([("CLUSTER", "DELSLOTS", slot) for slot in slots])  # An unassigned one is refused.
             connection.execute("CLUSTER", "ADDSLOTS", *slots)
+            connection.execute("CLUSTER", "BUMPEPOCH")
 
     def _close_on_other_nodes(self, repair: SlotRepair, slots: Sequence[int]) -> None:
         """Run CLUSTER SETSLOT STABLE for `slots` on the nodes that were migrating or importing them or held their keys.

@@ -20,6 +20,7 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
+from tests.support.admin_tool import run
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until
 from tests.support.processes.servers import ServerProcess, start
@@ -270,12 +271,24 @@ def test_replica_that_is_reset_and_rejoins_gets_the_keys_and_the_open_slots(shar
 
 
 def test_target_takes_a_slot_after_setslot_node_on_the_source_alone(shards: ReshardingCluster) -> None:
-    giver, taker = shards.nodes["giver"], shards.nodes["taker"]
-    execute(taker, "CLUSTER", "SETSLOT", 23, "IMPORTING", shards.ids["giver"])
-    execute(giver, "CLUSTER", "SETSLOT", 23, "MIGRATING", shards.ids["taker"])
-    assert execute(giver, "CLUSTER", "SETSLOT", 23, "NODE", shards.ids["taker"]) == b"OK"
+    move_on_source_alone(shards, "third", 13000)
+    until(lambda: any("myself" in line and "13000" in line.split()[8:] for line in shards.view("taker")), "taken", 30)
+    until(lambda: not shards.open_slots("taken") and shards.is_consistent(), "agreed", 30)
+
+
+def test_fix_completes_a_move_that_only_a_source_with_a_valkey_replica_has_ended(shards: ReshardingCluster) -> None:
+    """That shard moves slots as Valkey does, so the target waits for its own SETSLOT NODE."""
+    move_on_source_alone(shards, "giver", 23)
+    run("fix", shards.nodes["third"].address, "--yes")
     until(lambda: any("myself" in line and "23" in line.split()[8:] for line in shards.view("taker")), "taken", 30)
     until(lambda: not shards.open_slots("taken") and shards.is_consistent(), "agreed", 30)
+
+
+def move_on_source_alone(shards: ReshardingCluster, source: str, slot: int) -> None:
+    """Open `slot` on the node `source` and on the taker, and send only the source SETSLOT NODE."""
+    execute(shards.nodes["taker"], "CLUSTER", "SETSLOT", slot, "IMPORTING", shards.ids[source])
+    execute(shards.nodes[source], "CLUSTER", "SETSLOT", slot, "MIGRATING", shards.ids["taker"])
+    assert execute(shards.nodes[source], "CLUSTER", "SETSLOT", slot, "NODE", shards.ids["taker"]) == b"OK"
 
 
 def test_setslot_fails_if_a_replica_does_not_acknowledge(shards: ReshardingCluster) -> None:

@@ -13,10 +13,14 @@ SIGKILL at once. Logs, locks and temporary files were left out.
 | granted | A has just saved its grant of {b}, and has not sent it. |
 | accepted | B has just saved its takeover of {b}, and has not announced it. |
 
+These moves have no handover numbers, so they end as in Redis and Valkey. {n} has no owner until `fix` gives it one, and in
+`accepted` A saves its copy of {b} when B claims the slot.
+
 The marker was added afterwards, with the function that a node calls. `lab.jsonl` is the first second of
 `hashslot lab --nodes 3 --load rate=100,keys=20 --record lab.jsonl`.
 """
 
+import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -76,10 +80,16 @@ def check_directory(name, directory):
             UpProcess("--dir", str(directory), port=port) as cluster,
             until(lambda: redis.RedisCluster("127.0.0.1", port, decode_responses=True), "connected", 30) as client,
         ):
-            until(lambda: has_values(client, expected), "serving every key", 30, details=cluster.text)
             if name == "open_slots" and not start:
+                owned = {key: value for key, value in expected.items() if not key.startswith("{n}")}
+                until(lambda owned=owned: has_values(client, owned), "serving the owned keys", 30, details=cluster.text)
                 run_alone("fix", f"127.0.0.1:{port}", "--yes")
+            until(lambda: has_values(client, expected), "serving every key", 30, details=cluster.text)
             until(lambda: has_one_copy_per_shard(cluster, len(expected) + 1), "rid of other copies", 30)
+            if name == "accepted" and not start:
+                sets = json.loads(run_alone("list-discarded", f"127.0.0.1:{port}", "--json").output)["discarded"]
+                assert all(each["slots"] == [[key_slot(b"b")] * 2] for each in sets), sets
+                run_alone("dismiss-discarded", f"127.0.0.1:{port}", "--yes")
             until(lambda: run_alone("check", f"127.0.0.1:{port}"), "healthy", 30, interval_s=0.5)
             client.nodes_manager.initialize()
             owners = {tag: client.nodes_manager.get_node_from_slot(key_slot(tag.encode())).port for tag in shards}
