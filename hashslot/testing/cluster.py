@@ -219,10 +219,14 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """Return the nodes that need no restart to return to the initial state. None can stay if slots have moved."""
         intact = [node for node in self._reachable_nodes if node.pid == self._initial_pids[node.number]]
         layout, initial = self._fetch_layout(intact[0]) if intact else {}, self._initial_layout
-        views = self._execute(intact, ["CLUSTER", "NODES"], ["CLUSTER", "HANDOVERS"])
-        if any(b"[" in view or handovers for view, handovers in views):  # A slot is open, or has moved.
+        views = self._execute(intact, ["CLUSTER", "NODES"])
+        if any(b"[" in view for (view,) in views):  # A slot is open.
             return []
         if sorted(slots for slots, _ in layout.values()) != sorted(slots for slots, _ in initial.values()):
+            return []
+        # No epoch takes back slots that were handed over, so each shard must have its own again.
+        owners = {node_id: slots for node_id, (slots, _) in layout.items() if slots and node_id in initial}
+        if any(slots != initial[initial[node_id][1] or node_id][0] for node_id, slots in owners.items()):
             return []
         changed = [node for node in self.nodes if node not in intact or layout.get(node.id) != initial[node.id]]
         primary_ids = {initial[node.id][1] or node.id for node in changed}

@@ -180,6 +180,21 @@ def test_a_slot_moves_with_its_keys(cluster: Cluster, client: Any) -> None:
     assert cluster.node("a") == target and client.get("a") == b"1"
 
 
+def test_reset_after_a_failover_restarts_one_shard_if_a_moved_slot_has_returned(cluster: Cluster) -> None:
+    """The restarted primary has forgotten the slot's handover number, and learns it from the other nodes."""
+    cluster.reset()
+    owner, starts = cluster.node("a"), cluster.starts
+    cluster.move_slot("a", to=next(node for node in cluster.nodes[:3] if node != owner))
+    cluster.move_slot("a", to=owner)
+    cluster.failover("a")
+    cluster.reset()
+    assert cluster.starts == starts and cluster.node("a").number == owner.number
+    with cluster.get_client() as client:
+        assert client.set("a", 1)
+        cluster.move_slot("a", to=next(node for node in cluster.nodes[:3] if node.number != owner.number))
+        assert client.get("a") == b"1"
+
+
 @pytest.mark.parametrize(
     ("what", "after"),
     [("MOVED", 1), ("ASK", 1), ("TRYAGAIN", 1), ("READONLY", 1), ("CLUSTERDOWN", 1), ("CLOSED", 1), ("LOST", 2)],
