@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.routing import DOWN
 from hashslot.node.keyspace.database import Database, Value
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_VALKEY, EncodingLimits, SaveOptions
 from hashslot.node.protocol import errors
@@ -24,6 +25,12 @@ def get_database(node: Node, index: int) -> Database:
     if not 0 <= index < len(node.databases):
         raise CommandError(errors.INVALID_DB)
     return node.databases[index]
+
+
+def check_may_propagate(ctx: Context) -> None:
+    """Raise CommandError on an unconfirmed primary. For a command that propagates although it is not flagged as a write."""
+    if ctx.node.replication.must_keep_offset:
+        raise CommandError(DOWN.text)
 
 
 def build_save_options(node: Node) -> SaveOptions:

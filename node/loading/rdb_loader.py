@@ -246,7 +246,8 @@ class RdbLoader:
         """
         if self._core.config.appendonly:
             return False
-        return not (self._is_replica or self._must_keep_offset or self._replication.dataset.expiry.is_lazy)
+        must_keep_offset = self._must_keep_offset or self._replication.must_keep_offset
+        return not (self._is_replica or must_keep_offset or self._replication.dataset.expiry.is_lazy)
 
     def _count_native_keys(self, keys: int) -> None:
         """Add `keys`, the number of keys that the native engine has just loaded, to the total of loaded keys."""

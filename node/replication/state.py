@@ -281,7 +281,7 @@ class Replication:
         Called when a replica comes online. A replica at offset 0 is not advertised to cluster clients, because it may
         have no data.
         """
-        if self.is_feeding and not self.offset and self.replica_side is None and not self._core.flags.mask & _OFFSET_FROZEN:
+        if self.is_feeding and not self.offset and self.replica_side is None and not self.must_keep_offset:
             self._append(_PING)
 
     def forward(self, parts: Sequence[bytes], commands: Sequence[Args] = ()) -> None:
@@ -639,6 +639,11 @@ class Replication:
                 config.repl_backlog_ttl,
             )
             self.close_backlog()
+
+    @property
+    def must_keep_offset(self) -> bool:
+        """Whether this primary has a replication stream, and may add nothing to it because it is unconfirmed."""
+        return self.is_feeding and bool(self._core.flags.mask & _OFFSET_FROZEN)
 
     @property
     def is_stream_frozen(self) -> bool:

@@ -18,7 +18,7 @@ from hashslot.cluster.catalog import Catalog
 from hashslot.node.base.logs import log
 from hashslot.node.binary.errors import LoadError
 from hashslot.node.commands.arguments import parse_integer, parse_non_negative_integer
-from hashslot.node.commands.common import build_save_options
+from hashslot.node.commands.common import build_save_options, check_may_propagate
 from hashslot.node.commands.generic.objects import emulate_refcount
 from hashslot.node.commands.server.reload_aof import reload_aof
 from hashslot.node.keyspace.database import Database, Value
@@ -370,6 +370,7 @@ def _debug_change_repl_id(ctx: Context, args: Args) -> Reply:
 
 def _debug_replicate(ctx: Context, args: Args) -> Reply:
     """Handle DEBUG REPLICATE: propagate the given command without executing it."""
+    check_may_propagate(ctx)
     ctx.propagate(*args[2:])
     return OK
 

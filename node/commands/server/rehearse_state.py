@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from hashslot.node.clients.disconnect import disconnect_client
 from hashslot.node.commands.arguments import parse_integer
-from hashslot.node.commands.common import build_save_options
+from hashslot.node.commands.common import build_save_options, check_may_propagate
 from hashslot.node.commands.server.rehearse_clock import set_clock
 from hashslot.node.keyspace.database import Database, Value
 from hashslot.node.persistence.payload import dump, dump_functions
@@ -48,6 +48,7 @@ def rehearse_keep(ctx: Context, args: Args) -> Reply:
     """
     if len(args) > 2 and args[2].upper() != b"LOADED":
         raise CommandError(SYNTAX)
+    check_may_propagate(ctx)
     if len(args) > 2 and ctx.node.search.catalog != ctx.node.catalog_keeper.loaded:
         ctx.node.catalog_keeper.store(ctx.node.catalog_keeper.loaded)
     _adopt_current_data(ctx, args[:2])
@@ -58,6 +59,7 @@ def rehearse_keep(ctx: Context, args: Args) -> Reply:
 
 def rehearse_pin(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE PIN`: make RESET restore the current data and configuration until UNPIN."""
+    check_may_propagate(ctx)
     if not ctx.client.is_primary:
         _get_baseline_config(ctx.node)
         ctx.node.baselines.config = _copy_config(ctx.node)
@@ -68,6 +70,7 @@ def rehearse_pin(ctx: Context, args: Args) -> Reply:
 
 def rehearse_unpin(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE UNPIN`: make RESET restore the data of the last KEEP and the initial configuration again."""
+    check_may_propagate(ctx)
     baselines = ctx.node.baselines
     if not ctx.client.is_primary:
         baselines.config = baselines.initial_config
@@ -82,7 +85,8 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
 
     A primary replies once its replicas have reset too. The reply is a list from which the caller can detect topology
     changes: the number of replicas and, in cluster mode, the current epoch, the slot map's version and the number of
-    nodes. It is empty on a replica. It ends with `CATALOG_RESTORED` if the caller must reset all nodes again.
+    nodes. It is empty on a replica, and on an unconfirmed primary, which keeps its data. It ends with `CATALOG_RESTORED`
+    if the caller must reset all nodes again.
     """
     if len(args) > 2 and args[2].upper() != b"EXCEPT":
         raise CommandError(SYNTAX)
@@ -102,7 +106,7 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
         if node.fault_injection.directory is None:  # Otherwise the controlling program sets all nodes' clocks together.
             set_clock(ctx, ClockState())
         _restore_config(node, _get_baseline_config(node))
-    if not _handles_data(ctx):
+    if not _handles_data(ctx) or node.replication.must_keep_offset:
         return []
     cluster, replicas = node.cluster, len(node.replication.primary_side.online_replicas)
     reply: list[Reply] = [replicas]
@@ -163,6 +167,7 @@ def rehearse_changes(ctx: Context, args: Args) -> Reply:
 
 def rehearse_documents(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE DOCUMENTS index [key ...]`: make these keys the index's documents, as if written in this order."""
+    check_may_propagate(ctx)
     ctx.node.search.restore_documents({args[2]: args[3:]})
     ctx.propagate(*args)
     return OK
@@ -179,6 +184,7 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
 
     The changes are propagated as ordinary commands, so replicas and the AOF need no copy of their own.
     """
+    check_may_propagate(ctx)
     node, baselines = ctx.node, ctx.node.baselines
     data, saved_ms = baselines.checkpoint or (baselines.data, baselines.data_ms)
     if saved_ms is None or not _handles_data(ctx):
