@@ -11,11 +11,13 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from hashslot.cluster.ownership import pacing
 from hashslot.gossip.ids import NodeId
 
 BATCH_INTERVAL_MS: Final = 1000
-SETTLE_MS: Final = 200
-"""Delay between a move and its notification. The bus needs a few milliseconds, more on a busy machine."""
+SETTLE_MS: Final = pacing.PERIOD_MS + 300
+"""Delay between a move and its notification. Its announcement may wait for that period and a tick, and the bus needs a few
+milliseconds, more on a busy machine."""
 
 
 class SlotsMigrating(NamedTuple):

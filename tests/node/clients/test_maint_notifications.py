@@ -64,9 +64,9 @@ def test_many_moves_are_announced_once_per_second() -> None:
         notices += [(now_ms, one) for one in slots.poll({A: left, C: 0b11111 & ~left}, left & -left, [A], now_ms)]
     assert notices == [
         (0, SlotsMigrating(1)),
-        (300, SlotsMigrated(((A, C, 1),))),
-        (300, SlotsMigrating(0b1110)),
-        (1300, SlotsMigrated(((A, C, 0b1110),))),
+        (100 + SETTLE_MS, SlotsMigrated(((A, C, 1),))),
+        (100 + SETTLE_MS, SlotsMigrating(0b1110)),
+        (1100 + SETTLE_MS, SlotsMigrated(((A, C, 0b1110),))),
     ]
 
 
