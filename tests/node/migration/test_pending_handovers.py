@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from hashslot.cluster.ownership import handovers
+from hashslot.cluster.resharding.migration import Stage
 from hashslot.cluster.slots import key_slot
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.simulated.shards import PORTS, Shards
@@ -150,7 +149,7 @@ def test_slot_stays_with_a_target_that_dies_after_its_grant(is_synchronous):
 
 @both_modes
 @pytest.mark.parametrize("is_inherited", [False, True], ids=["source", "successor"])
-def test_keys_are_saved_if_their_grant_is_committed_to_a_forgotten_shard(is_inherited, is_synchronous, no_commits):
+def test_source_keeps_slot_and_keys_if_the_target_of_its_grant_is_forgotten(is_inherited, is_synchronous, no_commits):
     world = start_shards(sync_eligible=is_synchronous)
     world.pipeline(ME, "SET b 1")
     begin(world, EXPORT)
@@ -162,6 +161,23 @@ def test_keys_are_saved_if_their_grant_is_committed_to_a_forgotten_shard(is_inhe
         assert world.query(node_id, "CLUSTER", "FORGET", B) == b"OK"
     no_commits.undo()
     world.advance(3000)
-    assert world.nodes[source].node.cluster.slotmap.owner_of(SLOT) is None and not world.nodes[source].content()
-    (listed,) = world.pipeline(source, "DISCARDED LIST")[0]
-    assert (saved := json.loads(listed))["state"] == "saved" and saved["saved_count"] == 1
+    node = world.nodes[source].node
+    assert node.cluster.slotmap.owner_of(SLOT) == source and not node.migrations.paused_slots
+    assert list(world.nodes[source].content()) == [(0, b"b")]
+
+
+@pytest.mark.parametrize("pause_ms", [200, 1500], ids=["committed", "offered"])
+def test_export_to_a_forgotten_target_fails(pause_ms):
+    world = start_shards(cluster_require_full_coverage="no")
+    world.pipeline(ME, "SET b 1")
+    world.send(ME, EXPORT)
+    world.scheduler.run_until(lambda: world.nodes[ME].node.cluster.handovers.pending)
+    (job,) = world.nodes[ME].node.migrations.jobs
+    world.nodes[D].loop.suspend()
+    world.nodes[B].loop.close()
+    for node_id in (ME, C):
+        world.query(node_id, "CLUSTER", "FORGET", B)
+    world.advance(pause_ms)
+    world.nodes[D].loop.resume()
+    world.advance(3000)
+    assert job.stage is Stage.FAILED

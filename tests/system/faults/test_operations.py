@@ -1,5 +1,6 @@
 """What an operator meets after a fault, on real processes: restarts, waiting shards, discarded files and Valkey voters."""
 
+import json
 import os
 import shutil
 import signal
@@ -237,8 +238,8 @@ def test_slots_do_not_migrate_to_a_primary_below_min_sync_replicas(tmp_path):
         assert read(nodes, source) == b"two copies"
 
 
-def test_replica_that_is_promoted_during_an_import_keeps_only_the_slots_that_the_source_has_released(tmp_path):
-    """The test plays the source's side of two migrations. DELSLOTS stands for a handover that the replica has missed."""
+def test_replica_that_is_promoted_during_an_import_without_a_handover_number_saves_its_keys(tmp_path):
+    """The test plays the source's side of two migrations, as Valkey would. DELSLOTS stands for a grant that was missed."""
     with create_cluster(tmp_path, {}) as nodes, nodes.client(nodes.primary_of(0)) as source:
         target, replica = sorted(nodes.nodes_of(1), key=lambda node: node != nodes.primary_of(1))
         keys = [key for key in (b"%d" % number for number in range(30)) if key_slot(key) < 5000][:2]
@@ -253,6 +254,9 @@ def test_replica_that_is_promoted_during_an_import_keeps_only_the_slots_that_the
             source.execute_command("CLUSTER", "DELSLOTS", key_slot(keys[0]))
             nodes.kill(target)
         nodes.execute(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
-        until(lambda: nodes.execute(replica, "GET", keys[0]) == b"imported", "serving the released slot")
-        until(lambda: not nodes.execute(replica, "CLUSTER", "COUNTKEYSINSLOT", key_slot(keys[1])), "rid of the other")
+        for key in keys:
+            until(lambda key=key: not nodes.execute(replica, "CLUSTER", "COUNTKEYSINSLOT", key_slot(key)), "rid of the key")
+        sets = [json.loads(each) for each in nodes.execute(replica, "DISCARDED", "LIST")]
+        assert [(each["cause"], each["saved_count"]) for each in sets] == [("import", 1)] * 2
+        until(lambda: source.execute_command("CLUSTER", "ADDSLOTS", key_slot(keys[0])), "covered again")
         until(lambda: source.set(keys[1], "stays"), "still served by the source")

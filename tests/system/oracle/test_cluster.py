@@ -189,6 +189,7 @@ def test_redirects_match_real_servers(kind: str, tmp_path: Path) -> None:
     (directory / "nodes.conf").write_bytes(format_nodes_conf(make_two_node_state()))
     settings = MachineSettings(port=port, bus_port=port + 10000, node_timeout_ms=60_000)
     cluster = ClusterMachine.from_saved(make_two_node_state(), settings, random.Random(1), now_ms=START_MS - 8000)
+    cluster.members[OTHER].lacks_numbers = True  # Otherwise SETSLOT NODE would wait for its handover.
     for at in (START_MS - 7000, START_MS):
         cluster.step(Tick(), at)
     redis = Harness(cluster=cluster)
