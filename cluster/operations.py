@@ -336,9 +336,12 @@ class ClusterOperations:
     # Epochs -------------------------------------------------------------------------------------------------------
 
     def bump_epoch(self, now_ms: int) -> tuple[bool, int, list[Effect]]:
-        """CLUSTER BUMPEPOCH: return whether a new config epoch was taken, the resulting config epoch, and the effects."""
+        """CLUSTER BUMPEPOCH: return whether a new config epoch was taken, the resulting config epoch, and the effects.
+
+        As in Redis, it travels with the next pings. `redis-cli --cluster fix` takes a slot in this way before it protects
+        the keys on the previous owner, which an immediate announcement would discard.
+        """
         bumped = epochs.may_bump(self._core, now_ms) and epochs.bump_config_epoch_if_needed(self._core)
-        self._core.slotmap.news.is_unannounced |= bumped
         return bumped, self._core.myself.config_epoch, self._finish_step(now_ms)
 
     def set_config_epoch(self, epoch: int, now_ms: int) -> list[Effect]:

@@ -181,3 +181,12 @@ def test_export_to_a_forgotten_target_fails(pause_ms):
     world.nodes[D].loop.resume()
     world.advance(3000)
     assert job.stage is Stage.FAILED
+
+
+def test_override_by_redis_cli_leaves_time_to_protect_the_keys_on_the_source():
+    """`redis-cli --cluster fix` sends the source DELSLOTS and IMPORTING only after the new owner has taken the slot."""
+    world = start_shards(cluster_node_timeout="60000")
+    world.pipeline(ME, "SET b 1")
+    world.pipeline(B, "MULTI", f"CLUSTER DELSLOTS {SLOT}", f"CLUSTER ADDSLOTS {SLOT}", "CLUSTER BUMPEPOCH", "EXEC")
+    world.advance(30)
+    assert world.pipeline(ME, "GET b") == [b"1"]
