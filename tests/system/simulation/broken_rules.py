@@ -132,10 +132,9 @@ RULES: dict[str, BrokenRule] = {
             (epochs, "next_own_epoch", lambda core: epochs.max_known_epoch(core) + 1),
             (epochs, "next_election_epoch", lambda core: core.current_epoch + 1),
         ),
-        ("reshard",),
+        ("override",),
         "have owned .* in epoch",
-        "3x2",
-        first_seed=300,
+        "5x1",
     ),
     "advertise slots that a node no longer claims": BrokenRule(
         _make_patcher((SlotMap, "claimed_bits", SlotMap.bits)),

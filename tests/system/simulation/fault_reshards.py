@@ -124,7 +124,11 @@ def override(fault_run: FaultRun, random: Random) -> None:
         return
     slot, owner = random.choice(SLOTS[:3]), random.choice(primaries)
     fault_run.overridden.add(slot)
-    for host in dict.fromkeys(random.choices([owner, random.choice(primaries)], k=2)):
+    owners = dict.fromkeys(random.choices([owner, random.choice(primaries)], k=2), owner)
+    if random.random() < 0.3:  # Another primary takes the slot at the same moment.
+        rival = random.choice(primaries)
+        owners[rival] = rival
+    for host, owner in owners.items():
         assert isinstance(host, FaultRunNode)
         with suppress(ClusterError):
             if host.running and not host.mover.is_migrating(slot):

@@ -133,6 +133,7 @@ def test_epoch_on_a_lost_disk_counts_only_if_another_node_knew_it(epoch_known: b
     fault_run.overridden.update(slots)
     second.apply_effects(second.cluster.operations.del_slots(slots, second.now_ms))
     second.apply_effects(second.cluster.operations.add_slots(slots, second.now_ms))
+    fault_run.overridden.clear()
     second.cluster.myself.config_epoch = epoch - 1
     with pytest.raises(AssertionError, match="n1 acknowledges a write") if epoch_known else nullcontext():
         fault_run.on_write_acknowledged(second, value)
