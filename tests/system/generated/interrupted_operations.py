@@ -79,13 +79,24 @@ class InterruptedOperations:
         return bool(hosts) and self._send(hosts[0], "BGREWRITEAOF")
 
     def bump_epoch(self, random: Random) -> bool:
-        """Send BUMPEPOCH to a primary, preferably one whose replica is paused and so misses it."""
+        """Send BUMPEPOCH to a primary, preferably one whose replica is paused and so misses it, or one that restarts."""
+        if (down := [host for host in self._world.hosts if not host.is_running]) and random.random() < 0.7:
+            return self._bump_epoch_after_restart(random.choice(down))
         primaries = [host for host, view in self._get_views().items() if view.myself.is_primary]
         unheard = [host for host in primaries if set(self._faults.list_shard(host)) & set(self._faults.paused) - {host}]
         if not primaries:
             return False
         self._faults.involved = [host := random.choice(unheard or primaries)]
         return self._send(host, "CLUSTER", "BUMPEPOCH")
+
+    def _bump_epoch_after_restart(self, host: Host) -> bool:
+        """Repeat BUMPEPOCH while `host` rejoins the cluster."""
+        if not self._world.actors.poll(lambda: host.is_running, 4 * self._world.node_timeout_s, 0.005):
+            return False
+        for step in range(20):
+            self._send(host, "CLUSTER", "BUMPEPOCH")
+            self._world.actors.sleep(step / 1000)
+        return True
 
     def forget_replica(self, random: Random) -> bool:
         """Remove a replica from the cluster, perhaps reset it, and add it again."""
@@ -145,8 +156,11 @@ class InterruptedOperations:
         slot = 0 if random.random() < 0.15 else key_slot(self._choose_key(random).encode())
         return bool(move := self._choose_move(slot, random)) and self._move_atomically(slot, *move)
 
-    def _move_key_by_key(self, key: str, source: Host, target: Host, random: Random) -> bool:
-        """Move the slot of `key`, and leave it open at the first error, as the tools do. Return whether it has moved."""
+    def _move_key_by_key(self, key: str, source: Host, target: Host, random: Random, commands: int = 5) -> bool:
+        """Move the slot of `key`, and return whether it has moved.
+
+        It is left open at the first error, as the tools do, or after the first `commands` of the five.
+        """
         world, slot = self._world, key_slot(key.encode())
         migration = KeyMigration([self._record.shards[host.name] for host in (source, target)], world.now_s)
         self._record.key_migrations.setdefault(key, []).append(migration)
@@ -163,7 +177,7 @@ class InterruptedOperations:
             )
         ):
             world.actors.sleep(random.choice(gaps_s) * bool(number))
-            if not self._send(host, *request):
+            if number == commands or not self._send(host, *request):
                 self._busy_slots.remove(slot)
                 return False
         migration.end_s = world.now_s
@@ -177,6 +191,13 @@ class InterruptedOperations:
         key = self._choose_key(random)
         if move := self._choose_move(key_slot(key.encode()), random):
             self._move_key_by_key(key, *move, random)
+        return bool(move)
+
+    def abandon_key_migration(self, random: Random) -> bool:
+        """Begin to move a slot with a tool that is then killed."""
+        key = self._choose_key(random)
+        if move := self._choose_move(key_slot(key.encode()), random):
+            self._move_key_by_key(key, *move, random, commands=random.choice((2, 3, 3, 4)))
         return bool(move)
 
     def move_slot_back_and_forth(self, random: Random) -> bool:

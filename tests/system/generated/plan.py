@@ -112,7 +112,7 @@ OVERLAPPING_FAULTS = {
 INTERRUPTED_OPERATIONS = {
     "start_atomic_migration": 4, "start_key_migration": 3, "move_slot_back_and_forth": 4, "start_failover": 2,
     "start_full_sync": 1, "start_rewrite": 1, "bump_epoch": 2, "send_misleading_setslot": 1, "override_owner": 1,
-    "forget_replica": 1,
+    "forget_replica": 1, "abandon_key_migration": 1,
 }  # fmt: skip
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from hashslot.cluster import catalog, roles
-from hashslot.cluster.failover import isolated_primary, restarts
+from hashslot.cluster import catalog, epochs, roles
+from hashslot.cluster.failover import isolated_primary
 from hashslot.cluster.ownership import claims, handovers
 from hashslot.gossip import detector
 from hashslot.node.aof.append_only_file import AppendOnlyFile
@@ -15,7 +15,7 @@ from hashslot.node.net import bus
 from hashslot.node.persistence import storage
 from hashslot.node.queries import catalog_exchange
 from hashslot.node.queries.catalog_keeper import CatalogKeeper
-from tests.support.disabling import returning, without
+from tests.support.disabling import returning, unchecked, without
 from tests.support.simulated.patching import replace_everywhere
 from tests.system.generated.thresholds import migrate_as_commands
 
@@ -63,8 +63,9 @@ def _move_slots_as_in_redis() -> None:
     returning(handovers, "is_numbered_move", False).start()
 
 
-def _confirm_restarted_primaries_at_once() -> None:
-    returning(restarts, "is_confirmed", True).start()
+def _let_restarted_primaries_take_epochs() -> None:
+    without(epochs, "may_bump", "return core.is_confirmed and", "return not core.is_confirmed or").start()
+    unchecked(epochs, "_take_next_own_epoch").start()
 
 
 def _leave_replicas_with_old_epochs() -> None:
@@ -82,7 +83,7 @@ def _keep_primaries_that_their_replicas_reach() -> None:
 
 REMOVALS = {
     "handover-numbers": _move_slots_as_in_redis,
-    "restart-confirmation": _confirm_restarted_primaries_at_once,
+    "restart-confirmation": _let_restarted_primaries_take_epochs,
     "replica-epoch-update": _leave_replicas_with_old_epochs,
     "open-slot-update": _leave_open_slots_with_former_primaries,
     "isolated-primary-failover": _keep_primaries_that_their_replicas_reach,

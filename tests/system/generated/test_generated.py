@@ -33,7 +33,7 @@ from tests.system.generated.searches import CATALOG_CHANGES
 
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127, 800037, 800076, 3000111, 5000086, 6000135, 6000167, 6400146)
 PROCESS_SEEDS = (7,)
-OVERLAPPING_SEEDS = (7, 13, 113, 168849014, 380315038, 380315077)
+OVERLAPPING_SEEDS = (7, 13, 89, 176, 246, 266)
 
 _WITHOUT_TEMPLATE = {
     "clients._copy_through_dump": ("RESTORE", "BF.LOADCHUNK", "CF.LOADCHUNK"),
@@ -140,12 +140,12 @@ def test_fixed_seeds_include_every_client_operation_and_feature() -> None:
     assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses", "delay_input"} - steps == set()
     features = plans[0].features.__struct_fields__
     constant = [name for name in features if len({getattr(plan.features, name) for plan in plans}) == 1]
-    assert constant == ["processes", "upgrade_from"]
+    assert constant == ["processes", "upgrade_from", "node_timeout_ms", "moving_keys"]  # Overlapping plans vary the last two.
 
 
 def test_fixed_seeds_include_every_overlapping_fault() -> None:
     steps = {step.name for seed in OVERLAPPING_SEEDS for step in generate_overlapping_plan(seed).operations}
-    assert steps == {*OVERLAPPING_FAULTS, *INTERRUPTED_OPERATIONS}
+    assert steps == {*OVERLAPPING_FAULTS, *INTERRUPTED_OPERATIONS, "check_progress", "wait_for_recovery"}
 
 
 def test_reduction_keeps_only_what_the_failure_needs() -> None:

@@ -37,7 +37,7 @@ _CASES = {
         "pause_process bump_epoch kill_process check_progress",
         "no progress",
     ),
-    "open-slot-update": (0, _SIX_NODES, "append_and_read", "start_key_migration kill_process", "endless redirects"),
+    "open-slot-update": (0, _SIX_NODES, "append_and_read", "abandon_key_migration start_failover", "endless redirects"),
     "isolated-primary-failover": (
         0,
         _SIX_NODES,
