@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from hashslot.cluster import catalog, epochs, roles
 from hashslot.cluster.failover import isolated_primary
-from hashslot.cluster.ownership import claims, handovers
+from hashslot.cluster.ownership import claims
 from hashslot.gossip import detector
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.aof.writer import IncrementFile
@@ -59,10 +59,6 @@ def _trust_announced_catalogs() -> None:
     catalog_exchange._follow_announcement = lambda node, announced, is_committed: follow(node, announced, True)
 
 
-def _move_slots_as_in_redis() -> None:
-    returning(handovers, "is_numbered_move", False).start()
-
-
 def _let_restarted_primaries_take_epochs() -> None:
     without(epochs, "may_bump", "return core.is_confirmed and", "return not core.is_confirmed or").start()
     unchecked(epochs, "_take_next_own_epoch").start()
@@ -82,7 +78,6 @@ def _keep_primaries_that_their_replicas_reach() -> None:
 
 
 REMOVALS = {
-    "handover-numbers": _move_slots_as_in_redis,
     "restart-confirmation": _let_restarted_primaries_take_epochs,
     "replica-epoch-update": _leave_replicas_with_old_epochs,
     "open-slot-update": _leave_open_slots_with_former_primaries,

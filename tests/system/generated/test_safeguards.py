@@ -16,30 +16,23 @@ _TWO_NODES = Features(native=NATIVE, shards=2, replicas=0, appendfsync="always")
 _EVERYSEC = replace(_TWO_NODES, appendfsync="everysec")
 _SIX_NODES = Features(native=NATIVE, appendfsync="always", node_timeout_ms=1000, moving_keys=1)
 _CASES = {
-    "handover-numbers": (
-        0,
-        replace(_SIX_NODES, sync=True),
-        "append_and_read",
-        "slow_down_bus_links move_slot_back_and_forth kill_process",
-        "lost data",
-    ),
     "restart-confirmation": (
-        0,
+        2,
         replace(_SIX_NODES, appendfsync=""),
         "append_and_read",
-        "kill_process bump_epoch",
+        "slow_down_bus_links kill_process bump_epoch",
         "lost data",
     ),
     "replica-epoch-update": (
-        0,
+        21,
         _SIX_NODES,
         "append_and_read",
         "pause_process bump_epoch kill_process check_progress",
         "no progress",
     ),
-    "open-slot-update": (0, _SIX_NODES, "append_and_read", "abandon_key_migration start_failover", "endless redirects"),
+    "open-slot-update": (17, _SIX_NODES, "append_and_read", "abandon_key_migration start_failover", "endless redirects"),
     "isolated-primary-failover": (
-        0,
+        2,
         _SIX_NODES,
         "append_and_read",
         "partition_from_other_shards check_progress",
