@@ -174,10 +174,6 @@ class SlotMap:
         """Return a bitmask (bit n is slot n) of the slots assigned to `node` that its pings still advertise."""
         return self._bits.get(node, 0) & ~self.unclaimed
 
-    def is_unclaimed(self, slot: int) -> bool:
-        """Return whether `slot` is unassigned, or its recorded owner no longer advertises it in its pings."""
-        return self.owner_of(slot) is None or bool(self.unclaimed >> slot & 1)
-
     def ranges_of(self, node: NodeId) -> list[SlotRange]:
         """Return the slots that `node` owns as a minimal list of ranges, in ascending order."""
         ranges = self._ranges.get(node)

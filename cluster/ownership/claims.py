@@ -147,7 +147,8 @@ def apply_claim(
         if will_yield and (won | inherited) & refused & slotmap.bits(core.myself.id):
             transfers.outbid(core, epoch, f"{claimant.display_name} claims this node's slots without their data", now_ms)
         won, inherited = won & ~refused, inherited & ~refused
-    handovers.record_override(core, won & ~inherited, claimant)
+    if is_complete or held:  # An UPDATE does not say which shard a new primary has joined.
+        handovers.record_override(core, won & ~inherited, claimant)
     # Redis before 7.2 has no shard IDs, and a replica may have moved into this shard without this node's knowledge.
     transfers.transfer_slots(core, won | inherited, claimant, is_failover=not claimed & ~own_bits)
     slotmap.unclaimed |= inherited & current & ~claimed

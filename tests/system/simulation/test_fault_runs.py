@@ -93,6 +93,7 @@ def test_invariants_hold_under_one_kind_of_fault(kind: str) -> None:
         pytest.param(
             820_302, "3x2", DEFAULT_KINDS, id="replica-that-joins-a-failed-primary-from-another-shard-is-no-candidate"
         ),
+        pytest.param(1257, "3x2", DEFAULT_KINDS, id="new-node-is-sent-a-record-that-names-the-wrong-shard"),
         pytest.param(810_289, "3x3", DEFAULT_KINDS, id="held-reply-is-sent-when-its-slot-has-moved-and-is-down"),
     ],
 )

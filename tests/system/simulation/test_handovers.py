@@ -123,6 +123,19 @@ def test_update_from_a_node_that_has_lost_its_numbers_in_a_restart_moves_no_slot
     assert_settles_on(shard, target)
 
 
+def test_record_counts_as_a_claim_only_once_its_shard_has_confirmed_it():
+    """Its sender may have missed an override, and an UPDATE would then take the slot from the real owner."""
+    shard = Shard(sync_eligible=False)
+    source, target, other = shard.primary, *shard.voters
+    shard.world.network.partition([other.name], [target.name])
+    move_key_by_key(source, target)
+    slotmap = other.cluster.slotmap
+    shard.world.run_until(lambda: slotmap.owner_of(SLOT) == target.id, TIMEOUT_MS // 2)
+    assert not slotmap.claimed_bits(target.id) >> SLOT & 1
+    assert_settles_on(shard, target)
+    assert slotmap.claimed_bits(target.id) >> SLOT & 1
+
+
 def test_record_reaches_a_target_that_the_source_cannot_reach():
     shard = Shard(sync_eligible=False)
     source, target = shard.primary, shard.voters[0]
