@@ -81,8 +81,8 @@ def test_keys_of_every_type_are_reported_restored_and_dismissed_over_tls(secured
 
     expected, count = describe(loser), loser.client.dbsize()
     assert "No problem found" in run("check", *tool, "viewer", "--wait", 10).output
-    loser.client.pexpire("{b}expires", 1500)
-    expiry_s = time.time() + 1.5
+    loser.client.pexpire("{b}expires", 8000)  # The claim travels with a routine ping, which can take seconds.
+    expiry_s = time.time() + 8
     override(claimant)
     until_saved(loser)
     until_agreed(*tool, "admin")

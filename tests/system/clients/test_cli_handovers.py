@@ -5,6 +5,7 @@ The tests of one mode share a cluster, and each uses slots of its own.
 
 from __future__ import annotations
 
+import re
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -54,6 +55,10 @@ def list_slots(nodes, index):
     return sorted(
         slot for low, high, owner, *_ in ranges if owner[1] == nodes.nodes[index].port for slot in range(low, high + 1)
     )
+
+
+def read_current_epoch(node):
+    return re.search(rb"cluster_current_epoch:(\d+)", node.execute("CLUSTER", "INFO"))[1]
 
 
 def fill(client, slots):
@@ -114,6 +119,8 @@ def test_fix_keeps_all_keys_of_a_half_moved_slot(nodes, client, kind, moved):
     target.execute("CLUSTER", "SETSLOT", slot, "IMPORTING", nodes.ids[2])
     source.execute("CLUSTER", "SETSLOT", slot, "MIGRATING", nodes.ids[0])
     source.execute("MIGRATE", "127.0.0.1", target.port, "", 0, 5000, "KEYS", *list(values)[:moved])
+    # The tool's BUMPEPOCH loses to an earlier one of which its node has yet to hear, as in Redis.
+    until(lambda: len({read_current_epoch(node) for node in nodes.servers}) == 1, "in one epoch", 30)
     run_tool(nodes, kind, "fix")
     if moved > 1 and source.execute("DISCARDED", "LIST"):
         # The tool's override has raced with a routine ping. Redis would have deleted the remaining keys.
