@@ -228,6 +228,15 @@ class InterruptedOperations:
         self._busy_slots.remove(slot)
         return is_sent
 
+    def open_and_close_spare_slot(self, random: Random) -> bool:
+        """Begin a move and cancel it, which nodes.conf may forget. Only `test_safeguards.py` plans this step."""
+        slot = key_slot(SPARE_KEY.encode())
+        if not (move := self._choose_move(slot, random)):
+            return False
+        source, target = move
+        self._send(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.node_id)
+        return self._send(target, "CLUSTER", "SETSLOT", slot, "STABLE")
+
     def override_owner(self, random: Random) -> bool:
         """Let primaries take a slot without keys from each other, without a migration."""
         slot, previous = key_slot(SPARE_KEY.encode()), None

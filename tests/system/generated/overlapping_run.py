@@ -14,7 +14,7 @@ from tests.system.generated.connection import PATIENCE_S
 from tests.system.generated.interrupted_operations import BAN_S, InterruptedOperations
 from tests.system.generated.operations import Operations
 from tests.system.generated.overlapping_faults import OverlappingFaults
-from tests.system.generated.plan import INTERRUPTED_OPERATIONS, Plan, Step
+from tests.system.generated.plan import Plan, Step
 from tests.system.generated.progress import ProgressChecker
 from tests.system.generated.promises import RESYNC_S, UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
 from tests.system.generated.recorded_clients import KEYS, RecordedClient
@@ -85,7 +85,7 @@ class OverlappingRun:
             world.actors.poll(lambda: all(actor.dead for actor in self._steps), 5 * world.node_timeout_s, 0.1)
             world.actors.sleep(RESYNC_S)
         else:
-            is_operation = step.name in INTERRUPTED_OPERATIONS
+            is_operation = hasattr(self._operations, step.name)
             act = getattr(self._operations if is_operation else self._faults, step.name)
             self._steps.append(actor := world.actors.spawn(lambda: world.counts.update({step.name: int(act(random))})))
             gaps_s = (0.01, 0.05, 0.3, 1) if is_operation else (0.02, 0.5, 2)

@@ -40,7 +40,7 @@ _CASES = {
     ),
     "aof-fsync": (0, _TWO_NODES, "append_and_read", "power_off_all_hosts", "lost data"),
     "import-fsync": (3, _EVERYSEC, "append_and_read", "start_atomic_migration power_off_all_hosts", "lost data"),
-    "nodes-conf-fsync": (0, _TWO_NODES, "append_and_read", "start_key_migration power_off_all_hosts", "lost node"),
+    "nodes-conf-fsync": (0, _TWO_NODES, "append_and_read", "open_and_close_spare_slot power_off_all_hosts", "lost node"),
     "boot-id": (0, replace(_EVERYSEC, sync=True), "append_and_read", "power_off_all_hosts", "lost data"),
     "stream-state": (0, replace(_TWO_NODES, small_thresholds=True), "process_stream", "migrate_atomically", "different"),
     "loaded-catalog-check": (0, _TWO_NODES, "search_documents", "add_used_primary", "different"),
