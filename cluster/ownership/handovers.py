@@ -123,7 +123,7 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_target_undecided(core: ClusterCore, shard: str) -> bool:
-    """Return whether this node knows no primary of `shard`, and yet cannot tell that the shard has left the cluster."""
+    """Return whether this node knows no primary of `shard`, although the shard may still be in the cluster."""
     members = (each for each in core.members.values() if not each.lacks_numbers)
     return not core.find_shard_primary(shard) and any(each.shard_id in (None, shard) for each in members)
 

@@ -49,9 +49,7 @@ _BAD_SETSLOT = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try C
     since="3.0.0",
     summary="Marks a slot as importing, migrating or stable, or sets its owner.",
     history=(("8.0.0", "Takes `TIMEOUT`."),),
-    changes=(
-        NewOptions(NOT_IN_REDIS, "TIMEOUT", "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"),
-    ),
+    changes=(NewOptions(NOT_IN_REDIS, "TIMEOUT", _BAD_SETSLOT),),
 )
 def setslot(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SETSLOT: mark a slot as importing, migrating or stable, or set its owner.
