@@ -128,7 +128,7 @@ class RdbLoader:
         self._chunk_bytes = CHUNK_BYTES
         self._records = RecordLoader(replication.dataset)
         self._aux_fields = self._records.aux_fields
-        self._is_replica = self._must_keep_offset = False
+        self._is_replica = self._began_unconfirmed = False
         self.started_ms = core.now_ms
         self._progress_logger = LoadProgressLogger(core)
         self.size = 0
@@ -156,7 +156,7 @@ class RdbLoader:
         core = self._core
         self._loading.begin(self)
         self._is_replica = self._replication.is_replica or (core.cluster is not None and core.cluster.myself.is_replica)
-        self._must_keep_offset = core.cluster is not None and not core.cluster.is_confirmed
+        self._began_unconfirmed = self._replication.is_unconfirmed
         log.log(NOTICE, "Loading RDB from %s, %d bytes", self._path, self.size)
         try:
             size = _FIRST_BYTES
@@ -246,8 +246,8 @@ class RdbLoader:
         """
         if self._core.config.appendonly:
             return False
-        must_keep_offset = self._must_keep_offset or self._replication.must_keep_offset
-        return not (self._is_replica or must_keep_offset or self._replication.dataset.expiry.is_lazy)
+        is_unconfirmed = self._began_unconfirmed or self._replication.is_unconfirmed
+        return not (self._is_replica or is_unconfirmed or self._replication.dataset.expiry.is_lazy)
 
     def _count_native_keys(self, keys: int) -> None:
         """Add `keys`, the number of keys that the native engine has just loaded, to the total of loaded keys."""

@@ -41,7 +41,6 @@ from hashslot.node.state.core import NodeCore
 HANDOVER_OPTION = b"HANDOVER"
 _NO_TARGET = b"-"
 _REPLICA = int(SlowPathFlags.REPLICA)
-_OFFSET_FROZEN = int(SlowPathFlags.OFFSET_FROZEN)
 _KEYS_PER_SLICE = 512
 _KEYS_PER_COMMAND = 128
 _FROZEN_RETRY_MS = 10
@@ -165,7 +164,7 @@ class SlotCleaner:
 
         A True result also arranges for the waiting clients to be resumed.
         """
-        if self._unconfirmed or self._must_keep_offset():
+        if self._unconfirmed or self._replication.is_unconfirmed:
             return False  # The request may be what ends that wait.
         is_busy = any(slot in self._unsaved or slot in self._saved for slot in slots)
         self._has_postponed_clients |= is_busy
@@ -320,7 +319,7 @@ class SlotCleaner:
         """Return whether this primary has restarted or has been partitioned, and may be about to learn of a successor."""
         cluster = self._core.cluster
         assert cluster is not None
-        return self._must_keep_offset() or lease.may_have_been_replaced(cluster, self._core.io.monotonic_ms())
+        return self._replication.is_unconfirmed or lease.may_have_been_replaced(cluster, self._core.io.monotonic_ms())
 
     # Deleting ---------------------------------------------------------------------------------------------------------
 
@@ -345,7 +344,7 @@ class SlotCleaner:
             self._leave_to_primary()
         if self._unconfirmed and not self._may_have_been_replaced():
             self._save_unconfirmed_slots()
-        if (self._slots or self._callbacks) and self._must_keep_offset():
+        if (self._slots or self._callbacks) and self._replication.is_unconfirmed:
             return _FROZEN_RETRY_MS
         budget = _KEYS_PER_SLICE
         while self._slots and budget > 0:
@@ -356,15 +355,6 @@ class SlotCleaner:
             self._has_postponed_clients = False
             self._core.io.resume_clients()
         return 1 if self._slots else _FROZEN_RETRY_MS if self._unconfirmed else None
-
-    def _must_keep_offset(self) -> bool:
-        """Return whether this node has restarted and must propagate nothing yet.
-
-        The stream's flag follows the cluster state only after a step's effects, and the step that confirms this node may
-        also commit a handover.
-        """
-        core = self._core
-        return core.cluster is not None and (not core.cluster.is_confirmed or bool(core.flags.mask & _OFFSET_FROZEN))
 
     def _delete_keys(self, slot: int, count: int) -> int:
         """Delete up to `count` keys of `slot`, and propagate that as UNLINK commands.
@@ -392,7 +382,7 @@ class SlotCleaner:
 
     def _run_due_callbacks(self) -> None:
         """Call and forget each `on_done` callback given to `clean_slots` whose slots have now all been emptied."""
-        if self._must_keep_offset():
+        if self._replication.is_unconfirmed:
             return  # A callback propagates the end of an import.
         for entry in list(self._callbacks):
             if not any(slot in self for slot in entry[0]):

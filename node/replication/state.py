@@ -641,9 +641,18 @@ class Replication:
             self.close_backlog()
 
     @property
+    def is_unconfirmed(self) -> bool:
+        """Whether this primary may lack data that a replica has, and so must delete and propagate nothing.
+
+        `SlowPathFlags.OFFSET_FROZEN` follows the cluster state only after the effects of a step, so both are read.
+        """
+        core = self._core
+        return core.cluster is not None and (not core.cluster.is_confirmed or bool(core.flags.mask & _OFFSET_FROZEN))
+
+    @property
     def must_keep_offset(self) -> bool:
         """Whether this primary has a replication stream, and may add nothing to it because it is unconfirmed."""
-        return self.is_feeding and bool(self._core.flags.mask & _OFFSET_FROZEN)
+        return self.is_feeding and self.is_unconfirmed
 
     @property
     def is_stream_frozen(self) -> bool:
