@@ -46,7 +46,7 @@ def _find_set(ctx: Context, name: bytes) -> DiscardedSet | None:
 
 group.container(
     "DISCARDED",
-    since="0.3.0",
+    since="0.4.0",
     redis_since=NOT_IN_REDIS,
     summary="Manages the keys that this node has dropped without handing them over.",
 )
@@ -56,7 +56,7 @@ group.container(
     "DISCARDED LIST",
     arity=2,
     flags=_FLAGS,
-    since="0.3.0",
+    since="0.4.0",
     is_always_accepted=True,
     summary="Describes each discarded set as a JSON object.",
     complexity="O(N) for N sets.",
@@ -73,7 +73,7 @@ def discarded_list(ctx: Context, args: Args) -> Reply:
     "DISCARDED READ name offset",
     arity=4,
     flags=_FLAGS | Flag.ADMIN,
-    since="0.3.0",
+    since="0.4.0",
     is_always_accepted=True,
     summary="Returns up to 256 KiB of the RDB file of a discarded set.",
     of="DISCARDED",
@@ -94,7 +94,7 @@ def discarded_read(ctx: Context, args: Args) -> Reply:
     "DISCARDED DELETE name",
     arity=3,
     flags=_FLAGS | Flag.ADMIN,
-    since="0.3.0",
+    since="0.4.0",
     is_always_accepted=True,
     summary="Deletes a discarded set and its files.",
     of="DISCARDED",
@@ -110,4 +110,4 @@ def discarded_delete(ctx: Context, args: Args) -> Reply:
     return 1
 
 
-add_help(group, "DISCARDED", since="0.3.0")
+add_help(group, "DISCARDED", since="0.4.0")
