@@ -25,11 +25,11 @@ COPIED = (
     "tests/system/simulation",
 )
 COMPILED = {
-    "hashslot/gossip": "core cron detector events gossip_section ids inbound machine members messages outbox pings "
-    "verification",
+    "hashslot/gossip": "core cron detector events gossip_section heartbeats ids inbound machine members messages outbox "
+    "pings verification",
     "hashslot/cluster": "core epochs events health idle machine roles saved_state settings slotmap transitions",
-    "hashslot/cluster/failover": "elections failover_state lease lease_state manual_failover primary_link "
-    "replica_migration restarts voting write_confirmation",
+    "hashslot/cluster/failover": "elections failover_state hidden_majority isolated_primary lease lease_state "
+    "manual_failover primary_link replica_migration restarts voting write_confirmation",
     "hashslot/cluster/ownership": "claims pacing transfers",
     "hashslot/cluster/synchronous": "in_sync_set sync_epochs sync_queries sync_state sync_waits",
     "hashslot/node/replies": "gate held_replies reply_tracker",
@@ -55,7 +55,9 @@ from setuptools import setup
 
 # mypyc leaves out what mypy takes for unreachable, which it is not where a call has changed an attribute.
 options = ["--follow-imports=silent", "--warn-unreachable"]
-modules = mypycify([*options, *sys.argv[1:]], opt_level="1", debug_level="0", multi_file=True)
+modules = mypycify([*options, *sys.argv[1:]], opt_level="2", debug_level="0", multi_file=True)
+for module in modules if sys.platform == "linux" else ():
+    module.extra_compile_args += ["-fno-semantic-interposition", "-fno-plt", "-fno-stack-protector"]
 setup(ext_modules=modules, packages=[], script_args=["build_ext", "--inplace"])
 """
 
