@@ -135,9 +135,7 @@ def bump_config_epoch_if_needed(core: ClusterCore) -> bool:
 def resolve_collision(core: ClusterCore, sender: Member, now_ms: int) -> None:
     """Take a new config epoch if this primary and the primary `sender` have the same one and this node has the lower ID."""
     myself = core.myself
-    if sender.config_epoch != myself.config_epoch or not sender.is_primary or not myself.is_primary:
-        return
-    if sender.id <= myself.id or not may_bump(core, now_ms):
+    if sender.config_epoch != myself.config_epoch or sender.id <= myself.id or not may_bump(core, now_ms):
         return
     _take_next_own_epoch(core)
     core.outbox.log(

@@ -128,6 +128,10 @@ def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, he
                 f"A failover occurred in shard {sender.shard_id}; node {sender.display_name} lost its slots to node "
                 f"{primary.display_name} with a config epoch of {primary.config_epoch}",
             )
+    if sender.id == core.succession.predecessor:
+        core.succession.predecessor = None
+    if same_shard and primary is core.myself and primary.is_voter and core.is_confirmed:
+        core.assign_slots(core.slotmap.bits(sender.id), primary)  # An override that this successor had missed.
     if sender.slot_count:
         core.outbox.log(
             Level.NOTICE,
@@ -180,6 +184,7 @@ def replicate(core: ClusterCore, primary: Member) -> None:
         set_shard(myself, primary.shard_id)
     _end_previous_role(core, changes_shard=changes_shard)
     core.start_replicating(primary)
+    core.slotmap.news.receivers.add(primary.id)  # A successor outbids its predecessor until it knows of this.
     core.outbox.mark_changed()
 
 

@@ -348,8 +348,8 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
     # later.
     core.lease.granted_ms = max(core.lease.granted_ms, election.due_ms)
     core.lease.needed = True
-    if election.is_manual:
-        lease.begin_handover(core, now_ms)
+    if election.is_manual:  # Hold the clients, because a synchronous winner needs a round before it serves.
+        core.lease.handover_until_ms = now_ms + core.settings.node_timeout_ms // lease.SUCCESSOR_WAIT_DIVISOR
     promote(core, primary, now_ms)
 
 
@@ -388,6 +388,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     voting.inherit_votes(core, now_ms)
     if former_may_serve:
         restarts.on_election_won(core, primary, now_ms)
+    core.succession.predecessor = None if primary.lacks_numbers else primary.id
     if is_takeover or sync_queries.is_foreign(primary):
         sync_epochs.force(core)
     core.election = Election()

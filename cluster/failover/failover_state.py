@@ -256,6 +256,8 @@ class Succession(Struct):
     """The primary that it replaced, or None if it need not wait."""
     lease_end_ms: int = 0
     """When the former primary's lease expires at the latest."""
+    predecessor: NodeId | None = None
+    """The primary that it replaced, until that has stepped down or has been outbid (`ownership/claims.py`)."""
 
 
 class Vote(Struct, frozen=True):

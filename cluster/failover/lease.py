@@ -178,11 +178,6 @@ def serves_until_ms(core: ClusterCore) -> int | None:
     return expiry_ms(core) if core.lease.until_ms is None or is_outdated else core.lease.until_ms
 
 
-def begin_handover(core: ClusterCore, now_ms: int) -> None:
-    """Hold the clients of a node that has won a manual failover. In synchronous mode it needs a round before it serves."""
-    core.lease.handover_until_ms = now_ms + core.settings.node_timeout_ms // SUCCESSOR_WAIT_DIVISOR
-
-
 def end_handover_if_serving(core: ClusterCore) -> None:
     """Stop holding clients once the winner of a manual failover serves. A later outage then gives them CLUSTERDOWN."""
     if core.ok:
@@ -207,8 +202,7 @@ def check_and_renew(core: ClusterCore, now_ms: int) -> None:
     wall_jump_ms = max(0, core.gossip.wall_ahead_ms - lease.wall_ahead_ms) if lease.checked_ms else 0
     lease.checked_ms, lease.wall_ahead_ms = now_ms, core.gossip.wall_ahead_ms
     if not is_needed(core):
-        _end_revalidation(lease)
-        lease.until_ms = None
+        _end_revalidation(lease, None)
         return
     suspended_ms = gap_ms + wall_jump_ms
     was_suspended = suspended_ms > min(SUSPEND_THRESHOLD_MS, core.settings.node_timeout_ms // 2)
@@ -243,7 +237,7 @@ def ping_voters(core: ClusterCore, now_ms: int, *, acked_since_ms: int, max_wait
     """
     remaining = core.slotmap.owner_count if everyone else quorum(core.slotmap.owner_count) - 1
     pinged = False
-    for voter in sorted(other_voters(core), key=_latest_ack_first):
+    for voter in sorted(other_voters(core), key=lambda voter: -voter.acked_ping_ms):
         link = voter.link
         if remaining == 0:
             break
@@ -261,11 +255,6 @@ def ping_voters(core: ClusterCore, now_ms: int, *, acked_since_ms: int, max_wait
     return pinged
 
 
-def _latest_ack_first(member: Member) -> int:
-    """Sort key that puts the member with the most recently acknowledged ping first."""
-    return -member.acked_ping_ms
-
-
 # Revalidation after a suspension --------------------------------------------------------------------------------------
 
 
@@ -279,8 +268,6 @@ def _begin_revalidation(core: ClusterCore, suspended_ms: int, now_ms: int) -> No
     cron.adjust_after_suspend(core.gossip, now_ms)
     lease.granted_ms = min(lease.granted_ms, now_ms - 1)
     lease.revalidating_since_ms = now_ms
-    lease.in_second_round = False
-    lease.alleged_owners.clear()
     core.outbox.log(
         Level.WARNING,
         f"This process was suspended for {suspended_ms} ms; holding clients until a majority has confirmed its slots.",
@@ -328,8 +315,7 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
     if not lease.revalidating_since_ms:
         return
     if not needed:
-        _end_revalidation(lease)
-        lease.until_ms = None
+        _end_revalidation(lease, None)
         return
     timeout_ms = core.settings.node_timeout_ms
     if majority_acked_ms(core) >= lease.round_started_ms:
@@ -341,15 +327,14 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
             core.outbox.log(
                 Level.NOTICE, f"A majority has confirmed this node after {now_ms - lease.revalidating_since_ms} ms."
             )
-            _end_revalidation(lease)
-            lease.until_ms = expiry_ms(core)
+            _end_revalidation(lease, expiry_ms(core))
             return
     if now_ms - lease.revalidating_since_ms > timeout_ms:
         core.outbox.log(
             Level.WARNING, "No majority confirmed this node's slots within the node timeout; it stops serving them."
         )
-        _end_revalidation(lease)
-        lease.until_ms = lease.granted_ms = 0
+        _end_revalidation(lease, 0)
+        lease.granted_ms = 0
         core.outbox.needs_state_update = True
 
 
@@ -375,8 +360,8 @@ def _is_awaiting_replies(core: ClusterCore, now_ms: int) -> bool:
     return False
 
 
-def _end_revalidation(lease: Lease) -> None:
-    """End the check of slot ownership that follows a suspension of the process, so that clients are no longer held."""
+def _end_revalidation(lease: Lease, until_ms: int | None) -> None:
+    """Stop holding clients after a suspension of the process, and let the lease last `until_ms`."""
     lease.revalidating_since_ms = lease.round_started_ms = 0
-    lease.in_second_round = False
+    lease.in_second_round, lease.until_ms = False, until_ms
     lease.alleged_owners.clear()

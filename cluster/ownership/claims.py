@@ -9,6 +9,7 @@ and moves that involve a node without handover numbers. Only claims by primaries
   sender without numbers is taken to have it, except in an UPDATE about a move between two shards that have them.
 - A newcomer takes no slots from a healthy owner (`transfers.get_protected_bits`), and a primary that is outside its
   synchronous shard's in-sync set takes none at all. The owner outbids them, so that they stop claiming the slots.
+- A successor likewise outbids a predecessor that returns with a higher epoch, which the voters had not heard of.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.ownership import handovers, transfers
-from hashslot.cluster.slotmap import ALL_SLOTS
+from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip import verification
 from hashslot.gossip.members import BusLink, Member
@@ -30,8 +31,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
     `current` is the bitmask of the slots for which `sender` has this node's handover numbers. Also sends `sender` UPDATEs
     about slots that others own in a higher config epoch, and resolves a config epoch collision with this node.
     """
-    shard_primary = sender if sender.is_primary else sender.primary
-    if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
+    if _differs_from_slot_map(core, sender, header):
         claimed = int.from_bytes(header.slots, "little")
         if sender.is_primary and epochs.is_plausible(core, header.config_epoch):
             apply_claim(core, sender, header.config_epoch, claimed, current, now_ms)
@@ -42,13 +42,15 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
         epochs.resolve_collision(core, sender, now_ms)
 
 
-def _differs_from_slot_map(core: ClusterCore, shard_primary: Member, header: BusHeader) -> bool:
-    """Return whether the slots claimed in `header` differ from those that this node has recorded for `shard_primary`.
+def _differs_from_slot_map(core: ClusterCore, sender: Member, header: BusHeader) -> bool:
+    """Return whether the slots claimed in `header` differ from those recorded for the shard of `sender`.
 
-    Also true if some of the recorded slots are flagged as no longer claimed by `shard_primary`, because `header` may
+    Also true if some of the recorded slots are flagged as no longer claimed by its primary, because `header` may
     claim them again. And true if a replica has missed its primary's config epoch, without which it gets no votes.
     """
-    slotmap = core.slotmap
+    slotmap, shard_primary = core.slotmap, sender if sender.is_primary else sender.primary
+    if shard_primary is None:
+        return False
     if header.primary is not None and header.config_epoch < shard_primary.config_epoch:
         return True
     unclaimed = slotmap.unclaimed and slotmap.unclaimed & slotmap.bits(shard_primary.id)
@@ -62,8 +64,7 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
     the UPDATEs, because they arrive on a link that it opened. They go out before the PONG, so the sender learns that it
     has lost the slots before the PONG can renew its lease.
     """
-    shard_primary = sender if sender.is_primary else sender.primary
-    if shard_primary is not None and _differs_from_slot_map(core, shard_primary, header):
+    if _differs_from_slot_map(core, sender, header):
         _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
 
 
@@ -76,23 +77,42 @@ def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, 
     member, epoch = core.members.get(update.node), update.config_epoch
     if member is None or member.in_handshake or member.config_epoch > epoch or not epochs.is_plausible(core, epoch):
         return
+    claimed = int.from_bytes(update.slots, "little")
     if member is core.myself:
-        core.outbox.log(Level.NOTICE, "Discarding UPDATE message about myself.")
+        _adopt_slots(core, sender, claimed & _find_disowned_bits(core, sender, link))
         return
     if member.config_epoch < epoch:
         roles.set_primary_role(core, member)
         core.raise_config_epoch(member, epoch)
         core.outbox.mark_changed()
-    claimed = int.from_bytes(update.slots, "little")
     current = _find_current_bits(core, sender, member, link)
     if member.is_primary:
         apply_claim(core, member, epoch, claimed, current, now_ms, is_complete=False)
     disputed = claimed & ~current & core.slotmap.bits(core.shard_primary(core.myself).id)
     if disputed and sender.lacks_numbers and core.get_shard_name(member) != core.shard_name:
         core.handovers.disputed |= disputed if core.myself.is_replica else 0
-        transfers.outbid(core, epoch, f"{sender.display_name} still assigns slots to {member.display_name}", now_ms)
+        # Redis renews the lease of a replaced primary, and names only the new owner of its first slot.
+        since_ms = now_ms - core.settings.node_timeout_ms
+        if all(replica.is_failed or replica.acked_ping_ms >= since_ms for replica in core.myself.replicas):
+            transfers.outbid(core, epoch, f"{sender.display_name} still assigns slots to {member.display_name}", now_ms)
     elif disputed:
         verification.request_verification(core.gossip, member, now_ms)
+
+
+def _adopt_slots(core: ClusterCore, sender: Member, bits: int) -> None:
+    """Take the slots `bits`, for which this node and `sender` redirect to each other, as after a missed override."""
+    if bits and core.myself.is_voter and core.is_confirmed:
+        core.outbox.log(Level.NOTICE, f"Taking {bits.bit_count()} slot(s) that {sender.display_name} has lost to this shard")
+        transfers.transfer_slots(core, bits, core.myself)
+        handovers.record_override(core, bits, core.myself)
+    elif sender.lacks_numbers:
+        core.outbox.log(Level.NOTICE, "Discarding UPDATE message about myself.")
+
+
+def _find_disowned_bits(core: ClusterCore, owner: Member, link: BusLink) -> int:
+    """Return the bitmask of the closed slots that `owner` does not claim, although it has this node's numbers on `link`."""
+    bits = core.slotmap.bits(owner.id) & core.slotmap.unclaimed if link.peer_digest == core.handovers.digest else 0
+    return bits & ~slots_to_bits(core.slotmap.importing) if bits and handovers.is_numbered_move(core, owner) else 0
 
 
 def _find_current_bits(core: ClusterCore, sender: Member, subject: Member, link: BusLink) -> int:
@@ -105,10 +125,7 @@ def _find_current_bits(core: ClusterCore, sender: Member, subject: Member, link:
         return ALL_SLOTS
     if subject.lacks_numbers:
         return ALL_SLOTS if sender.lacks_numbers else 0
-    bits = 0
-    for node in slotmap.owners():
-        bits |= slotmap.bits(node) if core.members[node].lacks_numbers else 0
-    return bits
+    return sum(slotmap.bits(node) for node in slotmap.owners() if core.members[node].lacks_numbers)
 
 
 def apply_claim(
@@ -138,6 +155,8 @@ def apply_claim(
     if not won | inherited:
         return
     is_deposed, header = sync_queries.is_deposed(core, claimant), claimant.verified_header
+    if inherited and claimant.id == core.succession.predecessor and epochs.may_bump(core, now_ms):
+        is_deposed, core.succession.predecessor = True, None  # Only once, in case it has the same belief about this node.
     refused = ALL_SLOTS if is_deposed else transfers.get_protected_bits(core, claimant)
     if (won | inherited) & refused:
         description = f"claim by {claimant.display_name}, which may not take slots, in epoch {epoch}"
@@ -168,15 +187,16 @@ def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, l
     if link is None:
         return
     slotmap = core.slotmap
-    disputed = claimed & ~slotmap.bits(sender.id)
     for node in slotmap.owners():
-        owner = core.members[node]
-        owner_slots = slotmap.claimed_bits(node)
-        if owner is not sender and owner.config_epoch > epoch and owner_slots & disputed:
+        # Include only slots that the owner claims. The receiver would give up any others and leave them unowned.
+        owner, bits = core.members[node], slotmap.claimed_bits(node)
+        is_due = owner.config_epoch > epoch and bits & claimed
+        if owner is sender:  # Of two primaries that redirect to each other, the one with the higher epoch takes the slots.
+            bits = _find_disowned_bits(core, sender, link) & ~claimed
+            is_due = bits and core.myself.is_primary and epoch > core.myself.config_epoch
+        if is_due:
             core.outbox.log(
-                Level.VERBOSE,
-                f"Node {sender.id} has old slots configuration, sending an UPDATE message about {node}",
+                Level.VERBOSE, f"Node {sender.id} has old slots configuration, sending an UPDATE message about {node}"
             )
-            # Include only slots that the owner claims. The receiver would give up any others and leave them unowned.
-            update = Update(core.build_header(), owner.config_epoch, node, owner_slots.to_bytes(SLOT_BITMAP_BYTES, "little"))
+            update = Update(core.build_header(), owner.config_epoch, node, bits.to_bytes(SLOT_BITMAP_BYTES, "little"))
             core.outbox.send(link.id, update)

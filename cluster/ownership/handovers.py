@@ -123,9 +123,13 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
 
 
 def _is_target_undecided(core: ClusterCore, shard: str) -> bool:
-    """Return whether this node knows no primary of `shard`, although the shard may still be in the cluster."""
-    members = (each for each in core.members.values() if not each.lacks_numbers)
-    return not core.find_shard_primary(shard) and any(each.shard_id in (None, shard) for each in members)
+    """Return whether this node knows no primary of `shard`, although it may be in the cluster, or in a voter's records."""
+    return not core.find_shard_primary(shard) and any(
+        each.shard_id in (None, shard)
+        or (each.is_voter and not each.is_failed and (each.handovers or NO_HANDOVERS).digest != core.handovers.digest)
+        for each in core.gossip.members.others()
+        if not each.lacks_numbers
+    )
 
 
 def _find_uninformed_replicas(core: ClusterCore, now_ms: int) -> dict[Record, list[Member]]:
@@ -223,6 +227,10 @@ def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now
     if status.digest == state.digest:
         return ALL_SLOTS
     own, other = set(state.table.records), set(status.records)
+    # A skipped replica may not know the target yet. It must not serve those slots if it is elected.
+    bits = core.slotmap.bits(core.myself.primary.id) & allowed & ~state.pending_bits if core.myself.primary else 0
+    for each in state.table.list_news(other - own):
+        state.pending.update(dict.fromkeys(make_records(each.bits & bits, *each[2:]), now_ms))
     differing = HandoverTable(status.records).list_news(own - other) + state.table.list_news(other - own)
     return ALL_SLOTS & ~records_to_bits(differing)
 

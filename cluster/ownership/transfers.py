@@ -24,22 +24,15 @@ def transfer_slots(core: ClusterCore, bits: int, owner: Member | None, *, is_fai
     if had_slots and not own_primary.slot_count and owner is not None:
         successor = core.find_shard_primary(core.shard_name)
         may_leave = core.settings.allow_replica_migration and not (slotmap.importing or slotmap.imports)
-        if successor is not None and successor.slot_count and successor is not myself:
-            follow(core, successor)
-            return
-        if (is_failover or may_leave) and owner is not myself:
-            follow(core, owner)
+        if successor is None or not successor.slot_count or successor is myself:
+            successor = owner if is_failover or may_leave else myself
+        if successor is not myself:
+            notice = f"Configuration change detected. Reconfiguring myself as a replica of {successor.display_name}"
+            core.outbox.log(Level.NOTICE, notice)
+            roles.replicate(core, successor)
             return
     if lost:
         core.outbox.put(SlotsLost(tuple(bits_to_slots(lost))))
-
-
-def follow(core: ClusterCore, winner: Member) -> None:
-    """Become a replica of `winner`, the primary that has taken over the slots of this node's shard."""
-    core.outbox.log(
-        Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {winner.display_name}"
-    )
-    roles.replicate(core, winner)
 
 
 def outbid(core: ClusterCore, epoch: int, reason: str, now_ms: int) -> None:

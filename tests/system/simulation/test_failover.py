@@ -616,6 +616,7 @@ def test_primary_that_bumped_its_epoch_unheard_does_not_win_its_shard_back(index
     bumped, _, effects = primary.cluster.operations.bump_epoch(primary.now_ms)
     primary.apply_effects(effects)
     world.run_until(lambda: replica.cluster.myself.is_primary, 10_000)
+    assert replica.cluster.myself.config_epoch > primary.cluster.myself.config_epoch
     world.network.heal()
     world.run(10_000)
     assert bumped and replica.cluster.myself.slot_count and primary.cluster.myself.is_replica

@@ -13,7 +13,7 @@ from hashslot.gossip.messages import MessageType
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.fakes.setslot import begin_setslot, run_setslot
 from tests.system.simulation.fault_migrations import SLOTS
-from tests.system.simulation.shards import TIMEOUT_MS, Shard
+from tests.system.simulation.shards import TIMEOUT_MS, Shard, own_slot
 
 SLOT = SLOTS[0]
 IMPORTING, MIGRATING, NODE, STABLE = SlotAction.IMPORTING, SlotAction.MIGRATING, SlotAction.NODE, SlotAction.STABLE
@@ -400,3 +400,160 @@ def test_slot_moves_without_a_number_until_the_upgrade_is_complete(old, is_atomi
     move(target, source)
     assert_settles_on(shard, source)
     assert all(host.cluster.handovers.table.get_number(SLOT) for host in world.hosts)
+
+
+# A failover after news that only some nodes have heard ----------------------------------------------------------------
+
+
+def bump(host):
+    host.apply_effects(host.cluster.operations.bump_epoch(host.now_ms)[2])
+
+
+def wait_for_election(shard):
+    shard.world.run_until(lambda: shard.replica.cluster.served_slots[SLOT], 10 * TIMEOUT_MS)
+
+
+def list_owners(shard, slot):
+    """Return the nodes that the running nodes name as the owner of `slot`."""
+    return {host.cluster.slotmap.owner_of(slot) for host in shard.world.list_running_nodes()}
+
+
+@pytest.mark.parametrize("returns", ["to all nodes", "after a restart", "to all but its successor"])
+def test_primary_with_epochs_from_a_minority_does_not_win_its_shard_back(returns):
+    shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
+    world, primary, other = shard.world, shard.primary, shard.voters[0]
+    shard.isolate(primary, other)
+    for host in (other, primary) * 5:
+        bump(host)
+        host.cluster.gossip.broadcast_pong(host.now_ms)
+        world.run(120)
+    wait_for_election(shard)
+    assert shard.write(shard.replica, TIMEOUT_MS)
+    assert primary.cluster.myself.config_epoch > shard.replica.cluster.myself.config_epoch
+    if returns == "after a restart":
+        restart(primary)
+    elif returns == "to all but its successor":
+        world.network.heal()
+        world.network.partition([primary.name], [shard.replica.name])
+        world.run(2 * TIMEOUT_MS)
+    assert_settles_on(shard, shard.replica)
+
+
+def test_replaced_primary_that_reaches_only_voters_without_numbers_does_not_outbid_its_successor():
+    """Like Redis, these voters go on answering a replaced primary, and name only the new owner of its first slot."""
+    shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
+    world, primary, replica, (target, _, *old) = shard.world, shard.primary, shard.replica, shard.voters
+    world.overridden.update(SLOTS)
+    move_key_by_key(primary, target)
+    remove_numbers(shard, *old)
+    shard.isolate(primary)
+    world.run_until(lambda: replica.cluster.served_slots[0], 10 * TIMEOUT_MS)
+    run_setslot(replica, 0, NODE, target)
+    world.run(TIMEOUT_MS)
+    for host in old:
+        host._send = lambda link, message, send=host._send: (
+            getattr(message, "node", None) == replica.id or send(link, message)
+        )
+    epoch = primary.cluster.myself.config_epoch
+    world.network.heal()
+    world.network.partition([primary.name], [host.name for host in world.hosts if host not in (primary, *old)])
+    world.run(4 * TIMEOUT_MS)
+    assert primary.cluster.myself.config_epoch == epoch
+    assert_settles_on(shard, target)
+    assert list_owners(shard, 1) == {replica.id}
+
+
+@pytest.mark.parametrize("mode", [FailoverMode.FORCE, FailoverMode.TAKEOVER])
+def test_primary_that_has_just_stepped_down_can_replace_its_successor(mode):
+    shard = Shard(sync_eligible=False)
+    world, primary, replica = shard.world, shard.primary, shard.replica
+    shard.fail_over(replica)
+    while primary.cluster.myself.is_primary:
+        world.run(1)
+    primary.replica_of = None  # A takeover is not an election.
+    shard.fail_over(primary, mode)
+    assert_settles_on(shard, primary)
+
+
+@pytest.mark.parametrize(
+    ("is_synchronous", "heard_by", "highest_epoch"),
+    [
+        (True, "all but the replica", "primary"),
+        (False, "the owner", "owner"),
+        (False, "the owner", "owner, after the election"),
+    ],
+)
+def test_slot_of_an_override_that_the_successor_has_missed_is_served(is_synchronous, heard_by, highest_epoch):
+    shard = Shard(shards=5, sync_eligible=is_synchronous)
+    world, primary, owner = shard.world, shard.primary, shard.voters[0]
+    slot = own_slot(owner)
+    world.overridden.add(slot)
+    bump(primary if highest_epoch == "primary" else owner)
+    world.run(TIMEOUT_MS)
+    if heard_by == "the owner":
+        shard.isolate(primary, owner, *shard.list_replicas()[1])
+    else:
+        world.network.partition([primary.name], [shard.replica.name])
+    run_setslot(primary, slot, NODE, primary)
+    world.run_until(lambda: owner.cluster.slotmap.owner_of(slot) == primary.id, 500)
+    primary.kill(silent=True)
+    shard.configure(*shard.list_replicas()[1], replica_no_failover=True)
+    world.run_until(lambda: shard.replica.cluster.myself.is_primary, 5 * TIMEOUT_MS)
+    world.network.heal()
+    if highest_epoch == "owner, after the election":
+        raise_epoch(owner)
+    world.run(4 * TIMEOUT_MS)
+    (server,) = [host for host in world.list_running_nodes() if host.cluster.served_slots[slot]]
+    assert list_owners(shard, slot) == {server.id}
+    primary.start()
+    assert_settles_on(shard, shard.replica)
+    assert list_owners(shard, slot) == {server.id}
+
+
+def test_successor_takes_the_slot_of_an_override_that_it_first_hears_of_from_its_predecessor():
+    shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
+    world, primary, owner = shard.world, shard.primary, shard.voters[0]
+    slot, minority = own_slot(owner), [primary, owner, *shard.list_replicas()[1]]
+    world.overridden.add(slot)
+    shard.configure(minority[2], replica_no_failover=True)
+    shard.isolate(*minority)
+    run_setslot(primary, slot, NODE, primary)
+    wait_for_election(shard)
+    world.network.heal()
+    world.network.partition([owner.name], [shard.replica.name])
+    world.run(2 * TIMEOUT_MS)
+    assert_settles_on(shard, shard.replica)
+    assert list_owners(shard, slot) == {shard.replica.id}
+
+
+def test_slot_that_its_owner_has_deleted_is_not_adopted():
+    shard = Shard(sync_eligible=False)
+    raise_epoch(shard.primary)
+    shard.primary.apply_effects(shard.primary.cluster.operations.del_slots([0], shard.primary.now_ms))
+    shard.world.run(2 * TIMEOUT_MS)
+    assert not any(host.cluster.slotmap.bits(host.id) & 1 for host in shard.world.hosts)
+
+
+@pytest.mark.parametrize("knows_target", [False, True], ids=["unknown", "known by gossip"])
+def test_skipped_replica_does_not_serve_a_slot_whose_target_it_has_never_reached(knows_target):
+    shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
+    world, source, replica = shard.world, shard.primary, shard.replica
+    (target,) = world.start_new_nodes(1)
+    world.network.partition([replica.name], [target.name])
+    if not knows_target:
+        shard.isolate(replica)
+    target.apply_effects(target.cluster.operations.meet(source.ip, PORT, BUS_PORT, target.now_ms))
+    world.run(TIMEOUT_MS)
+    world.network.partition([replica.name], [source.name])
+    move_key_by_key(source, target)
+    source.kill(silent=True)
+    world.network.heal()
+    world.network.partition([replica.name], [target.name])
+    world.run_until(lambda: replica.cluster.myself.is_primary and replica.cluster.ok, 5 * TIMEOUT_MS)
+    world.run(TIMEOUT_MS)
+    assert not shard.write(replica)
+    assert shard.write(target)
+    assert replica.cluster.served_slots[SLOT + 1] and not replica.mover.held[SLOT + 1]
+    source.start()
+    assert_settles_on(shard, target)
+    assert not any(host.cluster.handovers.pending for host in world.hosts)

@@ -86,6 +86,12 @@ DISABLED = {
     "test_primary_that_bumped_its_epoch_unheard_does_not_win_its_shard_back": [
         without(epochs, "next_election_epoch", "2 * stride - 1", "stride")
     ],
+    "test_primary_with_epochs_from_a_minority_does_not_win_its_shard_back": [
+        without(claims, "apply_claim", "if inherited and claimant.id", "if False and claimant.id")
+    ],
+    "test_replaced_primary_that_reaches_only_voters_without_numbers_does_not_outbid_its_successor": [
+        without(claims, "on_update", "all(replica.is_failed", "all(True")
+    ],
     # Restarts
     "test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard": [returning(roles, "has_left_shard", False)],
     "test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart": [returning(elections, "find_data_obstacle", None)],
@@ -131,6 +137,9 @@ DISABLED = {
     ],
     "test_replica_that_was_skipped_learns_of_the_handover_from_its_voters": [
         without(voting, "_send_vote", "if reply_link.is_inbound and", "if False and")
+    ],
+    "test_skipped_replica_does_not_serve_a_slot_whose_target_it_has_never_reached": [
+        without(handovers, "merge_records", "if core.myself.primary else", "if False else")
     ],
     "test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind": [
         without(
