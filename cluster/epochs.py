@@ -120,10 +120,7 @@ def may_bump(core: ClusterCore, now_ms: int) -> bool:
 
 
 def bump_config_epoch_if_needed(core: ClusterCore) -> bool:
-    """Give this node a new config epoch, without an election, unless it already has the highest known epoch.
-
-    Returns whether the config epoch changed.
-    """
+    """Take a new config epoch without an election, unless this node has the highest known one. Return whether it did."""
     myself = core.myself
     if myself.config_epoch and myself.config_epoch == max_known_epoch(core):
         return False

@@ -111,6 +111,8 @@ class SlotMap:
         self.unclaimed = 0
         """The slots, as bits, that their owner does not claim itself. They stay assigned to it until another node claims
         them."""
+        self.hinted = 0
+        """Those of `unclaimed` that only SETSLOT NODE has assigned, so that a third node may be their real owner."""
         self.assigned_count = 0
         """The number of slots that have an owner."""
         self.owner_count = 0
@@ -202,7 +204,7 @@ class SlotMap:
             self.assigned_count += (bits & ~self._bits.get(node, 0)).bit_count()
             self._set_bits(node, self._bits.get(node, 0) | bits)
         assert self.owner_count <= self.assigned_count <= SLOT_COUNT, "a slot has at most one owner"
-        self.unclaimed &= ~bits
+        self.unclaimed, self.hinted = self.unclaimed & ~bits, self.hinted & ~bits
         self.version += 1
         return touched
 

@@ -111,8 +111,9 @@ def _adopt_slots(core: ClusterCore, sender: Member, bits: int) -> None:
 
 def _find_disowned_bits(core: ClusterCore, owner: Member, link: BusLink) -> int:
     """Return the bitmask of the closed slots that `owner` does not claim, although it has this node's numbers on `link`."""
-    bits = core.slotmap.bits(owner.id) & core.slotmap.unclaimed if link.peer_digest == core.handovers.digest else 0
-    return bits & ~slots_to_bits(core.slotmap.importing) if bits and handovers.is_numbered_move(core, owner) else 0
+    bits = core.slotmap.bits(owner.id) & core.slotmap.unclaimed & ~core.slotmap.hinted
+    is_current = bits and link.peer_digest == core.handovers.digest and handovers.is_numbered_move(core, owner)
+    return bits & ~slots_to_bits(core.slotmap.importing) if is_current else 0
 
 
 def _find_current_bits(core: ClusterCore, sender: Member, subject: Member, link: BusLink) -> int:
@@ -144,7 +145,7 @@ def apply_claim(
     handovers.record_override(core, held & claimed & current & slotmap.unclaimed, claimant)  # SETSLOT NODE named it first.
     if is_complete:
         slotmap.unclaimed = slotmap.unclaimed & ~(held & current) | (held & current & ~claimed)
-    won, inherited = claimed & current & ~held, 0
+    won, inherited, slotmap.hinted = claimed & current & ~held, 0, slotmap.hinted & ~(held & claimed)
     for node in slotmap.owners():
         owner = core.members[node]
         if owner.config_epoch >= epoch:

@@ -243,3 +243,4 @@ def _assign_to_other(core: ClusterCore, slot: int, member: Member, now_ms: int) 
     else:
         core.assign_slots(1 << slot, member)
     core.slotmap.unclaimed |= 1 << slot
+    core.slotmap.hinted |= 1 << slot

@@ -139,7 +139,7 @@ RULES: dict[str, BrokenRule] = {
     "advertise slots that a node no longer claims": BrokenRule(
         _make_patcher((SlotMap, "claimed_bits", SlotMap.bits)),
         ("reshard", "pause"),
-        "agreement|owners",
+        "agreement|owners|second shard",
         "5x1",
         first_seed=307,
     ),

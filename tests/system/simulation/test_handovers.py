@@ -526,6 +526,18 @@ def test_successor_takes_the_slot_of_an_override_that_it_first_hears_of_from_its
     assert list_owners(shard, slot) == {shard.replica.id}
 
 
+def test_bystanders_that_a_tool_has_pointed_at_each_other_leave_the_slot_with_its_owner():
+    shard = Shard(shards=5, sync_eligible=False)
+    world, (first, second, *_) = shard.world, shard.voters
+    raise_epoch(first)
+    world.run(TIMEOUT_MS)
+    world.network.partition([shard.primary.name], [first.name, second.name])
+    run_setslot(first, SLOT, NODE, second)
+    run_setslot(second, SLOT, NODE, first)
+    world.run(TIMEOUT_MS)
+    assert_settles_on(shard, shard.primary)
+
+
 def test_slot_that_its_owner_has_deleted_is_not_adopted():
     shard = Shard(sync_eligible=False)
     raise_epoch(shard.primary)
