@@ -204,24 +204,22 @@ class ClusterCore:
         """
         if not bits:
             return
-        is_first_slot = member is not None and not member.slot_count
+        has_replicas = any(other.is_primary and other.replicas for other in self.members.values())
+        if member is not None and not member.slot_count and has_replicas:
+            member.flags |= MIGRATE_TO  # In a cluster with replicas, a new primary may receive one by replica migration.
         is_unchanged = member is not None and not bits & ~self.slotmap.bits(member.id)
         self.set_slot_owners(bits, member)
         # A slot stops migrating when it leaves this shard and stops importing when it arrives. A replica mirrors its
-        # primary's open slots.
+        # primary's open slots. It keeps them in a failover, because it may be elected before the successor repeats them.
         is_own_shard = member is not None and member in (self.myself, self.shard_primary(self.myself))
         open_slots = self.slotmap.importing if is_own_shard else self.slotmap.migrating
         closed = tuple(slot for slot in open_slots if bits >> slot & 1)
+        if not is_own_shard and member is not None and member.shard_id == self.myself.shard_id and not member.lacks_numbers:
+            closed = tuple(slot for slot in closed if open_slots[slot] == member.id)  # Two shards can have the same ID.
         for slot in closed:
             del open_slots[slot]
         if closed and self.myself.is_primary and (is_own_shard or member is None or member.shard_id != self.myself.shard_id):
             self.outbox.put(SlotsClosed(closed))
-        if (
-            is_first_slot
-            and member is not None
-            and any(other.is_primary and other.replicas for other in self.members.values())
-        ):
-            member.flags |= MIGRATE_TO  # In a cluster with replicas, a new primary may receive one by replica migration.
         self.outbox.mark_changed(durable=not is_unchanged)
 
     @property

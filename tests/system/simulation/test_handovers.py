@@ -569,3 +569,22 @@ def test_skipped_replica_does_not_serve_a_slot_whose_target_it_has_never_reached
     source.start()
     assert_settles_on(shard, target)
     assert not any(host.cluster.handovers.pending for host in world.hosts)
+
+
+@both_modes
+def test_replaced_primary_keeps_its_migrating_mark_until_the_slot_has_moved(is_synchronous):
+    """It can be elected again before it has synchronized, and would then serve the keys that have moved as missing."""
+    shard = Shard(sync_eligible=is_synchronous)
+    world, primary, replica, target = shard.world, shard.primary, shard.replica, shard.voters[0]
+    move_keys(primary, target)
+    shard.isolate(primary)
+    world.run_until(lambda: replica.cluster.served_slots[SLOT + 1], 10 * TIMEOUT_MS)
+    world.network.heal()
+    world.network.partition([primary.name], [replica.name])
+    world.run_until(lambda: primary.cluster.myself.is_replica, 2 * TIMEOUT_MS)
+    assert primary.cluster.slotmap.migrating == {SLOT: target.id}
+    world.network.heal()
+    world.run(2 * TIMEOUT_MS)
+    run_setslot(target, SLOT, NODE, target)
+    assert_settles_on(shard, target)
+    assert not any(host.cluster.slotmap.migrating for host in world.hosts)
