@@ -27,7 +27,7 @@ from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply
 from tests.system.generated.world import PASSWORD, World
 
-_RECOVERY_S = 45.0
+RECOVERY_S = 45.0
 _TOOL_MODULES = [import_module(f"hashslot.admin.{module.name}") for module in iter_modules(hashslot.admin.__path__)]
 
 
@@ -148,11 +148,11 @@ class Operator:
         info = self.world.read_info(host, "replication")
         return f"{host.name}: {own} {info.get('sync_state', '')} {info.get('sync_waiting_for', '')}"
 
-    def wait_until_healthy(self) -> None:
+    def wait_until_healthy(self, timeout_s: float = RECOVERY_S) -> None:
         """Wait until the running members serve all slots, without any intervention."""
         self.world.slowest_links_until_s = min(self.world.slowest_links_until_s, self.world.now_s)
         self.world.platform.delay_data_links(0, only_new=False)
-        if not self.world.actors.poll(lambda: not self._find_problem(), _RECOVERY_S, 0.4):
+        if not self.world.actors.poll(lambda: not self._find_problem(), timeout_s, 0.4):
             raise Finding("no recovery", "\n".join([self._find_problem(), *map(self._describe, self.world.list_members())]))
         self.world.end_disruption()
 

@@ -6,7 +6,7 @@ A step that does not apply returns False. Steps look inside the nodes to choose 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from random import Random
 from typing import Any
 
@@ -60,7 +60,8 @@ class InterruptedOperations:
             for replica in self._world.list_members()
             if any(each.id == replica.node_id for each in self._platform.get_cluster_view(primary).myself.replicas)
         ]
-        self._faults.involved = random.choice(pairs) if pairs else ()
+        preferred = self._faults.prefer_focus([replica for replica, _ in pairs], random)
+        self._faults.involved = random.choice([pair for pair in pairs if pair[0] in preferred] or [()])
         return self._faults.involved
 
     def start_failover(self, random: Random) -> bool:
@@ -79,24 +80,42 @@ class InterruptedOperations:
         return bool(hosts) and self._send(hosts[0], "BGREWRITEAOF")
 
     def bump_epoch(self, random: Random) -> bool:
-        """Send BUMPEPOCH to a primary, preferably one whose replica is paused and so misses it, or one that restarts."""
-        if (down := [host for host in self._world.hosts if not host.is_running]) and random.random() < 0.7:
-            return self._bump_epoch_after_restart(random.choice(down))
-        primaries = [host for host, view in self._get_views().items() if view.myself.is_primary]
-        unheard = [host for host in primaries if set(self._faults.list_shard(host)) & set(self._faults.paused) - {host}]
-        if not primaries:
+        """Give a primary a new epoch, and wait for the pings that carry it to the other primaries."""
+        views = {host: view for host, view in self._get_views().items() if view.myself.is_primary}
+        views = {host: view for host, view in views.items() if host not in self._faults.paused}
+        if not views:
             return False
-        self._faults.involved = [host := random.choice(unheard or primaries)]
-        return self._send(host, "CLUSTER", "BUMPEPOCH")
+        self._faults.involved = [host := random.choice(self._faults.prefer_focus(list(views), random))]
+        own, others = views[host], [other for other in views if other is not host]
 
-    def _bump_epoch_after_restart(self, host: Host) -> bool:
-        """Repeat BUMPEPOCH while `host` rejoins the cluster."""
-        if not self._world.actors.poll(lambda: host.is_running, 4 * self._world.node_timeout_s, 0.005):
-            return False
-        for step in range(20):
-            self._send(host, "CLUSTER", "BUMPEPOCH")
-            self._world.actors.sleep(step / 1000)
-        return True
+        def is_known(view: ClusterMachine) -> bool:
+            return all(other.current_epoch >= view.myself.config_epoch for other in views.values())
+
+        if others and own.myself.config_epoch == own.current_epoch:  # The command leaves the highest epoch as it is.
+            self._send(other := random.choice(others), "CLUSTER", "BUMPEPOCH")
+            self._world.actors.poll(lambda: is_known(views[other]), self._world.node_timeout_s / 2)
+        is_sent = self._send(host, "CLUSTER", "BUMPEPOCH")
+        self._world.actors.poll(lambda: is_known(own), self._world.node_timeout_s / 2)
+        return is_sent
+
+    def bump_restarted_primaries(self) -> None:
+        """As a client, send BUMPEPOCH to each primary that restarts, for each epoch that it sees until it serves."""
+        world, get_view = self._world, self._platform.get_cluster_view
+        views = {host: get_view(host) for host in world.hosts}
+        for _ in world.take_turns(0.02):
+            for host in world.list_members():
+                if views[host] is not get_view(host):
+                    views[host] = get_view(host)
+                    world.actors.spawn(self._bump_while_rejoining, host, views[host])
+
+    def _bump_while_rejoining(self, host: Host, view: ClusterMachine) -> None:
+        world, seen_epoch, end_s = self._world, view.current_epoch, self._world.now_s + 1
+        with suppress(ConnectionLost), closing(world.connect(host, "admin", timeout_s=REPLY_TIMEOUT_S)) as connection:
+            while view.myself.is_primary and not view.ok and world.now_s < end_s:
+                if view.current_epoch > seen_epoch:
+                    world.note(f"{host.name} answered BUMPEPOCH with {connection.call_many([('CLUSTER', 'BUMPEPOCH')])[0]}")
+                    seen_epoch = view.current_epoch
+                world.actors.sleep(0.0002)  # An election can be over in a millisecond.
 
     def forget_replica(self, random: Random) -> bool:
         """Remove a replica from the cluster, perhaps reset it, and add it again."""
@@ -145,7 +164,8 @@ class InterruptedOperations:
             return ()
         if not (sources and targets):
             return ()
-        self._faults.involved = random.choice(sources), preferred if preferred in targets else random.choice(targets)
+        target = preferred if preferred in targets else random.choice(self._faults.prefer_focus(targets, random))
+        self._faults.involved = random.choice(sources), target
         return self._faults.involved
 
     def _move_atomically(self, slot: int, source: Host, target: Host) -> bool:
@@ -201,9 +221,18 @@ class InterruptedOperations:
         return bool(move)
 
     def move_slot_back_and_forth(self, random: Random) -> bool:
-        """Move one slot several times in quick succession, by either method, and mostly back to where it came from."""
-        key, previous = self._choose_key(random), None
-        slot = key_slot(key.encode())
+        """Move up to four slots at the same time, each on its own path."""
+        actors, keys, results = self._world.actors, KEYS[: self._world.features.moving_keys], []
+        movers = [
+            actors.spawn(lambda *args: results.append(self._move_repeatedly(*args)), key, Random(random.random()))
+            for key in random.sample(keys, min(len(keys), random.choice((1, 4, 4))))
+        ]
+        actors.poll(lambda: all(mover.dead for mover in movers), _REJOIN_S)
+        return any(results)
+
+    def _move_repeatedly(self, key: str, random: Random) -> bool:
+        """Move a slot several times in quick succession, by either method, and mostly back to where it came from."""
+        slot, previous = key_slot(key.encode()), None
         for count in range(random.randint(2, 4)):
             if not (move := self._choose_move(slot, random, previous if random.random() < 0.7 else None)):
                 return count > 0
@@ -229,13 +258,16 @@ class InterruptedOperations:
         return is_sent
 
     def open_and_close_spare_slot(self, random: Random) -> bool:
-        """Begin a move and cancel it, which nodes.conf may forget. Only `test_safeguards.py` plans this step."""
+        """Begin a move and cancel it, which nodes.conf may forget."""
         slot = key_slot(SPARE_KEY.encode())
         if not (move := self._choose_move(slot, random)):
             return False
         source, target = move
+        self._busy_slots.add(slot)
         self._send(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.node_id)
-        return self._send(target, "CLUSTER", "SETSLOT", slot, "STABLE")
+        is_closed = self._send(target, "CLUSTER", "SETSLOT", slot, "STABLE")
+        self._busy_slots.remove(slot)
+        return is_closed
 
     def override_owner(self, random: Random) -> bool:
         """Let primaries take a slot without keys from each other, without a migration."""

@@ -28,19 +28,55 @@ class OverlappingFaults:
         """The hosts of the latest operation, which faults prefer."""
         self.paused: list[Host] = []
         self.is_frozen = False
-        """While this is set, no crash, pause or partition ends."""
+        """While this is set, no crash ends, and only some pauses and partitions do."""
+        self.ending_count = 0
+        """The number of pauses and partitions that will end even so."""
+        self.last_change_s = 0.0
+        """When a pause or a partition last ended."""
+        self._focus: Sequence[Host] = ()
+        self._ending = platform.loop.create_future()
 
-    def choose_victims(self, random: Random) -> list[Host]:
-        """Return one running host, or none if all are down."""
-        running = self._world.list_members()
-        involved = [host for host in self.involved if host.is_running]
+    def begin_round(self, random: Random) -> None:
+        """Let faults last again. In a focused plan, choose the shard that the following steps prefer."""
+        self._ending, self.involved = self._platform.loop.create_future(), ()
+        if self._world.features.is_focused:
+            self._focus = self.list_shard(random.choice(self._world.hosts))
+
+    def end_round(self) -> None:
+        """End all faults now."""
+        self._ending.set_result(None)
+
+    def prefer_focus(self, hosts: list[Host], random: Random) -> list[Host]:
+        """Return those of `hosts` that are in the preferred shard, or sometimes all."""
+        return [host for host in hosts if host in self._focus] * (random.random() < 0.95) or hosts
+
+    def choose_victims(self, random: Random, primary_share: float = 0.5) -> list[Host]:
+        """Return one running host, or none if all are down. In a focused plan, `primary_share` of them are primaries."""
+        running = self.prefer_focus(self._world.list_members(), random)
+        if self._focus:
+            is_primary, get_view = random.random() < primary_share, self._platform.get_cluster_view
+            running = [host for host in running if get_view(host).myself.is_primary == is_primary] or running
+        involved = [host for host in self.involved if host in running]
         return [random.choice(involved if involved and random.random() < 0.7 else running)] if running else []
 
     def list_shard(self, host: Host) -> list[Host]:
         return [other for other in self._world.hosts if self._record.shards[other.name] == self._record.shards[host.name]]
 
     def _wait_during_fault(self, random: Random) -> None:
-        self._world.actors.sleep(random.uniform(0.3, 1) * random.choice((0.1, 1, 2, 4)) * self._world.node_timeout_s)
+        timeouts = random.uniform(0.3, 1) * random.choice((0.1, 1, 2, 4))
+        self._world.actors.wait(self._ending, timeouts * self._world.node_timeout_s)
+
+    def _wait_while_disconnected(self, random: Random) -> None:
+        is_temporary = random.random() < 0.7  # Then progress is checked with a node that has missed the latest news.
+        self.ending_count += is_temporary
+        with self.record_outage():
+            if self._focus and random.random() < 0.8:  # The node misses all remaining steps of the round.
+                self._world.actors.poll(lambda: self.is_frozen or self._ending.done(), 3)
+            self._wait_during_fault(random)
+            if not is_temporary:
+                self._wait_while_frozen()
+        self.ending_count -= is_temporary
+        self.last_change_s = self._world.now_s
 
     def _wait_while_frozen(self) -> None:
         while self.is_frozen:
@@ -61,6 +97,7 @@ class OverlappingFaults:
         for host in hosts:
             world.note(f"{'power off' if loses_power else 'kill'} {host.name}")
             host.is_running = False
+            self.paused = [other for other in self.paused if other is not host]
             self._record.halts.append((world.now_s, host.name))
             if loses_power:
                 self._record.power_losses.append((world.now_s, host.name))
@@ -78,10 +115,10 @@ class OverlappingFaults:
         return bool(hosts)
 
     def kill_process(self, random: Random) -> bool:
-        return self._crash(self.choose_victims(random), random, loses_power=False)
+        return self._crash(self.choose_victims(random, 0.85), random, loses_power=False)
 
     def power_off_host(self, random: Random) -> bool:
-        return self._crash(self.choose_victims(random), random, loses_power=True)
+        return self._crash(self.choose_victims(random, 0.85), random, loses_power=True)
 
     def power_off_all_hosts(self, random: Random) -> bool:
         return self._crash(self._world.list_members(), random, loses_power=True)
@@ -91,9 +128,8 @@ class OverlappingFaults:
     def _partition(self, host: Host, others: list[Host], random: Random) -> None:
         world, kind = self._world, random.choice(("all packets",) * 3 + tuple(PARTITION_KINDS))
         world.note(f"partition {host.name} from {' '.join(other.name for other in others)}: drop {kind}")
-        with self.record_outage(), self._platform.network.partition(host.ip, [other.ip for other in others], kind):
-            self._wait_during_fault(random)
-            self._wait_while_frozen()
+        with self._platform.network.partition(host.ip, [other.ip for other in others], kind):
+            self._wait_while_disconnected(random)
         world.note(f"heal the partition of {host.name}")
 
     def partition_host(self, random: Random) -> bool:
@@ -123,17 +159,14 @@ class OverlappingFaults:
     # Delays -----------------------------------------------------------------------------------------------------------
 
     def pause_process(self, random: Random) -> bool:
-        for host in (hosts := self.choose_victims(random)):
+        for host in (hosts := self.choose_victims(random, 0.2)):
             self._world.note(f"pause {host.name}")
             self._record.halts.append((self._world.now_s, host.name))
             self._platform.send_signal(host, signal.SIGSTOP)
             self.paused.append(host)
-            with self.record_outage():
-                self._wait_during_fault(random)
-                if random.random() < 0.5:  # Otherwise progress is checked with a node that has missed the latest news.
-                    self._wait_while_frozen()
+            self._wait_while_disconnected(random)
             self._world.note(f"resume {host.name}")
-            self.paused.remove(host)
+            self.paused = [other for other in self.paused if other is not host]
             self._platform.send_signal(host, signal.SIGCONT)
         return bool(hosts)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from functools import partial
 from random import Random
 
@@ -10,15 +11,19 @@ from greenlet import greenlet
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.history import Action, Operation
 from tests.support.simulated.actors import Finding
+from tests.system.generated.administration import RECOVERY_S
 from tests.system.generated.connection import PATIENCE_S
 from tests.system.generated.interrupted_operations import BAN_S, InterruptedOperations
 from tests.system.generated.operations import Operations
 from tests.system.generated.overlapping_faults import OverlappingFaults
 from tests.system.generated.plan import Plan, Step
 from tests.system.generated.progress import ProgressChecker
-from tests.system.generated.promises import RESYNC_S, UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
+from tests.system.generated.promises import UNSYNCED_S, FaultRecord, History, Promises, end_at_last_reads
 from tests.system.generated.recorded_clients import KEYS, RecordedClient
 from tests.system.generated.world import World
+
+_LONG_OPERATIONS = ("move_slot_back_and_forth", "bump_epoch")
+"""These usually get time to finish, because the fault that matters is the one just after them."""
 
 
 class OverlappingRun:
@@ -31,25 +36,23 @@ class OverlappingRun:
         self._faults = OverlappingFaults(world, world.platform, self._record)
         self._operations = InterruptedOperations(world, world.platform, self._record, self._faults)
         self._client = RecordedClient(world, self._history, Random(plan.seed))
-        self._checker = ProgressChecker(world, world.platform, self._faults, self._client)
+        self._checker = ProgressChecker(world, world.platform, self._faults, self._history)
         self._steps: list[greenlet] = []
+        self._previous = ""
 
     def play(self) -> None:
         world = self._world
         self._create_cluster()
-        clients = [
-            world.actors.spawn(getattr(RecordedClient(world, self._history, Random(step.seed)), step.name))
-            for step in self._plan.clients
-        ]
+        clients = list(map(self._start_client, self._plan.clients))
         world.actors.sleep(0.5)
-        for step in self._plan.operations:
-            self._take_step(step)
+        self._faults.begin_round(Random(self._plan.seed))
+        is_serving = all(map(self._take_step, self._plan.operations))
         world.actors.join(self._steps, 4 * PATIENCE_S)
         world.note("all faults have ended")
         world.actors.sleep(2 * world.node_timeout_s)
         world.is_ending = True
         world.actors.join(clients, PATIENCE_S)
-        if self._recover():
+        if is_serving and self._recover():
             self._attempt_on_all_keys(Action.APPEND)
             self._attempt_on_all_keys(Action.READ_LIST)
             assert not find_unverified_keys(self._history.operations)
@@ -76,38 +79,60 @@ class OverlappingRun:
         record.began_s = world.now_s
         world.platform.on_promotion = lambda name: record.promotions.append((world.now_s, name))
 
-    def _take_step(self, step: Step) -> None:
-        """Start `step`, and return when the next one is due. That is soon after an operation, to interrupt it."""
+    def _start_client(self, step: Step) -> greenlet:
+        client = RecordedClient(self._world, self._history, Random(step.seed))
+        return self._world.actors.spawn(getattr(client if hasattr(client, step.name) else self._operations, step.name))
+
+    def _take_step(self, step: Step) -> bool:
+        """Start `step`, and return when the next one is due. That is soon after an operation, to interrupt it.
+
+        Return False if the plan cannot go on, because a shard waits for an operator.
+        """
         world, random = self._world, Random(step.seed)
         if step.name == "check_progress":
-            self._checker.check_progress()
+            self._steps += self._checker.check_progress()
         elif step.name == "wait_for_recovery":
-            world.actors.poll(lambda: all(actor.dead for actor in self._steps), 5 * world.node_timeout_s, 0.1)
-            world.actors.sleep(RESYNC_S)
+            world.actors.sleep(random.choice((0.3, 1, 2)) * world.node_timeout_s * (self._previous != "check_progress"))
+            self._faults.end_round()
+            world.actors.join(self._steps, 4 * PATIENCE_S)
+            if not self._recover(closes_slots=random.random() < 0.7):
+                return False
+            self._faults.begin_round(random)
         else:
             is_operation = hasattr(self._operations, step.name)
             act = getattr(self._operations if is_operation else self._faults, step.name)
             self._steps.append(actor := world.actors.spawn(lambda: world.counts.update({step.name: int(act(random))})))
             gaps_s = (0.01, 0.05, 0.3, 1) if is_operation else (0.02, 0.5, 2)
+            gaps_s = (0.01, 0.05, 0.2) if world.features.is_focused else gaps_s
             pause_s = random.random() * random.choice(gaps_s) * (1 if is_operation else world.node_timeout_s)
-            if step.name == "move_slot_back_and_forth" and random.random() < 0.6:
-                world.actors.poll(lambda: actor.dead, 5)
+            if step.name in _LONG_OPERATIONS and random.random() < 0.75:
+                world.actors.poll(lambda: actor.dead, 1 if world.features.is_focused else 5)
             world.actors.sleep(pause_s)
+        self._previous = step.name
+        return True
 
-    def _recover(self) -> bool:
+    def _recover(self, *, closes_slots: bool = True) -> bool:
         """Wait for the cluster to recover, and close open slots. Return False if a shard waits as the manual says."""
         world, operator = self._world, self._operator
         try:
-            operator.wait_until_healthy()
+            operator.wait_until_healthy(first_wait_s := 4 * world.node_timeout_s + 8)
         except Finding:
             fenced = [host for host in world.hosts if world.read_info(host, "replication").get("sync_state") == "fenced"]
             if fenced and all(self._promises.may_wait_for_operator(host.name) for host in fenced):
                 return False
-            raise
+            operator.wait_until_healthy(RECOVERY_S - first_wait_s)
         self._checker.check_redirects()
-        if self._record.key_migrations:
+        if closes_slots and self._checker.has_open_slots():
             operator.run_tool("fix", world.hosts[0], "--on-conflict", "source")
             operator.wait_until_healthy()
+        recovered_s = world.now_s
+        for primary in operator.list_primaries():
+            operator.wait_for_replicas(primary)
+        self._record.recoveries_s.append(recovered_s)
+        if not self._checker.has_open_slots():
+            for move in itertools.chain(*self._record.key_migrations.values()):
+                move.end_s = min(move.end_s, recovered_s)
+        world.note("the cluster has recovered")
         return True
 
     def _attempt_on_all_keys(self, action: Action) -> None:

@@ -44,6 +44,8 @@ class Features(Struct, frozen=True):
     """The node timeout, or 0 for the platform's usual one."""
     moving_keys: int = 9
     """How many slots the migrations of an overlapping plan choose from."""
+    is_focused: bool = False
+    """Whether the steps of an overlapping plan follow each other quickly, and prefer one shard until the next recovery."""
 
 
 class Step(Struct, frozen=True):
@@ -104,16 +106,17 @@ OCCASIONAL_OPERATIONS = {
     "add_used_primary": 0.25, "reach_maxmemory": 0.2, "restart_primary": 0.1, "lose_flush": 0.7,
 }  # fmt: skip
 """A plan has each of these at most once, with the given chance. `lose_flush` is a fault that needs a partition."""
-OVERLAPPING_FAULTS = {
-    "kill_process": 4, "power_off_host": 4, "power_off_all_hosts": 1, "pause_process": 3, "partition_host": 2,
-    "partition_link": 2, "partition_from_other_shards": 2, "slow_down_disk": 1, "slow_down_data_links": 1,
-    "slow_down_bus_links": 2,
-}  # fmt: skip
+_CRASHES = {"kill_process": 6, "power_off_host": 5, "power_off_all_hosts": 1}
+_DISCONNECTIONS = {"pause_process": 5, "partition_host": 2, "partition_link": 2, "partition_from_other_shards": 2}
+_DELAYS = {"slow_down_disk": 1, "slow_down_data_links": 1, "slow_down_bus_links": 2}
+OVERLAPPING_FAULTS = _CRASHES | _DISCONNECTIONS | _DELAYS
 INTERRUPTED_OPERATIONS = {
     "start_atomic_migration": 4, "start_key_migration": 3, "move_slot_back_and_forth": 4, "start_failover": 2,
-    "start_full_sync": 1, "start_rewrite": 1, "bump_epoch": 2, "send_misleading_setslot": 1, "override_owner": 1,
-    "forget_replica": 1, "abandon_key_migration": 1,
+    "start_full_sync": 1, "start_rewrite": 1, "bump_epoch": 5, "send_misleading_setslot": 1, "override_owner": 1,
+    "forget_replica": 1, "abandon_key_migration": 2, "open_and_close_spare_slot": 1,
 }  # fmt: skip
+_FOCUSED_SHARE = 0.7
+_ROUNDS = 6
 
 
 def generate_plan(seed: int, *, native: bool = True, processes: bool = False, upgrade_from: str = "") -> Plan:
@@ -184,16 +187,48 @@ def generate_overlapping_plan(seed: int, *, native: bool = True) -> Plan:
         node_timeout_ms=random.choice((0, 0, 0, 50, 500, 1000)),
         moving_keys=random.choice((1, 2, 3, 9)),
     )
+    if random.random() < _FOCUSED_SHARE:
+        features = replace(
+            features,
+            is_focused=True,
+            shards=3,
+            replicas=1,
+            appendfsync=features.appendfsync if sync or random.random() < 0.4 else "",
+            node_timeout_ms=random.choice((50, 500, 1000, 1000, 1000, 1000)),
+            moving_keys=random.choice((2, 4, 4, 9)),
+        )
+        names = [name for _ in range(_ROUNDS) for name in _choose_round(random)]
+    else:
+        names = _choose_chain(random)
+    clients = ["append_and_read"] * (1 if features.is_focused else 3) + ["append_and_wait_for_copies", "change_indexes"]
+    clients += ["bump_restarted_primaries"] * (random.random() < 0.6)
+    return Plan(seed, features, _create_steps(random, clients), _create_steps(random, names), is_overlapping=True)
+
+
+def _choose_round(random: Random) -> list[str]:
+    """Return steps in which a node misses some operations, or learns of them late, and then a node fails."""
+    names = _choose(random, _DELAYS, random.choice((0, 1, 1))) + _choose(random, _DISCONNECTIONS, random.choice((0, 1)))
+    names += _choose(random, INTERRUPTED_OPERATIONS, random.randint(2, 3))
+    names += _choose(random, _CRASHES if random.random() < 0.85 else _DISCONNECTIONS, 1)
+    names += _choose(random, INTERRUPTED_OPERATIONS, random.randint(0, 2))
+    return names + ["check_progress"] * (random.random() < 0.6) + ["wait_for_recovery"]
+
+
+def _choose_chain(random: Random) -> list[str]:
+    """Return steps whose faults pile up anywhere in the cluster, with only an occasional recovery."""
     # A plan with few kinds of steps repeats them, and so reaches the combinations that a mix of all kinds rarely does.
     share = random.choice((0.25, 0.5, 1))
     operations, faults = (_choose_kinds(random, weights, share) for weights in (INTERRUPTED_OPERATIONS, OVERLAPPING_FAULTS))
     names: list[str] = []
     for _ in range(random.randint(4, 12)):
         for weights, count in ((operations, random.choice((0, 1, 1, 2))), (faults, random.choice((1, 1, 2)))):
-            names += random.choices(list(weights), list(weights.values()), k=count)
+            names += _choose(random, weights, count)
         names += ["check_progress"] * (random.random() < 0.3) + ["wait_for_recovery"] * (random.random() < 0.4)
-    clients = ["append_and_read"] * 3 + ["append_and_wait_for_copies", "change_indexes"]
-    return Plan(seed, features, _create_steps(random, clients), _create_steps(random, names), is_overlapping=True)
+    return names
+
+
+def _choose(random: Random, weights: dict[str, int], count: int) -> list[str]:
+    return random.choices(list(weights), list(weights.values()), k=count)
 
 
 def _choose_kinds(random: Random, weights: dict[str, int], share: float) -> dict[str, int]:

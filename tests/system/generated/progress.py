@@ -5,6 +5,9 @@ from __future__ import annotations
 import itertools
 from collections.abc import Collection
 from contextlib import closing
+from random import Random
+
+from greenlet import greenlet
 
 from hashslot.cluster.failover import elections
 from hashslot.cluster.machine import ClusterMachine
@@ -19,6 +22,7 @@ from tests.support.simulated.platform import SimulatedPlatform
 from tests.system.generated.connection import ErrorReply
 from tests.system.generated.interrupted_operations import SPARE_KEY
 from tests.system.generated.overlapping_faults import OverlappingFaults
+from tests.system.generated.promises import History
 from tests.system.generated.recorded_clients import KEYS, RecordedClient
 from tests.system.generated.world import World
 
@@ -32,29 +36,44 @@ _MAX_REDIRECTS = 3
 class ProgressChecker:
     """Checks one cluster on the simulated platform."""
 
-    def __init__(self, world: World, platform: SimulatedPlatform, faults: OverlappingFaults, client: RecordedClient) -> None:
-        self._world, self._platform, self._faults, self._client = world, platform, faults, client
+    def __init__(self, world: World, platform: SimulatedPlatform, faults: OverlappingFaults, history: History) -> None:
+        self._world, self._platform, self._faults, self._history = world, platform, faults, history
         self._get_view = platform.get_cluster_view
 
     # While faults last ------------------------------------------------------------------------------------------------
 
-    def check_progress(self) -> None:
-        """Keep the current faults in place, and require that all keys can be written unless a listed wait applies."""
+    def check_progress(self) -> list[greenlet]:
+        """Keep the current faults in place, and require that all keys can be written unless a listed wait applies.
+
+        Return the actors that write, whose last requests may still be in flight.
+        """
         world, self._faults.is_frozen = self._world, True
         world.note("the faults stay until the cluster serves")
-        deadline_s = world.now_s + (4 + PROGRESS_TIMEOUTS) * max(world.node_timeout_s, 1)  # Some pauses end within 4.
+        began_s, limit_s = world.now_s, PROGRESS_TIMEOUTS * max(world.node_timeout_s, 1)
         world.actors.sleep(DETECTION_TIMEOUTS * world.node_timeout_s)
-        unserved = list(KEYS)
-        while unserved := [key for key in unserved if not self._client.attempt(Action.APPEND, key)]:
-            if excuse := self._find_excuse(unserved):
+        unserved, excuse = list(KEYS), ""
+        writers = [world.actors.spawn(self._write_until_served, key, unserved) for key in KEYS]
+        while not world.actors.poll(lambda: not unserved, 0.5, 0.05):
+            excuse = self._find_excuse(unserved)
+            if excuse and not self._faults.ending_count:
                 break
-            if world.now_s > deadline_s:
+            if not excuse and world.now_s > max(began_s, self._faults.last_change_s) + limit_s:
                 raise Finding("no progress", "\n".join([f"{unserved} are not served", *map(self._describe, world.hosts)]))
-            world.actors.sleep(0.2)
         outcome = f"waits for {excuse}" if unserved else "serves"
         world.note(f"the cluster {outcome}")
         world.counts[f"during a fault, the cluster {outcome}"] += 1
         self._faults.is_frozen = False
+        unserved.clear()
+        return writers
+
+    def _write_until_served(self, key: str, unserved: list[str]) -> None:
+        """Append to `key` for as long as it is in `unserved`, and remove it from there when that succeeds."""
+        client = RecordedClient(self._world, self._history, Random(f"{key} {self._world.now_s}"))
+        while key in unserved:
+            if not client.attempt(Action.APPEND, key):
+                self._world.actors.sleep(0.3)
+            elif key in unserved:
+                unserved.remove(key)
 
     def _find_excuse(self, unserved: list[str]) -> str:
         """Return the wait that explains why the keys `unserved` are not served, or ""."""
@@ -120,9 +139,18 @@ class ProgressChecker:
 
     # At rest ----------------------------------------------------------------------------------------------------------
 
+    def has_open_slots(self) -> bool:
+        """Return whether a primary has a slot marked as migrating or importing."""
+        views = map(self._get_view, self._world.hosts)
+        return any(view.myself.is_primary and (view.slotmap.migrating or view.slotmap.importing) for view in views)
+
     def check_redirects(self) -> None:
-        """Require that the redirects from every node end at one and the same node, for each key."""
-        for key in (*KEYS, SPARE_KEY):
+        """Require that the redirects from every node end at one and the same node, for each key.
+
+        Only a key that its source lacks gets ASK, so each migrating slot is also tried with a key that does not exist.
+        """
+        migrating = {slot for host in self._world.hosts for slot in self._get_view(host).slotmap.migrating}
+        for key in (*KEYS, SPARE_KEY, *(f"{{{key}}}absent" for key in KEYS if key_slot(key.encode()) in migrating)):
             ends = {self._follow_redirects(host, key) for host in self._world.hosts}
             if len(ends - {None}) > 1:
                 raise Finding("two owners", f"{key} is served by {[host and host.name for host in ends]}")
@@ -145,9 +173,11 @@ class ProgressChecker:
         raise Finding("endless redirects", f"{key}: {path}")
 
     def check_rest(self) -> None:
-        """Require that no epoch grows and nothing is logged for several node timeouts."""
+        """Require that no slot is open, and that no epoch grows and nothing is logged for several node timeouts."""
         world, log = self._world, self._platform.read_log()
         world.actors.sleep(max(2 * world.node_timeout_s, 1))
+        if self.has_open_slots():
+            raise Finding("open slot", "\n".join(repr(world.call(host, "CLUSTER", "NODES")) for host in world.hosts))
         epochs, start = [self._get_view(host).current_epoch for host in world.hosts], len(log)
         world.actors.sleep(3 * world.node_timeout_s)
         if epochs != [self._get_view(host).current_epoch for host in world.hosts] or log[start:]:

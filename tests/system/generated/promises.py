@@ -35,7 +35,7 @@ class History:
 
 @dataclass
 class KeyMigration:
-    """The key-by-key migration of one slot between two `shards`. It has no end if one of its commands failed."""
+    """The key-by-key migration of one slot between two `shards`. If one of its commands failed, it ends with `fix`."""
 
     shards: Collection[int]
     start_s: float
@@ -76,6 +76,11 @@ class FaultRecord:
     slow_disks: list[SlowDisk] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
     key_migrations: dict[str, list[KeyMigration]] = field(default_factory=dict)
+    recoveries_s: list[float] = field(default_factory=list)
+    """The times at which all faults had ended and the cluster was healthy. The replicas then caught up."""
+
+    def find_next_recovery_s(self, after_s: float) -> float:
+        return min((at_s for at_s in self.recoveries_s if at_s >= after_s), default=math.inf)
 
 
 @dataclass
@@ -91,7 +96,7 @@ class Promises:
         operation = violation.evidence[0]
         if violation.anomaly in (Anomaly.DUPLICATED, Anomaly.UNEXPECTED):
             return False
-        if self._was_key_migration_interrupted(operation.key) or self._may_lose_last_copy():
+        if self._was_key_migration_interrupted(operation) or self._may_lose_last_copy(operation.start_s):
             return True
         if violation.anomaly is Anomaly.STALE:
             return self._may_lack_writes_that_return(operation)
@@ -107,30 +112,38 @@ class Promises:
             for name, (exists, *period_s) in self.history.indexes.items()
             if exists != (name in listed)
             and not all(self._may_lose_write(shard, *period_s) for shard in self.record.shards.values())
-            and not self._may_lose_last_copy()
+            and not self._may_lose_last_copy(period_s[0])
         ]
 
     def may_wait_for_operator(self, primary: str) -> bool:
         """Return whether `primary` may have lost its place in the in-sync set, so that its shard can be left without one."""
-        has_lost_power = any(host == primary for _, host in self.record.power_losses)
+        since_s = max(self.record.recoveries_s, default=0)
+        has_lost_power = any(host == primary and at_s >= since_s for at_s, host in self.record.power_losses)
         has_lost_files = has_lost_power and self.features.appendfsync != "always"
-        return self.features.sync and (has_lost_files or self._has_crashed_without_spare_copy())
+        return self.features.sync and (has_lost_files or self._has_crashed_without_spare_copy(since_s))
 
-    def _may_lose_last_copy(self) -> bool:
-        """Return whether a shard may have gone on with none of its data. A synchronous one waits instead."""
-        return not self.features.sync and self._has_crashed_without_spare_copy()
+    def _may_lose_last_copy(self, at_s: float) -> bool:
+        """Return whether a shard may have gone on without its data of the time `at_s`. A synchronous one waits instead."""
+        return not self.features.sync and self._has_crashed_without_spare_copy(at_s)
 
-    def _has_crashed_without_spare_copy(self) -> bool:
-        """Return whether a node without an AOF has crashed, and had no replica or another outage came near that."""
-        outages = self.record.outages
+    def _has_crashed_without_spare_copy(self, since_s: float) -> bool:
+        """Return whether a node without an AOF has crashed, and had no replica or another outage came near that.
+
+        A crash does not count if the cluster had recovered from it before `since_s`.
+        """
+        record = self.record
+
+        def begins_before_resync(one: Outage, other: Outage) -> bool:
+            return one.start_s < min(other.end_s + RESYNC_S, record.find_next_recovery_s(other.end_s))
+
         return not self.features.appendfsync and any(
             not self.features.replicas
             or any(
-                other is not crash and other.start_s < crash.end_s + RESYNC_S and crash.start_s < other.end_s + RESYNC_S
-                for other in outages
+                other is not crash and begins_before_resync(other, crash) and begins_before_resync(crash, other)
+                for other in record.outages
             )
-            for crash in outages
-            if crash.is_crash
+            for crash in record.outages
+            if crash.is_crash and since_s < record.find_next_recovery_s(crash.end_s)
         )
 
     def _may_lack_writes_that_return(self, read: Operation) -> bool:
@@ -162,7 +175,7 @@ class Promises:
         record = self.record
         if self.features.sync or end_s < record.began_s:
             return False
-        if self._has_failed_over(shard, start_s, before_s):
+        if self._has_failed_over(shard, start_s, min(before_s, record.find_next_recovery_s(end_s + UNSYNCED_S))):
             return True
         return self.features.appendfsync != "always" and any(
             self._may_be_unsynced(host, end_s, halt_s)
@@ -187,10 +200,14 @@ class Promises:
             for each in self.history.operations
         )
 
-    def _was_key_migration_interrupted(self, key: str) -> bool:
-        """Return whether a failover interrupted a key-by-key migration of `key`, or its commands may have been lost."""
+    def _was_key_migration_interrupted(self, operation: Operation) -> bool:
+        """Return whether a key-by-key migration can have affected `operation`.
+
+        It can if a failover interrupted it and the cluster had yet to recover, or if its commands may have been lost.
+        """
+        key, find_next_recovery_s = operation.key, self.record.find_next_recovery_s
         return any(
-            self._has_failed_over(shard, move.start_s, move.end_s)
+            (self._has_failed_over(shard, move.start_s, move.end_s) and operation.start_s < find_next_recovery_s(move.end_s))
             or self._may_lose_write(shard, move.start_s, move.end_s, before_s=self._find_safe_time_s(key, move))
             for move in self.record.key_migrations.get(key, ())
             for shard in move.shards

@@ -30,6 +30,8 @@ def lose_power(at_s: float, *hosts: str) -> dict[str, Any]:
     [
         (ALWAYS, FAILOVER, True),
         (ALWAYS, {"promotions": [(9, "a"), (15, "b")]}, False),
+        (ALWAYS, FAILOVER | {"recoveries_s": [14]}, False),
+        (ALWAYS, FAILOVER | {"recoveries_s": [9, 16]}, True),
         (ALWAYS, lose_power(11, "a"), False),
         (EVERYSEC, lose_power(11, "a"), True),
         (EVERYSEC, lose_power(13, "a"), False),
@@ -37,10 +39,14 @@ def lose_power(at_s: float, *hosts: str) -> dict[str, Any]:
         (EVERYSEC, {"halts": [(11, "a")]}, False),
         (Features(), {"outages": [Outage(True, 11, 12), Outage(False, 30, 31)]}, False),
         (Features(), {"outages": [Outage(True, 11, 12), Outage(False, 13, 14)]}, True),
+        (Features(), {"outages": [Outage(True, 11, 12), Outage(False, 13, 14)], "recoveries_s": [12.5]}, False),
+        (Features(), {"outages": [Outage(True, 1, 2), Outage(False, 3, 4)], "recoveries_s": [5]}, False),
+        (Features(), {"outages": [Outage(True, 1, 2), Outage(False, 3, 4)], "recoveries_s": [11]}, True),
         (ALWAYS, {"outages": [Outage(True, 11, 12), Outage(True, 11, 12)]}, False),
         (SYNC, FAILOVER | lose_power(11, "a"), False),
         (SYNC, FAILOVER | {"key_migrations": {"k": [KeyMigration((0, 1), 12)]}}, True),
         (SYNC, FAILOVER | {"key_migrations": {"k": [KeyMigration((0, 1), 12, 13)]}}, False),
+        (SYNC, {"promotions": [(2, "a")], "key_migrations": {"k": [KeyMigration((0, 1), 1, 3)]}, "recoveries_s": [3]}, False),
         (SYNC, lose_power(13, "a") | {"key_migrations": {"k": [KeyMigration((0, 1), 12)]}}, False),
     ],
 )
@@ -65,6 +71,12 @@ def test_slow_disk_may_lose_only_the_last_two_seconds_of_writes(
     history = History([Operation(Action.APPEND, "other", Outcome.OK, last_write_s, last_write_s, 2, node="a")])
     record = FaultRecord(SHARDS, slow_disks=[slow], **lose_power(13, "a"))
     assert Promises(EVERYSEC, record, history).allows(*check_history(LOSS)) == is_allowed
+
+
+@pytest.mark.parametrize(("recovery_s", "may_wait"), [(5, True), (20, False)])
+def test_power_loss_explains_a_waiting_shard_only_until_the_cluster_has_recovered(recovery_s: float, may_wait: bool) -> None:
+    record = FaultRecord(SHARDS, recoveries_s=[recovery_s], **lose_power(11, "a"))
+    assert Promises(Features(appendfsync="everysec", sync=True), record, History()).may_wait_for_operator("a") == may_wait
 
 
 def test_write_on_all_disks_must_survive_a_failover() -> None:

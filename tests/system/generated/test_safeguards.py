@@ -14,25 +14,25 @@ from tests.system.generated.safeguards import REMOVALS
 
 _TWO_NODES = Features(native=NATIVE, shards=2, replicas=0, appendfsync="always")
 _EVERYSEC = replace(_TWO_NODES, appendfsync="everysec")
-_SIX_NODES = Features(native=NATIVE, appendfsync="always", node_timeout_ms=1000, moving_keys=1)
+_SIX_NODES = Features(native=NATIVE, appendfsync="always", node_timeout_ms=1000, moving_keys=1, is_focused=True)
 _CASES = {
     "restart-confirmation": (
-        2,
+        0,
         replace(_SIX_NODES, appendfsync=""),
-        "append_and_read",
-        "slow_down_bus_links kill_process bump_epoch",
+        "append_and_read bump_restarted_primaries",
+        "slow_down_bus_links kill_process",
         "lost data",
     ),
     "replica-epoch-update": (
-        21,
+        0,
         _SIX_NODES,
         "append_and_read",
         "pause_process bump_epoch kill_process check_progress",
         "no progress",
     ),
-    "open-slot-update": (17, _SIX_NODES, "append_and_read", "abandon_key_migration start_failover", "endless redirects"),
+    "open-slot-update": (0, _SIX_NODES, "append_and_read", "abandon_key_migration start_failover", "endless redirects"),
     "isolated-primary-failover": (
-        2,
+        0,
         _SIX_NODES,
         "append_and_read",
         "partition_from_other_shards check_progress",
@@ -46,7 +46,7 @@ _CASES = {
     "loaded-catalog-check": (0, _TWO_NODES, "search_documents", "add_used_primary", "different"),
     "announced-catalog-check": (0, Features(native=NATIVE, sync=True), "search_documents", "lose_flush", "different"),
 }
-"""For each safeguard: the first seed to try, the features, the client, the operations, and the start of the finding."""
+"""For each safeguard: the first seed to try, the features, the clients, the operations, and the start of the finding."""
 _ATTEMPTS = 40
 """A change of the nodes' timing can make a fault miss its moment, so the following seeds are tried too."""
 
@@ -60,10 +60,10 @@ def runner() -> Iterator[Runner]:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("safeguard", REMOVALS)
 def test_plan_fails_only_without_the_safeguard(runner: Runner, safeguard: str) -> None:
-    first_seed, features, client, operations, finding = _CASES[safeguard]
+    first_seed, features, clients, operations, finding = _CASES[safeguard]
     for seed in range(first_seed, first_seed + _ATTEMPTS):
-        steps = tuple(Step(name, seed) for name in operations.split())
-        plan = Plan(seed, features, (Step(client, seed),), steps, is_overlapping=client == "append_and_read")
+        steps = (tuple(Step(name, seed) for name in names.split()) for names in (clients, operations))
+        plan = Plan(seed, features, *steps, is_overlapping="append_and_read" in clients)
         if kind := runner.play(replace(plan, removed_safeguard=safeguard)).kind:
             break
     print(f"{safeguard}: seed {seed}")
