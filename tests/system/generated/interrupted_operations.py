@@ -231,13 +231,14 @@ class InterruptedOperations:
         return any(results)
 
     def _move_repeatedly(self, key: str, random: Random) -> bool:
-        """Move a slot several times in quick succession, by either method, and mostly back to where it came from."""
-        slot, previous = key_slot(key.encode()), None
-        for count in range(random.randint(2, 4)):
-            if not (move := self._choose_move(slot, random, previous if random.random() < 0.7 else None)):
+        """Move a slot several times in quick succession, mostly back to where it came from and by the other method."""
+        slot, previous, is_atomic = key_slot(key.encode()), None, random.random() < 0.5
+        for count in range(random.choice((2, 2, 2, 3, 4))):
+            if not (move := self._choose_move(slot, random, previous if random.random() < 0.85 else None)):
                 return count > 0
             previous, target = move
-            if random.random() < 0.5:
+            is_atomic ^= random.random() < 0.75
+            if not is_atomic:
                 self._move_key_by_key(key, *move, random)
             elif self._move_atomically(slot, *move):
                 self._world.actors.poll(lambda to=target: self._platform.get_cluster_view(to).served_slots[slot], 2)

@@ -92,12 +92,7 @@ class OverlappingRun:
         if step.name == "check_progress":
             self._steps += self._checker.check_progress()
         elif step.name == "wait_for_recovery":
-            world.actors.sleep(random.choice((0.3, 1, 2)) * world.node_timeout_s * (self._previous != "check_progress"))
-            self._faults.end_round()
-            world.actors.join(self._steps, 4 * PATIENCE_S)
-            if not self._recover(closes_slots=random.random() < 0.7):
-                return False
-            self._faults.begin_round(random)
+            return self._end_round(random)
         else:
             is_operation = hasattr(self._operations, step.name)
             act = getattr(self._operations if is_operation else self._faults, step.name)
@@ -106,9 +101,25 @@ class OverlappingRun:
             gaps_s = (0.01, 0.05, 0.2) if world.features.is_focused else gaps_s
             pause_s = random.random() * random.choice(gaps_s) * (1 if is_operation else world.node_timeout_s)
             if step.name in _LONG_OPERATIONS and random.random() < 0.75:
-                world.actors.poll(lambda: actor.dead, 1 if world.features.is_focused else 5)
+                world.actors.poll(lambda: actor.dead, 1.5 if world.features.is_focused else 5)
             world.actors.sleep(pause_s)
         self._previous = step.name
+        return True
+
+    def _end_round(self, random: Random) -> bool:
+        """End all faults, recover, and judge the history before later faults can excuse a loss. Return as `_recover`."""
+        world = self._world
+        world.actors.sleep(random.choice((0.3, 1, 2)) * world.node_timeout_s * (self._previous != "check_progress"))
+        self._faults.end_round()
+        world.actors.join(self._steps, 4 * PATIENCE_S)
+        if not self._recover(closes_slots=random.random() < 0.7):
+            return False
+        with world.stop_clients():
+            for key in KEYS:  # The key of an open slot may be out of reach. The checker then skips it.
+                world.actors.sleep(0.001)
+                self._client.attempt(Action.READ_LIST, key)
+            self._check_history(self._history.operations)
+        self._faults.begin_round(random)
         return True
 
     def _recover(self, *, closes_slots: bool = True) -> bool:
@@ -142,11 +153,12 @@ class OverlappingRun:
                 raise Finding("no service", f"{action} {key} fails on a healthy cluster")
 
     def _check_history(self, operations: list[Operation]) -> None:
-        for violation in check_history(operations):
+        violations = check_history(operations)
+        for violation in violations:
             if not self._promises.allows(violation):
                 evidence = map(_describe_operation, violation.evidence)
                 raise Finding(f"{violation.anomaly} data", "\n".join([violation.summary, *evidence]))
-            self._world.counts["losses that the manual allows"] += 1
+        self._world.counts["losses that the manual allows"] = len(violations)
 
     def _check_indexes(self) -> None:
         for host in self._world.hosts:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from hashslot.cluster import catalog, epochs, roles
 from hashslot.cluster.failover import isolated_primary
-from hashslot.cluster.ownership import claims, handovers
+from hashslot.cluster.ownership import claims
 from hashslot.gossip import detector
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.aof.writer import IncrementFile
@@ -64,11 +64,6 @@ def _let_restarted_primaries_take_epochs() -> None:
     unchecked(epochs, "_take_next_own_epoch").start()
 
 
-def _let_epochs_decide_moves() -> None:
-    """Move slots without a handover, so that the source's replicas need not know of it, and the higher epoch wins."""
-    returning(handovers, "is_numbered_move", False).start()
-
-
 def _leave_replicas_with_old_epochs() -> None:
     without(claims, "_differs_from_slot_map", "if header.primary is not None and", "if False and").start()
 
@@ -83,7 +78,6 @@ def _keep_primaries_that_their_replicas_reach() -> None:
 
 
 REMOVALS = {
-    "handover-numbers": _let_epochs_decide_moves,
     "restart-confirmation": _let_restarted_primaries_take_epochs,
     "replica-epoch-update": _leave_replicas_with_old_epochs,
     "open-slot-update": _leave_open_slots_with_former_primaries,

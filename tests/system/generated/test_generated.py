@@ -140,7 +140,9 @@ def test_fixed_seeds_include_every_client_operation_and_feature() -> None:
     assert {*LISTENERS, *PLANNED_OPERATIONS, *FAULTS, "partition_nodes", "change_addresses", "delay_input"} - steps == set()
     features = plans[0].features.__struct_fields__
     constant = [name for name in features if len({getattr(plan.features, name) for plan in plans}) == 1]
-    assert constant == ["processes", "upgrade_from", "node_timeout_ms", "moving_keys", "is_focused"], "three vary with overlaps"
+    assert constant == ["processes", "upgrade_from", "node_timeout_ms", "moving_keys", "is_focused"], (
+        "three vary with overlaps"
+    )
 
 
 def test_fixed_seeds_include_every_overlapping_fault() -> None:

@@ -46,7 +46,11 @@ def lose_power(at_s: float, *hosts: str) -> dict[str, Any]:
         (SYNC, FAILOVER | lose_power(11, "a"), False),
         (SYNC, FAILOVER | {"key_migrations": {"k": [KeyMigration((0, 1), 12)]}}, True),
         (SYNC, FAILOVER | {"key_migrations": {"k": [KeyMigration((0, 1), 12, 13)]}}, False),
-        (SYNC, {"promotions": [(2, "a")], "key_migrations": {"k": [KeyMigration((0, 1), 1, 3)]}, "recoveries_s": [3]}, False),
+        (
+            SYNC,
+            {"promotions": [(2, "a")], "key_migrations": {"k": [KeyMigration((0, 1), 1, 3)]}, "recoveries_s": [3]},
+            False,
+        ),
         (SYNC, lose_power(13, "a") | {"key_migrations": {"k": [KeyMigration((0, 1), 12)]}}, False),
     ],
 )
