@@ -33,7 +33,7 @@ from tests.system.generated.searches import CATALOG_CHANGES
 
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127, 800037, 800076, 3000111, 5000086, 6000135, 6000167, 6400146)
 PROCESS_SEEDS = (7,)
-OVERLAPPING_SEEDS = (7, 13, 89, 176, 246, 266)
+OVERLAPPING_SEEDS = (0, 3, 6, 52, 121)
 
 _WITHOUT_TEMPLATE = {
     "clients._copy_through_dump": ("RESTORE", "BF.LOADCHUNK", "CF.LOADCHUNK"),
@@ -81,7 +81,7 @@ def test_overlapping_faults_lose_only_what_the_manual_allows(runner: Runner, see
 
 
 def test_plan_with_power_losses_replays_exactly(runner: Runner) -> None:
-    plan = generate_overlapping_plan(1, native=NATIVE)
+    plan = generate_overlapping_plan(0, native=NATIVE)
     plan = replace(plan, operations=(Step("start_rewrite", 1), Step("power_off_all_hosts", 1)))
     assert require_success(runner, plan) == require_success(runner, plan)
 

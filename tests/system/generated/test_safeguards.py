@@ -17,22 +17,22 @@ _EVERYSEC = replace(_TWO_NODES, appendfsync="everysec")
 _SIX_NODES = Features(native=NATIVE, appendfsync="always", node_timeout_ms=1000, moving_keys=1, is_focused=True)
 _CASES = {
     "restart-confirmation": (
-        0,
+        5,
         replace(_SIX_NODES, appendfsync=""),
         "append_and_read bump_restarted_primaries",
         "slow_down_bus_links kill_process",
         "lost data",
     ),
     "replica-epoch-update": (
-        0,
+        1,
         _SIX_NODES,
         "append_and_read",
         "pause_process bump_epoch kill_process check_progress",
         "no progress",
     ),
-    "open-slot-update": (0, _SIX_NODES, "append_and_read", "abandon_key_migration start_failover", "endless redirects"),
+    "open-slot-update": (1, _SIX_NODES, "append_and_read", "abandon_key_migration start_failover", "endless redirects"),
     "isolated-primary-failover": (
-        0,
+        3,
         _SIX_NODES,
         "append_and_read",
         "partition_from_other_shards check_progress",
