@@ -66,8 +66,9 @@ class OverlappingFaults:
         timeouts = random.uniform(0.3, 1) * random.choice((0.1, 1, 2, 4))
         self._world.actors.wait(self._ending, timeouts * self._world.node_timeout_s)
 
-    def _wait_while_disconnected(self, random: Random) -> None:
-        is_temporary = random.random() < 0.7  # Then progress is checked with a node that has missed the latest news.
+    def _wait_while_disconnected(self, random: Random, temporary_share: float) -> None:
+        """Let the fault last. A temporary one ends during a check of progress, whose node has then missed the news."""
+        is_temporary = random.random() < temporary_share
         self.ending_count += is_temporary
         with self.record_outage():
             if self._focus and random.random() < 0.8:  # The node misses all remaining steps of the round.
@@ -129,7 +130,7 @@ class OverlappingFaults:
         world, kind = self._world, random.choice(("all packets",) * 3 + tuple(PARTITION_KINDS))
         world.note(f"partition {host.name} from {' '.join(other.name for other in others)}: drop {kind}")
         with self._platform.network.partition(host.ip, [other.ip for other in others], kind):
-            self._wait_while_disconnected(random)
+            self._wait_while_disconnected(random, 0.2)
         world.note(f"heal the partition of {host.name}")
 
     def partition_host(self, random: Random) -> bool:
@@ -150,7 +151,7 @@ class OverlappingFaults:
     def partition_from_other_shards(self, random: Random) -> bool:
         """Leave one host only its own shard, and perhaps the other shards' replicas."""
         spares_replicas = random.random() < 0.5
-        for host in (hosts := self.choose_victims(random)):
+        for host in (hosts := self.choose_victims(random, 0.85)):
             others = [each for each in self._world.hosts if each not in self.list_shard(host)]
             primaries = [each for each in others if self._platform.get_cluster_view(each).myself.is_primary]
             self._partition(host, primaries if spares_replicas else others, random)
@@ -164,7 +165,7 @@ class OverlappingFaults:
             self._record.halts.append((self._world.now_s, host.name))
             self._platform.send_signal(host, signal.SIGSTOP)
             self.paused.append(host)
-            self._wait_while_disconnected(random)
+            self._wait_while_disconnected(random, 0.7)
             self._world.note(f"resume {host.name}")
             self.paused = [other for other in self.paused if other is not host]
             self._platform.send_signal(host, signal.SIGCONT)
