@@ -17,7 +17,7 @@ _EVERYSEC = replace(_TWO_NODES, appendfsync="everysec")
 _SIX_NODES = Features(native=NATIVE, appendfsync="always", node_timeout_ms=1000, moving_keys=1, is_focused=True)
 _CASES = {
     "restart-confirmation": (
-        0,
+        5,
         replace(_SIX_NODES, appendfsync=""),
         "append_and_read bump_restarted_primaries",
         "slow_down_bus_links kill_process",
