@@ -6,7 +6,7 @@ A step that does not apply returns False. Steps look inside the nodes to choose 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from random import Random
 from typing import Any
 
@@ -65,7 +65,11 @@ class InterruptedOperations:
         return self._faults.involved
 
     def start_failover(self, random: Random) -> bool:
-        return bool(pair := self._choose_replica(random)) and self._send(pair[0], "CLUSTER", "FAILOVER")
+        if not (pair := self._choose_replica(random)):
+            return False
+        # A synchronous successor serves alone until its predecessor has caught up, so that counts as an outage.
+        with self._faults.record_outage() if self._world.features.sync else nullcontext():
+            return self._send(pair[0], "CLUSTER", "FAILOVER")
 
     def start_full_sync(self, random: Random) -> bool:
         if not (pair := self._choose_replica(random)):
