@@ -92,18 +92,32 @@ def _on_unverified_ping(gossip: GossipCore, link: BusLink, sender: Member | None
 
 
 def _send_pong(gossip: GossipCore, link: BusLink, sender: Member | None, now_ms: int, *, with_gossip: bool = True) -> None:
-    """Answer a PING on `link`, unless that would renew the lease of a primary that this node has voted to replace.
+    """Answer a PING on `link`, unless that would renew the lease of a primary that is being replaced.
 
-    In that case the PONG is only counted in `link.pongs_owed`, and `send_owed_pongs` sends it later.
+    In that case the PONG is only counted in `link.pongs_owed`, and is sent with the next one or by `send_owed_pongs`.
     """
     if sender is not None:
-        if sender.slot_count and sender.lease_blocked_until_ms:  # Only a tick ends the block, since it may extend it.
+        if _is_being_replaced(sender, now_ms):
             link.pongs_owed += 1
             return
         # An impostor that pings from another address must not delay the member's failover.
         if link.member is sender or link.remote_ip == sender.address.ip:
             sender.last_pong_sent_ms = now_ms
-    gossip.send_ping(link, MessageType.PONG, now_ms, with_gossip=with_gossip)
+    owed, link.pongs_owed = link.pongs_owed, 0
+    for _ in range(1 + owed):
+        gossip.send_ping(link, MessageType.PONG, now_ms, with_gossip=with_gossip)
+
+
+def _is_being_replaced(member: Member, now_ms: int) -> bool:
+    """Return whether this node has voted to replace `member`, or cannot do so while it renews that primary's lease.
+
+    A failed primary that accepts no connections can still open them, and would hold its lease for ever.
+    """
+    if not member.slot_count:
+        return False
+    if member.lease_blocked_until_ms:  # Only a tick ends the block, since it may extend it.
+        return True
+    return now_ms < member.vote_awaited_until_ms and member.is_failed and member.acked_ping_ms < member.fail_since_ms
 
 
 def send_owed_pongs(gossip: GossipCore, link: BusLink, now_ms: int) -> None:

@@ -184,6 +184,8 @@ class Member(Struct, eq=False):
     """When this node last answered one of its PINGs. Its lease may rest on that answer for one node timeout."""
     lease_blocked_until_ms: int = 0
     """Until a tick after this time, its PINGs go unanswered while it owns slots: this node voted to replace it. Or 0."""
+    vote_awaited_until_ms: int = 0
+    """Until this time its replica is expected to ask again for a vote that only its lease may have prevented."""
     vote_requested_ms: int = 0
     """When it last requested a failover vote from this node. 0 if it never has."""
     table_index: int = -1

@@ -333,7 +333,7 @@ def _send_vote(core: ClusterCore, candidate: Member, link: BusLink) -> None:
 
 
 def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_ms: int) -> str:
-    """Return the reason for denying `candidate` a vote, or "" if the vote should be granted."""
+    """Return the reason for denying `candidate` a vote, or "" to grant it. If that is a lease, stop renewing it."""
     forced = bool(header.message_flags & MessageFlag.FORCE_VOTE)
     if header.current_epoch < core.current_epoch:
         return f"reqEpoch ({header.current_epoch}) < curEpoch({core.current_epoch})"
@@ -360,6 +360,7 @@ def _denial_reason(core: ClusterCore, candidate: Member, header: BusHeader, now_
         return "it is not in the in-sync set of its shard"
     since_pong_ms = now_ms - primary.last_pong_sent_ms
     if not forced and since_pong_ms <= core.settings.node_timeout_ms:
+        primary.vote_awaited_until_ms = now_ms + restarts.max_wait_ms(core.settings.node_timeout_ms)
         return f"its master may hold a lease (this node answered it {since_pong_ms} milliseconds ago)"
     last = core.votes.get(primary.id)
     if last is not None and last.candidate != candidate.id:

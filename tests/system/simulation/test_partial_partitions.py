@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from hashslot.cluster.failover import isolated_primary
 from tests.system.simulation.shards import TIMEOUT_MS, Shard
@@ -33,6 +34,35 @@ def test_replica_replaces_a_primary_that_reaches_exactly_half_of_the_voters(sync
     shard = Shard(shards=4, sync_eligible=sync)
     separate(shard, shard.primary, *shard.voters[:2])
     check_that_replica_takes_over(shard, 3)
+
+
+def refuse_connections_to_primary(shard, monkeypatch, hosts):
+    """Close the connections from `hosts` to the primary, and refuse new ones. Its own connections go on working."""
+    world, connect = shard.world, shard.world.connect
+
+    def connect_unless_refused(source, effect):
+        connect(source, replace(effect, bus_port=1) if source in hosts and effect.ip == shard.primary.ip else effect)
+
+    monkeypatch.setattr(world, "connect", connect_unless_refused)
+    for host in hosts:
+        host.cluster.gossip.drop_link(host.cluster.members[shard.primary.id].link)
+
+
+@BOTH_MODES
+@pytest.mark.parametrize("spares_replica", [False, True])
+def test_replica_replaces_a_primary_that_accepts_no_connections(sync, spares_replica, monkeypatch):
+    shard = Shard(sync_eligible=sync)
+    refuse_connections_to_primary(shard, monkeypatch, shard.others + [shard.replica] * (not spares_replica))
+    check_that_replica_takes_over(shard, 8)
+
+
+def test_primary_that_accepts_connections_again_before_the_next_election_gets_its_lease_back(monkeypatch):
+    shard = Shard(sync_eligible=False)
+    refuse_connections_to_primary(shard, monkeypatch, shard.others)
+    shard.world.run_until(lambda: not shard.primary.cluster.ok, 4 * TIMEOUT_MS)
+    shard.replica.kill()
+    monkeypatch.undo()
+    shard.world.run_until(lambda: shard.write(shard.primary), 2 * TIMEOUT_MS)
 
 
 def test_primary_that_is_isolated_together_with_its_replica_keeps_its_role():
