@@ -63,17 +63,18 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
     The slot map is not changed: `link` is inbound, so the sender's identity is unproven. The real `sender` does trust
     the UPDATEs, because they arrive on a link that it opened. They go out before the PONG, so the sender learns that it
     has lost the slots before the PONG can renew its lease.
+
+    A `sender` that is down also gets the claims of the primaries that it cannot reach, in case it has missed a failover.
     """
     if _differs_from_slot_map(core, sender, header):
         _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
+    if core.ok and not header.cluster_ok and not sender.lacks_numbers:
+        unreachable = [node for node in core.slotmap.owners() if sender.id in core.members[node].failure_reports]
+        _send_updates(core, sender, 0, sum(map(core.slotmap.bits, unreachable)), link)
 
 
 def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, now_ms: int) -> None:
-    """Apply a trusted UPDATE message, in which `sender` says that the primary `update.node` owns certain slots.
-
-    Marks `update.node` as a primary and assigns it those of the slots that it wins. The message is ignored if its config
-    epoch is below the one recorded for `update.node`.
-    """
+    """Mark the node of a trusted UPDATE as a primary and assign it the slots that it wins, unless its epoch is outdated."""
     member, epoch = core.members.get(update.node), update.config_epoch
     if member is None or member.in_handshake or member.config_epoch > epoch or not epochs.is_plausible(core, epoch):
         return

@@ -84,6 +84,17 @@ def test_failed_primary_that_reaches_a_majority_again_stops_no_other_shard():
     shard.world.run_until(lambda: all(host.cluster.ok for host in (shard.primary, *shard.voters)), 3 * TIMEOUT_MS)
 
 
+@BOTH_MODES
+def test_primary_learns_of_a_successor_that_it_cannot_reach(sync):
+    shard = Shard(shards=5, sync_eligible=sync)
+    bystander = shard.voters[0]
+    separate(shard, bystander, shard.replica)
+    shard.primary.kill()
+    check_that_replica_takes_over(shard, 4)
+    shard.world.run_until(lambda: bystander.cluster.ok, 2 * TIMEOUT_MS)
+    assert bystander.cluster.members[shard.replica.id].is_voter
+
+
 def test_primary_without_a_majority_votes_while_its_replicas_follow_it():
     shard = Shard(sync_eligible=False)
     separate(shard, *shard.voters)
