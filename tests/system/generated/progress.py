@@ -176,6 +176,10 @@ class ProgressChecker:
         """Require that no slot is open, and that no epoch grows and nothing is logged for several node timeouts."""
         world, log = self._world, self._platform.read_log()
         world.actors.sleep(max(2 * world.node_timeout_s, 1))
+        views = [self._get_view(host) for host in world.hosts]
+        limit_s = views[0].settings.manual_failover_timeout_ms / 1000
+        if not world.actors.poll(lambda: not any(view.manual_failover.deadline_ms for view in views), limit_s):
+            raise Finding("no rest", "A manual failover has not timed out.")
         if self.has_open_slots():
             raise Finding("open slot", "\n".join(repr(world.call(host, "CLUSTER", "NODES")) for host in world.hosts))
         epochs, start = [self._get_view(host).current_epoch for host in world.hosts], len(log)
