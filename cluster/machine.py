@@ -40,7 +40,6 @@ from hashslot.gossip.ids import NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, BusLink, Member
 from hashslot.gossip.messages import (
-    SLOT_BITMAP_BYTES,
     BusHeader,
     ChannelMessage,
     FailoverAuthAck,
@@ -132,7 +131,7 @@ class ClusterMachine(ClusterCore):
         self.slotmap.migrating.update(saved.migrating)
         self.slotmap.importing.update(saved.importing)
         roles.retarget_open_slots(self)
-        self.slotmap.unclaimed = int.from_bytes(saved.unclaimed, "little")
+        self.slotmap.unclaimed, self.slotmap.hinted = saved.unclaimed, saved.hinted
         self.slotmap.imports.update((each.job, each) for each in saved.imports)
         for record in saved.handovers:
             self.handovers.store(record)
@@ -677,7 +676,8 @@ class ClusterMachine(ClusterCore):
             handovers=tuple(self.handovers.table.records),
             pending_handovers=tuple(sorted(self.handovers.pending)),
             imports=tuple(self.slotmap.imports.values()),
-            unclaimed=self.slotmap.unclaimed.to_bytes(SLOT_BITMAP_BYTES, "little"),
+            unclaimed=self.slotmap.unclaimed,
+            hinted=self.slotmap.hinted,
             votes=voting.votes_to_save(self),
             sync=saved_sync if sync.records else None,
             storage=self._get_storage_to_save(),

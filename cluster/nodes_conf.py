@@ -25,7 +25,7 @@ from hashslot.gossip.fields import is_hostname, is_human_nodename, is_ip, is_ip_
 from hashslot.gossip.handover_status import MAX_NUMBER, Record, sort_records
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
 from hashslot.gossip.members import HANDSHAKE, MYSELF
-from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
+from hashslot.gossip.messages import SLOT_COUNT, NodeFlag
 from hashslot.gossip.sync_status import ShardRecord
 
 _FLAGS_BY_NAME = {name: flag for flag, name in FLAG_NAMES} | {"noflags": NodeFlag.NONE}
@@ -38,6 +38,7 @@ _IMPORTS = "mirrored"
 _OLD_IMPORTS = "receiving"
 """In hashslot 0.3, a target listed its own imports under this name. Its `granted`, `accepted` and `taken` are ignored."""
 _UNCLAIMED = "unclaimed"
+_HINTED = "hinted"
 _VOTES = "votes"
 _SYNC = "sync"
 _CATALOG = "catalog"
@@ -90,17 +91,14 @@ def format_nodes_conf(state: SavedState, *, tls_cluster: bool = False) -> bytes:
 def _format_extra_vars(state: SavedState) -> str:
     """Return hashslot's own ` name value` pairs for the `vars` line of nodes.conf, or "" if there are none.
 
-    They record handover numbers, unfinished imports, slots that their owner has stopped claiming, unresolved failover
-    votes, the state of synchronous replication, where the data is stored, the version of the index definitions, and which
-    keys need saving before they are dropped.
+    `SavedState` describes what they record. Redis and Valkey skip variables that they do not know.
     """
-    # Redis and Valkey skip variables that they do not know.
-    unclaimed = bitmap_to_ranges(state.unclaimed)
     variables = {
         _HANDOVERS: _format_records(state.handovers),
         _PENDING: _format_records(state.pending_handovers),
         _IMPORTS: map(_format_grant, state.imports),
-        _UNCLAIMED: [_format_ranges(unclaimed)] if unclaimed else [],
+        _UNCLAIMED: [_format_ranges(bits_to_ranges(state.unclaimed))],
+        _HINTED: [_format_ranges(bits_to_ranges(state.hinted))],
         _VOTES: [f"{primary}:{vote.candidate}:{vote.epoch}" for primary, vote in state.votes.items()],
         _SYNC: [] if state.sync is None else _format_sync(state.sync),
         _HEIR: [] if state.sync is None else [state.sync.heir],
@@ -211,7 +209,8 @@ class _ParsedNodesConf(Struct):
     handovers: tuple[Record, ...] = ()
     pending: tuple[Record, ...] = ()
     imports: tuple[SlotGrant, ...] = ()
-    unclaimed: bytes = NO_SLOTS
+    unclaimed: int = 0
+    hinted: int = 0
     votes: dict[NodeId, SavedVote] = field(default_factory=dict)
     sync: SavedSync | None = None
     storage: str = ""
@@ -257,6 +256,7 @@ def parse_nodes_conf(data: bytes) -> SavedState:
         pending_handovers=parsed.pending,
         imports=parsed.imports,
         unclaimed=parsed.unclaimed,
+        hinted=parsed.hinted,
         votes=parsed.votes,
         sync=parsed.sync,
         storage=parsed.storage,
@@ -309,13 +309,14 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
     if _CATALOG in values:
         version, _, checksum = values[_CATALOG].partition(":")
         parsed.catalog_stamp = _parse_number(version, _CATALOG, _EPOCH_MAX), _parse_number(checksum, _CATALOG, _EPOCH_MAX)
-    disposable = ranges_to_bits(map(_parse_range, values[_DISPOSABLE].split(","))) if _DISPOSABLE in values else 0
+    disposable, parsed.unclaimed, parsed.hinted = (
+        ranges_to_bits(map(_parse_range, values[name].split(","))) if name in values else 0
+        for name in (_DISPOSABLE, _UNCLAIMED, _HINTED)
+    )
     parsed.custody = KeyCustody(disposable, _parse_id(values[_ORPHANED], _ORPHANED) if _ORPHANED in values else "")
     parsed.handovers, parsed.pending = (_parse_records(values.get(name, "")) for name in (_HANDOVERS, _PENDING))
     imports = [text for name in (_IMPORTS, _OLD_IMPORTS) if name in values for text in values[name].split(";")]
     parsed.imports = tuple(map(_parse_grant, imports))
-    if _UNCLAIMED in values:
-        parsed.unclaimed = ranges_to_bitmap(map(_parse_range, values[_UNCLAIMED].split(",")))
     for text in values[_VOTES].split(";") if _VOTES in values else ():
         parts = text.split(":")
         if len(parts) != 3:

@@ -73,8 +73,10 @@ class SavedState(Struct, frozen=True):
     """The handover number of each slot that has moved."""
     pending_handovers: tuple[Record, ...] = ()
     """The handovers that this node's shard has begun, and has yet to commit."""
-    unclaimed: bytes = NO_SLOTS
-    """A bitmap of the slots that their owner has stopped claiming."""
+    unclaimed: int = 0
+    """The slots, as bits, that their owner does not claim."""
+    hinted: int = 0
+    """Those of `unclaimed` that only SETSLOT NODE has assigned."""
     votes: Mapping[NodeId, SavedVote] = field(default_factory=dict)
     """Primary to be replaced -> this node's vote, for elections whose outcome is unknown."""
     sync: SavedSync | None = None

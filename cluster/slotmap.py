@@ -109,8 +109,7 @@ class SlotMap:
         """Migration name -> slots whose keys this node is receiving, as the target or as its replica."""
         self.news = SlotNews()
         self.unclaimed = 0
-        """The slots, as bits, that their owner does not claim itself. They stay assigned to it until another node claims
-        them."""
+        """The slots, as bits, that their owner does not claim itself. They stay with it until another node claims them."""
         self.hinted = 0
         """Those of `unclaimed` that only SETSLOT NODE has assigned, so that a third node may be their real owner."""
         self.assigned_count = 0

@@ -179,12 +179,10 @@ def apply_claim(
 def _send_updates(core: ClusterCore, sender: Member, epoch: int, claimed: int, link: BusLink | None) -> None:
     """Send `sender` an UPDATE on `link` for each node that owns some of the `claimed` slots in an epoch above `epoch`.
 
-    `claimed` is a bitmask of the slots that `sender` claims, and `epoch` the config epoch of that claim. Does nothing
-    if `link` is None.
+    `claimed` is a bitmask of the slots that `sender` claims in the config epoch `epoch`. Does nothing if `link` is None.
 
-    Redis names one such owner per ping. This names all of them at once: a primary that was suspended past the end of
-    its lease pings only twice before it serves again, and must not keep slots that a second or third new owner has by
-    then.
+    Redis names one such owner per ping. This names all of them at once: a primary that was suspended past the end of its
+    lease pings only twice before it serves again, and must not keep slots that a second or third new owner has by then.
     """
     if link is None:
         return

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from hashslot.cluster.nodes_conf import NodesConfError, format_nodes_conf, is_complete, parse_nodes_conf
 from hashslot.cluster.saved_state import SavedNode, SavedState
-from hashslot.cluster.slotmap import SlotGrant
+from hashslot.cluster.slotmap import SlotGrant, ranges_to_bits
 from hashslot.cluster.slots import bitmap_to_ranges, ranges_to_bitmap
 from hashslot.gossip.handover_status import MAX_NUMBER, Record
 from hashslot.gossip.ids import Address, ClientAddress, NodeId, ShardId
@@ -227,7 +227,8 @@ def states(draw: st.DrawFn) -> SavedState:
                 )
             )
         ),
-        unclaimed=ranges_to_bitmap(draw(st.lists(st.sampled_from(ranges), max_size=3))),
+        unclaimed=ranges_to_bits(draw(st.lists(st.sampled_from(ranges), max_size=3))),
+        hinted=ranges_to_bits(draw(st.lists(st.sampled_from(ranges), max_size=3))),
         handovers=draw(records),
         pending_handovers=draw(records),
     )

@@ -526,7 +526,8 @@ def test_successor_takes_the_slot_of_an_override_that_it_first_hears_of_from_its
     assert list_owners(shard, slot) == {shard.replica.id}
 
 
-def test_bystanders_that_a_tool_has_pointed_at_each_other_leave_the_slot_with_its_owner():
+@pytest.mark.parametrize("do_restart", [False, True])
+def test_bystanders_that_a_tool_has_pointed_at_each_other_leave_the_slot_with_its_owner(do_restart):
     shard = Shard(shards=5, sync_eligible=False)
     world, (first, second, *_) = shard.world, shard.voters
     raise_epoch(first)
@@ -534,7 +535,10 @@ def test_bystanders_that_a_tool_has_pointed_at_each_other_leave_the_slot_with_it
     world.network.partition([shard.primary.name], [first.name, second.name])
     run_setslot(first, SLOT, NODE, second)
     run_setslot(second, SLOT, NODE, first)
-    world.run(TIMEOUT_MS)
+    world.run(300)
+    for host in (first, second) * do_restart:
+        restart(host)
+    world.run(2 * TIMEOUT_MS)
     assert_settles_on(shard, shard.primary)
 
 
