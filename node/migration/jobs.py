@@ -122,6 +122,8 @@ class SlotMigrations:
         self.slow_path_slots = bytearray(SLOT_COUNT)
         """One byte per slot: 1 if the native engine must leave the slot's requests to Python while an export is active."""
         self.cleaner = cleaner
+        self.unapplied_setslots: list[int] = []
+        """The slot of each SETSLOT that this primary has propagated, and applies once its replicas have."""
         self.partial_values = PartialValues(lambda dropped: core.io.free_later(dropped), self._exempt_payload_bytes)
         self._payload_account = MemoryAccount(memory.transfers)
         self.tasks = ImportTasks(core.config, core.cluster, core.random, self)
@@ -333,10 +335,15 @@ class SlotMigrations:
             self._propagator.propagate(core.databases[0], [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", *args])
 
     def _propagate_open_slots(self) -> None:
-        """Send the replicas SETSLOT for each migrating or importing slot."""
+        """Send the replicas SETSLOT for each slot that is open here, or that a replica had open when it connected."""
         assert self._core.cluster is not None
-        slotmap = self._core.cluster.slotmap
-        self.propagate_marks([*slotmap.migrating, *slotmap.importing])
+        slotmap, reported = self._core.cluster.slotmap, set[int]()
+        if not self._replication.is_stream_frozen:
+            for replica in self._replication.primary_side.replicas.values():
+                reported.update(bits_to_slots(replica.capabilities.open_slots))
+                replica.capabilities.open_slots = 0
+        closed = reported.difference(slotmap.migrating, slotmap.importing, self.unapplied_setslots)
+        self.propagate_marks([*slotmap.migrating, *slotmap.importing, *sorted(closed)])
 
     def propagate_marks(self, slots: Iterable[int]) -> None:
         """Send the replicas the SETSLOT that gives each of `slots` the state that it has here: open or stable."""
@@ -377,8 +384,8 @@ class SlotMigrations:
     def on_partial_resync(self) -> None:
         """Make up for the SETSLOTs that the backlog lacks, because a primary propagates none while no replica is online.
 
-        A primary announces its open slots again, unless it must keep its offset. A replica cannot rely on that, so it
-        forgets the slots that its shard has lost: they may be returning.
+        A primary announces its open slots again and closes the replica's others, unless it must keep its offset. A replica
+        cannot rely on that, so it forgets the slots that its shard has lost: they may be returning.
         """
         flags = self._core.flags
         if flags.mask & SlowPathFlags.REPLICA:

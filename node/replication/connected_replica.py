@@ -42,6 +42,8 @@ class ReplicaCapabilities(Struct):
     without_keys: bool = False
     shard_id: str | None = None
     """The shard that the replica expects this node in."""
+    open_slots: int = 0
+    """The slots, as bits, that the replica had open when it connected, until it has been sent their state."""
 
     @property
     def rdb_version(self) -> int:

@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.failover.failover_state import DataOrigin
+from hashslot.cluster.slotmap import slots_to_bits
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REPLICA_VERSION
 from hashslot.node.binary.errors import RdbError
@@ -198,6 +199,7 @@ class ReplicaSide:
             relaxed=config.rdb_version_check == "relaxed",
             primary_id=primary.id if primary is not None and config.cluster_dynamic_addresses else "",
             shard_id=None if primary is None else primary.shard_id,
+            open_slots=0 if cluster is None else slots_to_bits((*cluster.slotmap.migrating, *cluster.slotmap.importing)),
             database_count=len(self._core.databases) if self._lacks_database else 0,
             has_data=any(map(len, self._core.databases)),
         )

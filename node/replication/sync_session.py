@@ -19,7 +19,12 @@ from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import BulkKeyLoader, RdbReader
 from hashslot.node.persistence.records import RdbRecord
 from hashslot.node.protocol import resp
-from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY, SHARD_CAPABILITY_PREFIX
+from hashslot.node.replication.compatibility import (
+    CHUNKS_CAPABILITY,
+    HASHSLOT_CAPABILITY,
+    OPEN_SLOTS_CAPABILITY_PREFIX,
+    SHARD_CAPABILITY_PREFIX,
+)
 
 _LINE_MAX = 64 * 1024
 _MARK_SIZE = 40
@@ -61,6 +66,8 @@ class HandshakeInfo(Struct, frozen=True):
     """If set, PSYNC is sent only to the cluster node with this ID. Another shard's primary may have taken its address."""
     shard_id: str | None = None
     """The shard that the primary is expected in. A hashslot node refuses PSYNC if it has left that shard."""
+    open_slots: int = 0
+    """The migrating and importing slots, as bits. A hashslot primary closes those that are no longer open."""
     database_count: int = 0
     """If set, PSYNC is not sent while INFO keyspace shows keys beyond this many databases."""
     has_data: bool = False
@@ -254,6 +261,8 @@ class SyncSession:
         capabilities = [b"eof", b"psync2", b"setslot", HASHSLOT_CAPABILITY, CHUNKS_CAPABILITY]
         if info.shard_id:
             capabilities.append(SHARD_CAPABILITY_PREFIX + info.shard_id.encode())
+        if info.open_slots:
+            capabilities.append(b"%b%x" % (OPEN_SLOTS_CAPABILITY_PREFIX, info.open_slots))
         requests.append([b"REPLCONF", *(arg for capability in capabilities for arg in (b"capa", capability))])
         requests.append([b"REPLCONF", b"version", info.version.encode()])
         self._awaited_replies += ["REPLCONF"] * (len(requests) - len(self._awaited_replies))

@@ -190,6 +190,7 @@ def _apply_after_replicas(ctx: Context, request: SetSlotRequest, timeout_ms: int
 
     def finish() -> Reply:
         """Apply the SETSLOT. If that fails, have the replicas take back the mark that they may have set."""
+        node.migrations.unapplied_setslots.remove(request.slot)
         try:
             if not replicated.value:
                 raise CommandError(NO_REPLICAS)
@@ -207,6 +208,7 @@ def _apply_after_replicas(ctx: Context, request: SetSlotRequest, timeout_ms: int
 
     # The replicas have applied the change, so it must be applied here even if the client disconnects meanwhile. The
     # gate drops a disconnected client's Deferred, so it gets a separate one.
+    node.migrations.unapplied_setslots.append(request.slot)
     replicated = _wait_for_replicas(ctx, timeout_ms)
     replicated.when_ready(lambda: _resolve_with(reply, finish))
     return reply

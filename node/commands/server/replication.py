@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 
 from hashslot.cluster import roles
@@ -13,7 +14,12 @@ from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication import failover
-from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, HASHSLOT_CAPABILITY, SHARD_CAPABILITY_PREFIX
+from hashslot.node.replication.compatibility import (
+    CHUNKS_CAPABILITY,
+    HASHSLOT_CAPABILITY,
+    OPEN_SLOTS_CAPABILITY_PREFIX,
+    SHARD_CAPABILITY_PREFIX,
+)
 from hashslot.node.replication.connected_replica import ReplicaPhase, supports_replicated_setslot
 from hashslot.node.state.context import Context
 from hashslot.node.text.numbers import parse_int
@@ -22,6 +28,7 @@ group = CommandGroup("server")
 
 _SYNC_FLAGS = Flag.ADMIN | Flag.NO_ASYNC_LOADING | Flag.NO_MULTI | Flag.NOSCRIPT
 _ROLE_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE | Flag.NO_ASYNC_LOADING
+_OPEN_SLOTS = re.compile(OPEN_SLOTS_CAPABILITY_PREFIX + rb"([0-9a-f]{1,4096})")
 _ADDRESS_MAX = 255
 _PORT_MAX = 65535
 
@@ -218,6 +225,8 @@ def _apply_replconf_option(ctx: Context, option: bytes, value: bytes) -> None:
         announced.value_chunks = announced.value_chunks or value.lower() == CHUNKS_CAPABILITY
         if value.startswith(SHARD_CAPABILITY_PREFIX):
             announced.shard_id = value.removeprefix(SHARD_CAPABILITY_PREFIX).decode("latin-1")
+        elif match := _OPEN_SLOTS.fullmatch(value):
+            announced.open_slots = int(match[1], 16)
     elif option == b"version":
         announced.version = value.decode("utf-8", "replace")
         announced.setslot = announced.setslot or supports_replicated_setslot(announced.version)
