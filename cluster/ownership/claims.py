@@ -64,13 +64,13 @@ def correct_unverified_claim(core: ClusterCore, sender: Member, header: BusHeade
     the UPDATEs, because they arrive on a link that it opened. They go out before the PONG, so the sender learns that it
     has lost the slots before the PONG can renew its lease.
 
-    A `sender` that is down also gets the claims of the primaries that it cannot reach, in case it has missed a failover.
+    A `sender` that is down may have missed a failover, so it also gets the claim of a random primary that it cannot reach.
     """
     if _differs_from_slot_map(core, sender, header):
         _send_updates(core, sender, header.config_epoch, int.from_bytes(header.slots, "little"), link)
-    if core.ok and not header.cluster_ok and not sender.lacks_numbers:
-        unreachable = [node for node in core.slotmap.owners() if sender.id in core.members[node].failure_reports]
-        _send_updates(core, sender, 0, sum(map(core.slotmap.bits, unreachable)), link)
+    owners = core.slotmap.owners() if core.ok and not header.cluster_ok and not sender.lacks_numbers else []
+    if unreachable := [node for node in owners if sender.id in core.members[node].failure_reports]:
+        _send_updates(core, sender, 0, core.slotmap.bits(unreachable[int(core.random.random() * len(unreachable))]), link)
 
 
 def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, now_ms: int) -> None:

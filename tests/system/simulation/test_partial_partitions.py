@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from hashslot.cluster.failover import isolated_primary
+from hashslot.cluster.ownership import claims
 from tests.system.simulation.shards import TIMEOUT_MS, Shard
 
 BOTH_MODES = pytest.mark.parametrize("sync", [False, True], ids=["default", "sync"])
@@ -93,6 +94,23 @@ def test_primary_learns_of_a_successor_that_it_cannot_reach(sync):
     check_that_replica_takes_over(shard, 4)
     shard.world.run_until(lambda: bystander.cluster.ok, 2 * TIMEOUT_MS)
     assert bystander.cluster.members[shard.replica.id].is_voter
+
+
+def test_primary_that_reaches_few_others_learns_of_a_successor_from_one_update_per_ping(monkeypatch):
+    shard = Shard(shards=7, sync_eligible=False)
+    bystander, send_updates, counts = shard.voters[0], claims._send_updates, set()
+
+    def count_owners(core, sender, epoch, claimed, link):
+        if sender.id == bystander.id and not epoch:
+            counts.add(sum(bool(core.slotmap.bits(node) & claimed) for node in core.slotmap.owners()))
+        send_updates(core, sender, epoch, claimed, link)
+
+    monkeypatch.setattr(claims, "_send_updates", count_owners)
+    separate(shard, bystander, shard.replica, *shard.voters[1:3])
+    shard.primary.kill()
+    check_that_replica_takes_over(shard, 4)
+    shard.world.run_until(lambda: bystander.cluster.ok, 2 * TIMEOUT_MS)
+    assert counts == {1}
 
 
 def test_primary_without_a_majority_votes_while_its_replicas_follow_it():
