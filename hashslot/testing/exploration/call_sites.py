@@ -1,4 +1,4 @@
-"""Finds the line of the application that has sent a request, and its client's timeout, for redis-py and valkey-py.
+"""Finds the line of the application that has sent a request, and its client's settings, for redis-py and valkey-py.
 
 Their methods are wrapped only while a block is traced, and only to observe. The wrappers are plain functions, so for asyncio
 they see the stack on which the coroutine is created, even if another task runs it.
@@ -6,26 +6,33 @@ they see the stack on which the coroutine is created, even if another task runs 
 
 from __future__ import annotations
 
+import asyncio
 import functools
+import inspect
 import os
 import sys
-import threading
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from importlib import import_module
-from math import inf
-from types import FrameType
+from types import FrameType, FunctionType
 from typing import Any
 
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.recent_requests import RecentRequests, shorten_request
 from hashslot.node.rehearse.trace import Arrived, CommandRan
+from hashslot.testing.exploration.client_settings import read_retries, read_timeout_s
 
 _CLIENT_PACKAGES = ("redis", "valkey")
-_MODULES = ("client", "cluster", "connection", "asyncio.client", "asyncio.cluster", "asyncio.connection")
+_TRANSPARENT_PACKAGES = frozenset((*_CLIENT_PACKAGES, "hashslot", "opentelemetry", "wrapt"))
+"""Their lines say nothing about the origin of a request."""
+_MODULES = ("client", "cluster", "asyncio.client", "asyncio.cluster")
+_METHOD = "execute_command"
 _RUNNER_PACKAGES = frozenset(("_pytest", "pluggy", "pytest_asyncio"))
+
+_Observer = Callable[[object, Sequence[object], Mapping[str, object]], None]
+"""Receives the instance, the arguments and the keyword arguments of a call."""
 
 
 @dataclass(slots=True)
@@ -35,13 +42,15 @@ class Call:
     Attributes:
         site: The application's file and line, with those of a library between it and the client; "" if unknown.
         stack_id: Equal for the calls that one line makes in a loop.
-        timeout_s: The connection's timeout; infinite if it has none, and None if unknown.
+        timeout_s: The client's timeout; infinite if it has none, and None if unknown, as for an asyncio client without one.
+        retries: How often the client repeats the command after a connection error; None if unknown.
     """
 
     time_ns: int
     site: str
     stack_id: int
     timeout_s: float | None = None
+    retries: int | None = None
 
 
 class CallLog:
@@ -50,8 +59,6 @@ class CallLog:
     def __init__(self) -> None:
         """Start without calls."""
         self._calls: dict[tuple[bytes, ...], list[Call]] = {}
-        self._unsent: dict[int, list[Call]] = {}
-        """The calls of each thread since it has last sent something."""
 
     def find(self, request: Arrived | CommandRan) -> Call | None:
         """Return the last call before `request` that has its arguments."""
@@ -67,58 +74,78 @@ class CallLog:
     @contextmanager
     def observe(self) -> Iterator[None]:
         """Log the calls inside the context."""
-        observers = {"execute_command": self._on_command, "send_packed_command": self._on_send}
         with ExitStack() as patches:
             for owner in _list_client_classes():
-                for name in observers.keys() & vars(owner).keys():
-                    patches.enter_context(_observe_method(owner, name, observers[name]))
+                patches.enter_context(_observe_method(owner, functools.partial(self._on_command, owner)))
             yield
 
-    def _on_command(self, client: object, args: Sequence[object]) -> None:
-        """Log a call of `execute_command`."""
+    def _on_command(self, owner: type, client: object, args: Sequence[object], options: Mapping[str, object]) -> None:
+        """Log a call of the `execute_command` that the class `owner` defines."""
         encoded = [_encode_argument(arg) for arg in args[: RecentRequests.arguments_kept]]
-        if encoded and (name := encoded[0].split()):
-            call = Call(ticks_ns(), *_describe_stack(sys._getframe()))
-            self._calls.setdefault(tuple(shorten_request([name[0].upper(), *name[1:], *encoded[1:]])), []).append(call)
-            self._unsent.setdefault(threading.get_ident(), []).append(call)
-
-    def _on_send(self, connection: object, args: Sequence[object]) -> None:
-        """Give this thread's latest calls the timeout of the `connection` that is about to send."""
-        for call in self._unsent.pop(threading.get_ident(), ()):
-            call.timeout_s = getattr(connection, "socket_timeout", None) or inf
+        if not encoded or not (name := encoded[0].split()):
+            return
+        calls = self._calls.setdefault(tuple(shorten_request([name[0].upper(), *name[1:], *encoded[1:]])), [])
+        if calls and owner.__name__ == "ClusterNode":
+            return  # It passes on the call of a cluster client, which has the settings.
+        settings = read_timeout_s(client, owner.__module__), read_retries(client, owner.__module__, options)
+        calls.append(Call(ticks_ns(), *_describe_stack(sys._getframe()), *settings))
 
 
 @functools.cache
 def _list_client_classes() -> set[type]:
-    """Return the classes that the installed client libraries define."""
+    """Return the classes of the installed client libraries that receive commands, without the strategies of pipelines."""
     classes = set()
     for name in (f"{package}.{module}" for package in _CLIENT_PACKAGES for module in _MODULES):
         with suppress(ImportError):
             members = vars(import_module(name)).values()
             classes |= {member for member in members if isinstance(member, type) and member.__module__ == name}
-    return classes
+    return {owner for owner in classes if _METHOD in vars(owner) and not owner.__name__.endswith("Strategy")}
 
 
 @contextmanager
-def _observe_method(owner: type, name: str, observer: Callable[[object, Sequence[object]], None]) -> Iterator[None]:
-    """Pass the instance and the arguments of each call of the method `name` to `observer`, inside the context."""
-    original, is_active = vars(owner)[name], True
+def _observe_method(owner: type, observer: _Observer) -> Iterator[None]:
+    """Pass each call of the `execute_command` of `owner` to `observer`, inside the context."""
+    holder, name, original = _find_function(owner)
+    is_active = True
 
     @functools.wraps(original)
-    def observe_and_call(instance: object, *args: Any, **kwargs: Any) -> Any:
+    def observe_and_call(instance: object, /, *args: Any, **kwargs: Any) -> Any:
         """Call the method. An object may keep this wrapper after the context has ended."""
         if is_active:
-            observer(instance, args)
+            observer(instance, args, kwargs)
         return original(instance, *args, **kwargs)
 
-    if isinstance(original, type(observe_and_call)):  # A test may have put a mock there.
-        setattr(owner, name, observe_and_call)
+    if type(original) is FunctionType and not hasattr(original, "mock"):  # A test may have put a mock there.
+        if inspect.iscoroutinefunction(original):
+            _mark_coroutine_function(observe_and_call)
+        setattr(holder, name, observe_and_call)
     try:
         yield
     finally:
         is_active = False
-        if vars(owner).get(name) is observe_and_call:
-            setattr(owner, name, original)
+        holder, name, current = _find_function(owner)
+        if current is observe_and_call:
+            setattr(holder, name, original)
+
+
+def _find_function(owner: type) -> tuple[object, str, Any]:
+    """Return the object and the attribute that hold the `execute_command` of `owner`, and the function itself.
+
+    Instrumentation such as OpenTelemetry's puts wrapt's proxies around it. They must stay outermost, or they would lose
+    their instance, and could not be removed.
+    """
+    holder, name, function = owner, _METHOD, vars(owner).get(_METHOD)
+    while type(function) is not FunctionType and isinstance(function, FunctionType) and hasattr(function, "__wrapped__"):
+        holder, name, function = function, "__wrapped__", function.__wrapped__
+    return holder, name, function
+
+
+def _mark_coroutine_function(function: Any) -> None:
+    """Declare that `function` returns a coroutine, so that `unittest.mock` replaces it with an `AsyncMock`."""
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(function)
+    else:
+        function._is_coroutine = vars(asyncio.coroutines)["_is_coroutine"]
 
 
 def _encode_argument(arg: object) -> bytes:
@@ -130,21 +157,32 @@ def _encode_argument(arg: object) -> bytes:
 
 
 def _describe_stack(frame: FrameType | None) -> tuple[str, int]:
-    """Return `Call.site` and `Call.stack_id` for the stack that ends in `frame`."""
-    positions, own, library = [], "", ""
+    """Return `Call.site` and `Call.stack_id` for the stack that ends in `frame`.
+
+    A subclass's `execute_command` is the same line for all requests, so it is named only if no caller can be.
+    """
+    positions, own, library, override = [], "", "", ""
     while frame is not None:
         package = str(frame.f_globals.get("__name__")).partition(".")[0]
         if package in _RUNNER_PACKAGES or (package == "asyncio" and frame.f_code.co_name == "_run"):
             break
         path = frame.f_code.co_filename
         positions.append((path, frame.f_lineno, frame.f_lasti))
-        if not own and package not in (*_CLIENT_PACKAGES, "hashslot"):
-            if is_application_file(path):
-                own = format_location(path, frame.f_lineno)
+        if not own and package not in _TRANSPARENT_PACKAGES:
+            if frame.f_code.co_name == _METHOD:
+                override = _format_frame(frame)
+            elif is_application_file(path):
+                own = _format_frame(frame)
             elif not library and _is_installed(path):
-                library = f"{path.rpartition('-packages' + os.sep)[2]}:{frame.f_lineno}"
+                library = _format_frame(frame)
         frame = frame.f_back
-    return ", through ".join(filter(None, (own, library))), hash(tuple(positions))
+    return ", through ".join(filter(None, (own, library))) or override, hash(tuple(positions))
+
+
+def _format_frame(frame: FrameType) -> str:
+    """Return the file and line of `frame`. The path of an installed file starts at its package."""
+    path = frame.f_code.co_filename
+    return format_location(path.rpartition("-packages" + os.sep)[2] if _is_installed(path) else path, frame.f_lineno)
 
 
 def _is_installed(path: str) -> bool:
