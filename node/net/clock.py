@@ -10,7 +10,9 @@ returns how far the wall clock has been adjusted since. Key expiry and all displ
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from functools import partial
+from importlib.util import module_from_spec
 
 
 def _find_suspend_aware_clock() -> int | None:
@@ -26,9 +28,20 @@ def _find_suspend_aware_clock() -> int | None:
     return None
 
 
+def _load_monotonic_clock() -> Callable[[], int]:
+    """Return `monotonic_ns` from a private copy of the `time` module.
+
+    The fixtures measure their waits with it. freezegun replaces the shared function in every module, and may have done so
+    before this one is imported.
+    """
+    assert time.__spec__ is not None
+    read_ns: Callable[[], int] = module_from_spec(time.__spec__).monotonic_ns
+    return read_ns
+
+
 CLOCK = _find_suspend_aware_clock()
 """The system's clock ID, or None if only `time.monotonic_ns` is available."""
-ticks_ns = time.monotonic_ns if CLOCK is None else partial(time.clock_gettime_ns, CLOCK)
+ticks_ns = _load_monotonic_clock() if CLOCK is None else partial(time.clock_gettime_ns, CLOCK)
 """Nanoseconds since an arbitrary point before process start. Called for every chunk of requests, so it adds no offset."""
 wall_ns = time.time_ns
 awake_s = time.monotonic

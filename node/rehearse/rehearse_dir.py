@@ -10,13 +10,20 @@ Performs I/O: files. It holds the state that must be the same on all nodes at on
     fault-HEX   one byte for each request that has matched an injected fault or a breakpoint
     trace       the requests of an explored block (`trace.py`)
     commands    all commands of applications, for `pytest --hashslot-plan`
+    lock        on Windows, locked by the node that is appending to one of these files
 """
 
 from __future__ import annotations
 
+import errno
 import os
-from contextlib import suppress
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
+from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 
 from hashslot.node.base.files import open_descriptor
 from hashslot.node.state.adjustable_clock import ClockState
@@ -25,6 +32,9 @@ DIRECTORY_NAME = "rehearse"
 """Its name in the cluster's directory."""
 CATALOG_RESTORED = b"catalog"
 """In the reply to RESET: the index definitions had changed, so another node may have passed them on since its own reset."""
+_MSVCRT = import_module("msvcrt") if sys.platform == "win32" else None
+_LOCK_ATTEMPTS = 5000
+_LOCK_PAUSE_S = 0.001
 
 
 class RehearseDirectory:
@@ -50,8 +60,7 @@ class RehearseDirectory:
 
         Raises: OSError if the file cannot be written.
         """
-        with (self._path / f"start-{state.start_id}").open("ab") as file:
-            file.write(b"%d\n" % system_ms)  # Appending is atomic, so all nodes see the same first line.
+        _append(self._path / f"start-{state.start_id}", b"%d\n" % system_ms, os.O_CREAT)  # The first line counts.
         return self.read_started_clock(state)
 
     def read_started_clock(self, state: ClockState) -> ClockState:
@@ -100,12 +109,7 @@ class RehearseDirectory:
 
         Raises: OSError if the file cannot be written.
         """
-        handle = open_descriptor(self._get_fault_path(name), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
-        try:
-            os.write(handle, b".")
-            return os.lseek(handle, 0, os.SEEK_CUR)
-        finally:
-            os.close(handle)
+        return _append(self._get_fault_path(name), b".", os.O_CREAT)
 
     def count_matches(self, name: bytes) -> int:
         """Return how many requests have matched the fault `name` on all nodes."""
@@ -127,7 +131,7 @@ class RehearseDirectory:
 
         Raises: OSError if the file cannot be written.
         """
-        _append_line(self.trace_path, line)
+        _append(self.trace_path, line)
 
     @property
     def commands_path(self) -> Path:
@@ -139,17 +143,47 @@ class RehearseDirectory:
 
         Raises: OSError if the file cannot be written.
         """
-        _append_line(self.commands_path, line)
+        _append(self.commands_path, line)
 
     def _get_fault_path(self, name: bytes) -> Path:
         """Return the file that counts the matches of the fault `name`. Any name stays inside the directory."""
         return self._path / f"fault-{name.hex()}"
 
 
-def _append_line(path: Path, line: bytes) -> None:
-    """Append `line` to the existing file at `path`. Raises: OSError if that fails."""
-    handle = open_descriptor(path, os.O_WRONLY | os.O_APPEND, 0o600)
+def _append(path: Path, data: bytes, flags: int = 0) -> int:
+    """Append `data` atomically to the file at `path`, opened with the further `flags`. Return the offset of its end.
+
+    The C runtime of Windows appends by seeking and then writing, so two nodes could write at the same offset without a lock.
+
+    Raises: OSError if the file cannot be written.
+    """
+    handle = open_descriptor(path, os.O_WRONLY | os.O_APPEND | flags, 0o600)
     try:
-        os.write(handle, line)
+        with nullcontext() if _MSVCRT is None else _hold_lock(_MSVCRT, path.with_name("lock")):
+            os.write(handle, data)
+            return os.lseek(handle, 0, os.SEEK_CUR)
+    finally:
+        os.close(handle)
+
+
+@contextmanager
+def _hold_lock(msvcrt: ModuleType, path: Path) -> Iterator[None]:
+    """Lock the file at `path` inside the context. It has no data, because a lock on Windows keeps readers out too.
+
+    Raises: OSError if it cannot be opened, or another process holds the lock for several seconds.
+    """
+    handle = open_descriptor(path, os.O_WRONLY | os.O_CREAT, 0o600)
+    try:
+        for _ in range(_LOCK_ATTEMPTS):
+            with suppress(PermissionError):
+                msvcrt.locking(handle, msvcrt.LK_NBLCK, 1)  # The blocking mode would sleep for a second at a time.
+                break
+            time.sleep(_LOCK_PAUSE_S)
+        else:
+            raise TimeoutError(errno.ETIMEDOUT, "Another node holds the lock", str(path))
+        try:
+            yield
+        finally:
+            msvcrt.locking(handle, msvcrt.LK_UNLCK, 1)
     finally:
         os.close(handle)
