@@ -55,6 +55,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--hashslot-replay", metavar="ID", type=_check_run_id, help="Perform only this run of an exploration.")
     for dest, help_text in _PLAN_FLAGS.items():
         group.addoption(_format_flag(dest), action="store_true", help=help_text)
+    help_text = "A known problem that --hashslot-plan only counts, such as single-node:KEYS. Can be repeated."
+    group.addoption("--hashslot-plan-accept", action="append", metavar="KIND[:COMMAND[:KEYS]]", help=help_text)
+    parser.addini("hashslot_plan_accept", help_text, type="linelist")
 
 
 def pytest_configure(config: pytest.Config) -> None:

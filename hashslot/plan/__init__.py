@@ -31,11 +31,12 @@ def run(
     connect_options: ConnectOptions | None = None,
     on_progress: Callable[[str, float | None], None] | None = None,
     hide_keys: bool = False,
+    accept: str | Iterable[str] = (),
 ) -> PlanReport:
     """Read `sources` as one workload, and report whether it runs on a cluster, what would fix it, and each shard's load.
 
     Args:
-        sources: MONITOR logs, key lists, RDB files, AOFs, saved slot statistics, or running servers (HOST:PORT, or a
+        sources: MONITOR logs, key lists, RDB files, AOFs, saved slot statistics, or running servers (HOST:PORT, PORT, or a
             `redis://` or `rediss://` URL with a login).
         shards: The numbers of shards to compare.
         tags: Report as if keys had these hash tags, such as "user:{*}:*", or "+{app}*" for an added prefix.
@@ -43,21 +44,23 @@ def run(
         connect_options: The login and TLS options for running servers.
         on_progress: Receives the name of a source and the fraction that has been read, or None if that is unknown.
         hide_keys: Replace the names of keys by placeholders, so that the report can be shared.
+        accept: Known problems that are only counted, each as `KIND[:COMMAND[:KEYS]]`, such as "single-node:KEYS".
 
     Raises: PlanError if a source cannot be read or understood, or an argument is invalid.
     """
     from hashslot.plan.analysis import analyze_sources
     from hashslot.plan.hidden_keys import hide_key_names
-    from hashslot.plan.sources import WorkloadSource
+    from hashslot.plan.sources import WorkloadSource, expand_port
 
     try:
         report = analyze_sources(
             [
                 WorkloadSource(name, connect_options=connect_options, monitor_s=monitor_s, on_progress=on_progress)
-                for name in sources
+                for name in map(expand_port, sources)
             ],
             [shards] if isinstance(shards, int) else list(shards),
             [tags] if isinstance(tags, str) else list(tags),
+            [accept] if isinstance(accept, str) else list(accept),
         )
     except PlanError as error:
         raise (error.without_excerpt() if hide_keys else error) from None

@@ -19,6 +19,7 @@ from hashslot.plan.options import MAX_SHARDS, PlanError
 from hashslot.plan.problems import KINDS
 from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
 from hashslot.plan.report import (
+    AcceptedCount,
     BalancedLayout,
     ClusterProblem,
     HotSpot,
@@ -39,8 +40,12 @@ _PREFERRED_METRICS = ("requests", "memory", "bytes", "keys")
 _ESTIMATED_FIELDS = ("distinct_keys", "hot_keys", "hot_tags")
 
 
-def analyze_sources(sources: Sequence[WorkloadSource], shards: Sequence[int], tags: Sequence[str]) -> PlanReport:
+def analyze_sources(
+    sources: Sequence[WorkloadSource], shards: Sequence[int], tags: Sequence[str], accept: Sequence[str]
+) -> PlanReport:
     """Read `sources`, and return the report for each number of `shards`, as if keys had the hash `tags`.
+
+    The problems that match the rules `accept` are only counted.
 
     Raises: PlanError if a source cannot be read or understood, or an argument is invalid.
     """
@@ -48,7 +53,7 @@ def analyze_sources(sources: Sequence[WorkloadSource], shards: Sequence[int], ta
         raise PlanError("Give at least one source, such as a MONITOR log or HOST:PORT.")
     if not shards or not all(1 <= each <= MAX_SHARDS for each in shards):
         raise PlanError(f"Each number of shards must be between 1 and {MAX_SHARDS:,}.")
-    workload = WorkloadTotals(TagRules(tags))
+    workload = WorkloadTotals(TagRules(tags), accept=accept)
     for source in sources:
         workload.add_source(source)
     return build_report(workload, list(map(summarize_source, sources)), list(dict.fromkeys(shards)))
@@ -119,15 +124,18 @@ def build_report(
         ],
         verdict=decide_verdict(workload.coverage, blocking, doubts),
         doubts=doubts,
-        caveats=list(list_caveats(workload.coverage)),
+        caveats=list(list_caveats(workload.coverage, warnings)),
         tag_matches=effects.place_keys(tags.rules)[1] if tags.rules else [],
+        accepted=[AcceptedCount(*entry) for entry in workload.accepted.get_counts().items()],
     )
 
 
 def _describe_group(group: OperationGroup) -> ClusterProblem:
     """Return the problem that the operations of `group` have."""
     source = _format_path(group.source)
-    return ClusterProblem(group.kind, group.count, group.command, group.format_patterns(), group.example, source, group.line)
+    return ClusterProblem(
+        group.kind, group.count, group.command, group.format_patterns(), group.example, source, group.line, group.database
+    )
 
 
 def _describe_layout(slots: SlotsByNode, previous: SlotsByNode | None, totals: SlotTotals, metric: str) -> ShardLayout:

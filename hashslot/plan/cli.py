@@ -42,6 +42,12 @@ if TYPE_CHECKING:
 )
 @click.option("--check", is_flag=True, help="Exit with status 1 if something would not run on a cluster.")
 @click.option("--strict", is_flag=True, help="Like --check, but an unknown or uncertain verdict fails too.")
+@click.option(
+    "--accept",
+    multiple=True,
+    metavar="KIND[:COMMAND[:KEYS]]",
+    help="Only count this known problem, such as single-node:KEYS, so that --check can pass. Can be repeated.",
+)
 @click.option("--hide-keys", is_flag=True, help="Leave the names of keys out of all reports, so that they can be shared.")
 @click.option("--json", "as_json", is_flag=True, help="Print the full report as JSON.")
 @click.option(
@@ -60,6 +66,7 @@ def plan(
     monitor_s: float,
     check: bool,
     strict: bool,
+    accept: tuple[str, ...],
     hide_keys: bool,
     as_json: bool,
     page: Path | None,
@@ -75,9 +82,9 @@ def plan(
       hashslot plan 127.0.0.1:6379 --for 30s          a running server or cluster, which is only read
 
     A SOURCE is a MONITOR log, a list of keys with or without counts, an RDB file, an AOF, saved slot statistics, or
-    HOST:PORT. Files may be compressed, and - is standard input. An error has the exit status 2.
+    [HOST:]PORT. Files may be compressed, and - is standard input. An error has the exit status 2.
     """
-    from hashslot.plan.sources import is_server_address
+    from hashslot.plan.sources import expand_port, is_server_address
     from hashslot.plan.text_report import format_text
 
     if isinstance(sys.stdout, io.TextIOWrapper):
@@ -85,7 +92,7 @@ def plan(
     try:
         if page is not None and (page.suffix.lower() not in (".html", ".htm") or not page.parent.is_dir()):
             raise PlanError(f"Cannot write {page}: the name must end in .html, and its directory must exist.")
-        if monitor_s and any(map(is_server_address, sources)):
+        if monitor_s and any(is_server_address(expand_port(name)) for name in sources):
             click.echo(format_monitor_warning(monitor_s), err=True)
         with _show_progress() as on_progress:
             report = run(
@@ -96,6 +103,7 @@ def plan(
                 connect_options=connect_options,
                 on_progress=on_progress,
                 hide_keys=hide_keys,
+                accept=accept,
             )
         click.echo(report.json() if as_json else format_text(report, lambda text: click.style(text, bold=True)))
         if page is not None:

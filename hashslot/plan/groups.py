@@ -22,7 +22,7 @@ _MAX_EXAMPLE_COMMANDS = 4
 
 KeySet = tuple[bytes, ...]
 """The keys of one operation."""
-_GroupName = tuple[str, str, frozenset[bytes], bool]
+_GroupName = tuple[str, str, frozenset[bytes], bool, int]
 
 
 @dataclass(slots=True, eq=False)
@@ -30,13 +30,15 @@ class OperationGroup:
     """The operations that have the same `kind` of problem, `command` and key `patterns`.
 
     `example` is the first of them, on `line` of `source`. `samples` has the keys of each or, if it `is_sampled`, of some.
-    Unless it `declares_keys`, a client cannot route it, whatever its keys are called.
+    Unless it `declares_keys`, a client cannot route it, whatever its keys are called. `database` is 0 unless that is
+    the problem.
     """
 
     kind: str
     command: str
     patterns: frozenset[bytes]
     declares_keys: bool
+    database: int
     source: str
     line: int
     example: str
@@ -59,11 +61,15 @@ class OperationGroups:
         self._overflow_count = self._kept_keys = 0
         self._random = Random(0)
 
-    def add(self, kind: str, operation: LoggedOperation | None, keys: Sequence[bytes], source: str) -> None:
-        """Count `operation`, which concerns `keys`, or with None a stored key."""
-        command = "" if operation is None else _format_name(operation.name) or _format_command(operation)
+    def add(
+        self, kind: str, operation: LoggedOperation | None, keys: Sequence[bytes], source: str, database: int = 0
+    ) -> None:
+        """Count `operation`, which concerns `keys`, or with None a stored key. Each `database` has its own groups."""
+        command = "" if operation is None else format_command(operation)
         patterns = frozenset(map(self.patterns.find, keys))
-        name = kind, command, patterns if len(patterns) <= _MAX_PATTERNS else frozenset(), bool(operation and operation.keys)
+        if len(patterns) > _MAX_PATTERNS:
+            patterns = frozenset()
+        name = kind, command, patterns, bool(operation and operation.keys), database
         group = self._groups.get(name) or self._start_group(name, operation, keys, source)
         group.count += 1
         samples = group.samples
@@ -87,7 +93,7 @@ class OperationGroups:
                 self._merge()
             self._overflow_count += 1
             if len(self._groups) >= _MAX_GROUPS:
-                name = name[0], name[1] if keys else "", frozenset(), name[3]
+                name = name[0], name[1] if keys else "", frozenset(), name[3], name[4]
         if name not in self._groups:
             line = operation.request.line if operation else 0
             example = describe_operation(operation) if operation else format_key(keys[0])
@@ -99,7 +105,8 @@ class OperationGroups:
         groups, self._groups = self._groups, {}
         for group in groups.values():
             group.patterns = frozenset(map(self.patterns.find, group.patterns))
-            first = self._groups.setdefault((group.kind, group.command, group.patterns, group.declares_keys), group)
+            name = group.kind, group.command, group.patterns, group.declares_keys, group.database
+            first = self._groups.setdefault(name, group)
             if first is not group:
                 rate = min(len(each.samples) / each.count for each in (first, group))
                 first.count += group.count
@@ -124,7 +131,7 @@ def _format_name(name: str) -> str:
     return name.upper().replace("|", " ")
 
 
-def _format_command(operation: LoggedOperation) -> str:
+def format_command(operation: LoggedOperation) -> str:
     """Return the name of the command of `operation`, as users write it."""
     return _format_name(operation.name) or format_key(operation.request.args[0].upper(), 32)
 
@@ -132,7 +139,7 @@ def _format_command(operation: LoggedOperation) -> str:
 def describe_operation(operation: LoggedOperation) -> str:
     """Return the commands and keys of `operation`. Its other arguments are left out, because they may be secrets."""
     keys = [format_key(key) for key in operation.keys]
-    text = " ".join([_format_command(operation), *_shorten(keys, _MAX_EXAMPLE_KEYS)])
+    text = " ".join([format_command(operation), *_shorten(keys, _MAX_EXAMPLE_KEYS)])
     if operation.name == "multi":
         commands = _shorten([describe_operation(part) for part in operation.parts or ()], _MAX_EXAMPLE_COMMANDS)
         watched = [" ".join(["WATCH", *_shorten(list(map(format_key, operation.watched)), _MAX_EXAMPLE_KEYS)])]

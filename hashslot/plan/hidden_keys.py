@@ -36,6 +36,9 @@ def hide_key_names(report: PlanReport) -> None:
         source.notes = [note.partition(", because ")[0] for note in source.notes]  # A server's error may name a key.
     for problem in (*report.problems, *report.warnings):
         problem.patterns, problem.example = list(map(hide, problem.patterns)), problem.command
+    for accepted in report.accepted:
+        parts = accepted.rule.split(":", 2)
+        accepted.rule = ":".join([*parts[:2], *map(hide, parts[2:])])
     report.tags = list(map(hide, report.tags))
     for proposal in report.proposals:
         proposal.tags = list(map(hide, proposal.tags))

@@ -96,9 +96,9 @@ def _format_matches(all_matches: Sequence[TagMatches]) -> str:
 def _format_problems(report: PlanReport) -> Iterator[str]:
     """Yield the answer to the first question."""
     yield f'<h2>Will it run on a cluster?</h2><p class="{report.verdict}">{escape(wording.state_verdict(report))}</p>'
-    yield from (f'<p class="box">{escape(doubt)}</p>' for doubt in report.doubts)
+    yield from (f'<p class="box">{escape(text)}</p>' for text in (*wording.describe_accepted(report), *report.doubts))
     yield from (f'<p class="dim">{escape(caveat)}</p>' for caveat in report.caveats)
-    for kind, problems in wording.group_by_kind([*report.problems, *report.warnings]).items():
+    for kind, problems in wording.group_by_kind([*wording.merge_databases(report.problems), *report.warnings]).items():
         yield f"<h3>{escape(KINDS[kind].title)}</h3>"
         shown = 0 if KINDS[kind].is_warning else _OPEN_PROBLEMS
         if shown:

@@ -18,6 +18,7 @@ NO_CLUSTER = "no-cluster"
 CROSS_SHARD_QUERY = "cross-shard-query"
 UNDECLARED_IN_SLOT = "undeclared-in-slot"
 UNKNOWN_COMMAND = "unknown-command"
+BROADCAST = "broadcast"
 
 
 class ProblemKind(NamedTuple):
@@ -60,6 +61,9 @@ KINDS = {
     UNDECLARED_IN_SLOT: ProblemKind(
         "Scripts that use undeclared keys in their own slot, which is safe except while that slot moves", "", True
     ),
+    BROADCAST: ProblemKind(
+        "Commands that the client must send to every primary, as RedisCluster does outside pipelines", "", True
+    ),
     UNKNOWN_COMMAND: ProblemKind("Commands that hashslot does not know, whose keys were not checked", "", True),
 }
 SLOT_KINDS = (CROSS_SLOT, UNDECLARED_KEYS, WATCH)
@@ -68,6 +72,10 @@ CHECKED_WITH_ONE_KEY = frozenset(("move", "copy", "sort", "sort_ro", "multi", *S
 """The only commands that can have a problem in database 0 although they name just one key."""
 SPLIT_BY_CLIENTS = frozenset(("MGET", "MSET", "DEL", "UNLINK", "EXISTS", "TOUCH"))
 """The commands that cluster clients can split by slot."""
+_BROADCAST_BY_CLIENTS = frozenset(
+    ("flushall", "flushdb", "scan", "function|load", "function|delete", "function|flush", "function|restore")
+)
+"""The commands for all keys that redis-py and valkey-py send to every primary. That is not so for KEYS and DBSIZE."""
 _LABEL_QUERIES = frozenset(("ts.mget", "ts.mrange", "ts.mrevrange", "ts.queryindex"))
 _LOCAL_SEARCH_COMMANDS = ("ft.config", "ft.explain", "ft.sug", "ft.syndump")
 
@@ -76,28 +84,39 @@ Finding = tuple[str, LoggedOperation, Sequence[bytes]]
 
 
 def find_problems(operation: LoggedOperation, used: list[bytes], find_slot: Callable[[bytes], int]) -> list[Finding]:
-    """Return the problems of `operation`, if keys are placed by `find_slot`. Each kind occurs at most once.
+    """Return the problems of `operation`, if keys are placed by `find_slot`.
 
-    `used` are its keys, including those that its scripts have not declared.
+    `used` are its keys, including those that its scripts have not declared. A kind can occur for several of its parts.
     """
-    found: dict[str, Finding] = {}
+    found: list[Finding] = []
     if kind := _find_slot_problem(operation, used, find_slot):
-        found[kind] = kind, operation, [*used, *operation.watched]
+        found.append((kind, operation, [*used, *operation.watched]))
+    has_other_database = False
     for command in operation.flatten():
         if not command.keys:
             if command.command is None:
-                found.setdefault(UNKNOWN_COMMAND, (UNKNOWN_COMMAND, command, ()))
+                found.append((UNKNOWN_COMMAND, command, ()))
+            elif command is operation and command.name in _BROADCAST_BY_CLIENTS:
+                found.append((BROADCAST, command, ()))
             elif _reaches_one_node(command):
-                found.setdefault(SINGLE_NODE, (SINGLE_NODE, command, ()))
+                found.append((SINGLE_NODE, command, ()))
             elif command is not operation and needs_other_shards(command):
-                found.setdefault(CROSS_SHARD_QUERY, (CROSS_SHARD_QUERY, command, ()))
+                found.append((CROSS_SHARD_QUERY, command, ()))
         elif command.name in ("sort", "sort_ro") and _sorts_by_other_slots(command, find_slot):
-            found.setdefault(CROSS_SLOT, (CROSS_SLOT, command, [*command.keys, *_find_sort_patterns(command)]))
+            found.append((CROSS_SLOT, command, [*command.keys, *_find_sort_patterns(command)]))
         if command.is_no_cluster:
-            found.setdefault(NO_CLUSTER, (NO_CLUSTER, command, command.keys))
+            found.append((NO_CLUSTER, command, command.keys))
         if (command.request.database or command.name in _DATABASE_COMMANDS) and uses_other_database(command):
-            found.setdefault(DATABASE, (DATABASE, operation, used))
-    return list(found.values())
+            has_other_database = True
+    return [*found, (DATABASE, operation, used)] if has_other_database else found
+
+
+def find_database(operation: LoggedOperation) -> int:
+    """Return the database that `operation` selects, or else the one in which it runs."""
+    args = operation.request.args
+    if operation.name == "select" and args[-1].isdigit() and len(args[-1]) < 10:
+        return int(args[-1])
+    return operation.request.database
 
 
 def choose_remedy(command: str, declares_keys: bool) -> str:

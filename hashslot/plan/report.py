@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Literal
 
-from msgspec import Struct, to_builtins
+from msgspec import Struct, field, to_builtins
 
 Verdict = Literal["yes", "no", "uncertain", "unknown"]
 
@@ -22,6 +22,7 @@ class ClusterProblem(Struct):
     """`count` operations with the same `kind` of problem, `command` and key `patterns`. A transaction or script is one.
 
     `example` is the first of them, on `line` of `source`. For stored keys, `command` is "" and `line` is 0.
+    `database` is the selected database, if the problem is that it is not 0.
     """
 
     kind: str
@@ -31,6 +32,14 @@ class ClusterProblem(Struct):
     example: str
     source: str
     line: int
+    database: int = 0
+
+
+class AcceptedCount(Struct):
+    """The `count` of the problems that a `rule` of `--accept` has matched."""
+
+    rule: str
+    count: int
 
 
 class TagMatches(Struct):
@@ -131,6 +140,7 @@ class PlanReport(Struct):
         doubts: Why problems may be missing or false. `caveats` are the limits that any recording has.
         proposals: The first fixes every operation that a renaming can fix.
         warnings: Like problems, but they do not keep the workload from running.
+        accepted: The rules for known problems. What they match is in neither `problems` nor `warnings`.
         tags: The hash tags that were assumed. `untagged_busiest_to_mean` has each layout's balance without them.
         metric: What `busiest_to_mean` compares: "requests", or else the first of "memory", "bytes" and "keys" that is known.
         limits: The limit that `metric` sets, and that of the memory too if it is known.
@@ -160,6 +170,7 @@ class PlanReport(Struct):
     caveats: list[str]
     tag_matches: list[TagMatches]
     hides_keys: bool = False
+    accepted: list[AcceptedCount] = field(default_factory=list)
 
     def passes_check(self, *, strict: bool = False) -> bool:
         """Return whether `--check` passes or, with `strict`, whether `--strict` does."""

@@ -48,6 +48,12 @@ def is_server_address(name: str) -> bool:
     return re.search(r"://|:\d+$", name) is not None and not os.path.exists(name)
 
 
+def expand_port(name: str | os.PathLike[str]) -> str:
+    """Return the source `name`, as `:PORT` if it is a number and no file. Outside `plan`, a number may mean a count."""
+    text = os.fspath(name)
+    return f":{text}" if isinstance(name, str) and text.isdecimal() and not os.path.exists(text) else text
+
+
 def get_default_connect_options() -> ConnectOptions:
     """Return the options for a server whose password, if it has one, is in the environment."""
     return ConnectOptions(password=next((os.environ[name] for name in AUTH_VARIABLES if name in os.environ), ""))

@@ -8,7 +8,7 @@ from itertools import accumulate
 
 from hashslot.plan import wording
 from hashslot.plan.problems import KINDS
-from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, RemainingGroup, TagMatches
+from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, RemainingGroup, TagMatches, TagProposal
 
 _MAX_PROBLEMS = 3
 _MAX_HOT_SPOTS = 3
@@ -26,7 +26,8 @@ def format_text(report: PlanReport, emphasize: Callable[[str], str] = str) -> st
     lines += ["", f"{emphasize('Will it run on a cluster?')} {wording.state_verdict(report)}", *_format_problems(report)]
     lines += format_doubts(report)
     if report.problems:
-        lines += ["", emphasize("What would fix it?"), *format_fixes(report)]
+        lines += ["", emphasize("What would fix it?"), *format_proposals(report, report.proposals)]
+        lines += (f"  {remedy}" for remedy in wording.list_remedies(report))
     return "\n".join([*lines, "", emphasize("How many shards?"), *_format_layouts(report), "", *format_limits(report)])
 
 
@@ -46,14 +47,19 @@ def _shorten(text: str, width: int = _MAX_WIDTH) -> str:
 
 def format_doubts(report: PlanReport) -> Iterator[str]:
     """Yield what the verdict does not cover."""
-    for sentence in (*report.doubts, *report.caveats):
+    for sentence in (*wording.describe_accepted(report), *report.doubts, *report.caveats):
         yield from textwrap.wrap(sentence, _MAX_WIDTH, initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False)
+
+
+def format_title(kind: str) -> str:
+    """Return the heading for the problems of `kind`, with the name that `--accept` takes."""
+    return f"{KINDS[kind].title} ({kind}):"
 
 
 def _format_problems(report: PlanReport) -> Iterator[str]:
     """Yield the largest problems of each kind, and a line for each kind of warning."""
-    for kind, problems in wording.group_by_kind(report.problems).items():
-        yield f"  {KINDS[kind].title}:"
+    for kind, problems in wording.group_by_kind(wording.merge_databases(report.problems)).items():
+        yield f"  {format_title(kind)}"
         for problem in problems[:_MAX_PROBLEMS]:
             yield from _format_problem(problem)
         if others := problems[_MAX_PROBLEMS:]:
@@ -61,7 +67,7 @@ def _format_problems(report: PlanReport) -> Iterator[str]:
             yield f"  {count:>9,}  in {wording.format_count(len(others), 'more group')}, which -o report.html lists"
     for kind, warnings in wording.group_by_kind(report.warnings).items():
         commands = _shorten(", ".join(dict.fromkeys(warning.command for warning in warnings)), 60)
-        yield f"  {KINDS[kind].title}:"
+        yield f"  {format_title(kind)}"
         yield f"  {sum(warning.count for warning in warnings):>9,}  {commands}"
 
 
@@ -76,18 +82,21 @@ def _format_problem(problem: ClusterProblem) -> Iterator[str]:
         yield _shorten(f"{'':13}{place}: {problem.example}")
 
 
-def format_fixes(report: PlanReport, format_tags: Callable[[list[str]], str] = wording.format_tag_options) -> Iterator[str]:
-    """Yield the proposed tags with their cost, and the remedies for other problems."""
+def format_proposals(
+    report: PlanReport,
+    proposals: Sequence[TagProposal],
+    format_tags: Callable[[list[str]], str] = wording.format_tag_options,
+) -> Iterator[str]:
+    """Yield the tags of `proposals`, which are from `report`, with their cost."""
     before = [layout.busiest_to_mean for layout in report.layouts]
-    for index, proposal in enumerate(report.proposals):
+    for index, proposal in enumerate(proposals):
         balance = wording.describe_balance(report, proposal.busiest_to_mean, before)
         yield f"  {'or ' if index else ''}{format_tags(proposal.tags)}"
-        shown = [matches for earlier in report.proposals[:index] for matches in earlier.matches]
+        shown = [matches for earlier in proposals[:index] for matches in earlier.matches]
         yield from _format_matches([matches for matches in proposal.matches if matches not in shown], "    ")
         yield f"    {wording.describe_fixes(report, proposal)}; {balance}"
         yield from (f"    {caveat}" for caveat in wording.list_proposal_caveats(report, proposal))
         yield from _format_remaining(proposal.remaining)
-    yield from (f"  {remedy}" for remedy in wording.list_remedies(report))
 
 
 def _format_matches(all_matches: Sequence[TagMatches], indent: str) -> Iterator[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from hashslot.plan.monitor_log import CLOSED_BY_SERVER
-from hashslot.plan.problems import UNKNOWN_COMMAND
+from hashslot.plan.problems import BROADCAST, UNKNOWN_COMMAND
 from hashslot.plan.report import ClusterProblem, SourceSummary, Verdict
 from hashslot.plan.sources import AOF
 from hashslot.plan.wording import format_count
@@ -44,9 +44,11 @@ def list_doubts(
         yield "Not checked: what ran after the server ended the recording. For a test suite, use `pytest --hashslot-plan`."
 
 
-def list_caveats(coverage: CheckCoverage) -> Iterator[str]:
+def list_caveats(coverage: CheckCoverage, warnings: Sequence[ClusterProblem]) -> Iterator[str]:
     """Yield the limits that even a flawless recording has."""
     if coverage.has_keys:
         yield "The application needs a cluster client, such as RedisCluster. Only the recorded requests were checked."
+    if any((warning.kind, warning.command) == (BROADCAST, "SCAN") for warning in warnings):
+        yield "With RedisCluster, scan_iter() works unchanged, but scan() returns a cursor for each primary."
     if coverage.has_scripts:
         yield "Scripts were checked for the keys that they used, and for the flag no-cluster if their code was recorded."

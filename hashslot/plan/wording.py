@@ -6,6 +6,8 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import replace
+
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
 from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS
 from hashslot.plan.records import EMPTY_KEY
@@ -13,6 +15,7 @@ from hashslot.plan.report import ClusterProblem, PlanReport, ShardLimit, ShardLo
 from hashslot.plan.sources import AOF
 
 METRIC_NAMES = {"requests": "requests", "bytes": "request bytes", "keys": "keys", "memory": "memory"}
+_SHARE_A_TAG = "Build the keys of each {commands} from one hash tag, or split the request by slot."
 _FAR_LIMIT_SHARDS = 100
 _NOTABLE_SLOT_SHARE = 0.1
 
@@ -57,6 +60,25 @@ def group_by_kind(problems: Iterable[ClusterProblem]) -> dict[str, list[ClusterP
     return {kind: found for kind in KINDS if (found := [problem for problem in listed if problem.kind == kind])}
 
 
+def merge_databases(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
+    """Return `problems` with one entry for each database other than 0, whose requests all have the same cause."""
+    merged: dict[tuple[int, int], ClusterProblem] = {}
+    for index, problem in enumerate(problems):
+        if problem.database:
+            first = replace(problem, count=0, command=f"database {problem.database}", patterns=[])
+            merged.setdefault((problem.database, 0), first).count += problem.count
+        else:
+            merged[0, index] = problem
+    return sorted(merged.values(), key=lambda problem: -problem.count)
+
+
+def describe_accepted(report: PlanReport) -> list[str]:
+    """Return a sentence that counts the accepted problems, and one that names the rules that match nothing."""
+    counts = ", ".join(f"{each.rule} ({each.count:,})" for each in report.accepted if each.count)
+    unused = ", ".join(each.rule for each in report.accepted if not each.count)
+    return [f"{title}: {text}" for title, text in (("Accepted", counts), ("Accepted, but not found", unused)) if text]
+
+
 def summarize_workload(report: PlanReport) -> str:
     """Return the totals of `report`, such as "20,000 requests in 12 s, 4,210 keys"."""
     duration = f" in {report.duration_s:,.{0 if report.duration_s >= 10 else 1}f} s" if report.duration_s >= 0.1 else ""
@@ -88,9 +110,12 @@ def state_verdict(report: PlanReport) -> str:
         )
     if report.problems:
         return "Uncertain: these problems may not be real."
+    found = f"no {'other ' if any(each.count for each in report.accepted) else ''}problem was found in {requests}"
     if report.verdict == "uncertain":
-        return f"Uncertain: no problem was found in {requests}, but the check is incomplete."
-    return f"Yes, with {'these tags and ' if report.tags else ''}a cluster client: no problem was found in {requests}."
+        return f"Uncertain: {found}, but the check is incomplete."
+    if any(each.count for each in report.accepted):
+        return f"Yes, apart from the accepted problems{', and with these tags' if report.tags else ''}: {found}."
+    return f"Yes, with {'these tags and ' if report.tags else ''}a cluster client: {found}."
 
 
 def format_tag_options(tags: Iterable[str]) -> str:
@@ -151,6 +176,19 @@ def list_remedies(report: PlanReport) -> list[str]:
     for kind, problems in group_by_kind(report.problems).items():
         if kind not in SLOT_KINDS or not report.proposals:
             remedies.append(KINDS[kind].remedy.format(commands=_join_commands(problems)))
+    return remedies
+
+
+def list_code_changes(report: PlanReport) -> list[str]:
+    """Return what to do about all problems, without naming any key."""
+    remedies = []
+    for kind, problems in group_by_kind(report.problems).items():
+        split = [each for each in problems if kind == CROSS_SLOT and each.command in SPLIT_BY_CLIENTS]
+        if split:
+            remedies.append(f"Send {_join_commands(split)} once per slot. Many cluster clients can do that for you.")
+        if others := [each for each in problems if each not in split]:
+            remedy = _SHARE_A_TAG if kind == CROSS_SLOT else KINDS[kind].remedy
+            remedies.append(remedy.format(commands=_join_commands(others)))
     return remedies
 
 

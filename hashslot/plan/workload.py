@@ -9,10 +9,11 @@ from functools import lru_cache
 
 from hashslot.admin.load_sampler import BYTES_IN, KEY_COUNT, MEMORY_BYTES
 from hashslot.cluster.slots import key_slot
-from hashslot.plan.groups import OperationGroups
+from hashslot.plan.acceptance import AcceptedProblems
+from hashslot.plan.groups import OperationGroups, format_command
 from hashslot.plan.key_table import MAX_KEYS, KeyTable, SlotTotals, create_slot_totals
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation, group_operations
-from hashslot.plan.problems import CHECKED_WITH_ONE_KEY, DATABASE, SLOT_KINDS, find_problems
+from hashslot.plan.problems import CHECKED_WITH_ONE_KEY, DATABASE, SLOT_KINDS, find_database, find_problems
 from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, SourceRecord, StoredKey
 from hashslot.plan.sources import WorkloadSource
 from hashslot.plan.tags import TagRules
@@ -53,10 +54,20 @@ class WorkloadTotals:
     """
 
     def __init__(
-        self, tags: TagRules, max_keys: int = MAX_KEYS, on_problem: Callable[[str, LoggedOperation], None] | None = None
+        self,
+        tags: TagRules,
+        max_keys: int = MAX_KEYS,
+        on_problem: Callable[[str, LoggedOperation, LoggedOperation], None] | None = None,
+        accept: Iterable[str] = (),
     ) -> None:
-        """Start with no load. Counts are exact for up to `max_keys` keys. `on_problem` receives each kind and operation."""
-        self.tags, self._on_problem = tags, on_problem
+        """Start with no load. Counts are exact for up to `max_keys` keys.
+
+        The problems that match the rules `accept` are only counted. For any other, `on_problem` receives its kind, the
+        operation, and the part of it that has the problem.
+
+        Raises: PlanError if a rule is invalid.
+        """
+        self.tags, self._on_problem, self.accepted = tags, on_problem, AcceptedProblems(accept)
         self.coverage = CheckCoverage()
         self.find_slot = lru_cache(4096)(tags.find_slot) if tags.rules else key_slot
         self.keys = KeyTable(self.find_slot, max_keys)
@@ -112,8 +123,8 @@ class WorkloadTotals:
                 self._listed += item.requests
             elif isinstance(item, StoredKey):
                 self.keys.usage[item.key].memory += item.memory
-                if item.database:
-                    self.groups.add(DATABASE, None, [item.key], source)
+                if item.database and not self.accepted.accept(DATABASE, "", [item.key]):
+                    self.groups.add(DATABASE, None, [item.key], source, item.database)
             elif isinstance(item, SlotStatistics):
                 self._add_statistics(item)
         self.keys.trim()
@@ -148,20 +159,23 @@ class WorkloadTotals:
             usage.bytes += size
 
     def _check(self, operation: LoggedOperation, keys: list[bytes], source: str) -> None:
-        """Add the problems of `operation`, which uses `keys`, to the groups."""
+        """Add the problems of `operation`, which uses `keys`, to the groups. Each kind counts once."""
         is_working = len(keys) > 1 or (bool(operation.watched) and set(operation.watched) != set(keys))
         is_unix = operation.name == "multi" and operation.request.client[:5] == b"unix:"
         if is_unix:
             self.coverage.unix_transactions += 1
         elif operation.name in SCRIPT_COMMANDS:
             self.coverage.has_scripts = True
+        added = set()
         for kind, culprit, concerned in find_problems(operation, keys, self.find_slot):
-            self.groups.add(kind, culprit, concerned, source)
-            if kind in SLOT_KINDS:
-                is_working = False
-                self.coverage.unix_problems += is_unix
+            is_working = is_working and kind not in SLOT_KINDS
+            if (self.accepted and self.accepted.accept(kind, format_command(culprit), concerned)) or kind in added:
+                continue
+            added.add(kind)
+            self.groups.add(kind, culprit, concerned, source, find_database(operation) if kind == DATABASE else 0)
+            self.coverage.unix_problems += is_unix and kind in SLOT_KINDS
             if self._on_problem is not None:
-                self._on_problem(kind, operation)
+                self._on_problem(kind, operation, culprit)
         if is_working:
             self._working_count += 1
             if self._working_count < _WORKING_SAMPLED_FROM or not self._working_count % _WORKING_SAMPLE_STEP:

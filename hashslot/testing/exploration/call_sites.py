@@ -24,6 +24,8 @@ from hashslot.node.rehearse.recent_requests import RecentRequests, shorten_reque
 from hashslot.node.rehearse.trace import Arrived, CommandRan
 from hashslot.testing.exploration.client_settings import read_retries, read_timeout_s
 
+LIBRARY_SEPARATOR = ", through "
+"""In `Call.site`, between the line of the application and that of a library."""
 _CLIENT_PACKAGES = ("redis", "valkey")
 _TRANSPARENT_PACKAGES = frozenset((*_CLIENT_PACKAGES, "hashslot", "opentelemetry", "wrapt"))
 """Their lines say nothing about the origin of a request."""
@@ -176,7 +178,7 @@ def _describe_stack(frame: FrameType | None) -> tuple[str, int]:
             elif not library and _is_installed(path):
                 library = _format_frame(frame)
         frame = frame.f_back
-    return ", through ".join(filter(None, (own, library))) or override, hash(tuple(positions))
+    return LIBRARY_SEPARATOR.join(filter(None, (own, library))) or override, hash(tuple(positions))
 
 
 def _format_frame(frame: FrameType) -> str:

@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 
+from hashslot.plan.options import PlanError
 from hashslot.testing.planning.recording import SuiteRecorder
 
 _OUTPUT_NAME = "hashslot_plan"
+_ACCEPT_OPTION = "hashslot_plan_accept"
 
 
 class SuitePlanner:
@@ -20,6 +22,21 @@ class SuitePlanner:
         self.recorder = SuiteRecorder()
         self._lines: list[str] = []
         self._failure = ""
+        self._accept: list[str] = []
+
+    def pytest_configure(self, config: pytest.Config) -> None:
+        """Read the accepted problems from the ini file and the command line.
+
+        Raises: pytest.UsageError if one is invalid, so that no test runs in vain.
+        """
+        self._accept = [*config.getini(_ACCEPT_OPTION), *(config.getoption(_ACCEPT_OPTION) or ())]
+        if self._accept and not hasattr(config, "workerinput"):
+            from hashslot.plan.acceptance import AcceptedProblems
+
+            try:
+                AcceptedProblems(self._accept)
+            except PlanError as error:
+                raise pytest.UsageError(f"--hashslot-plan-accept: {error}") from None
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtestloop(self) -> Iterator[None]:
@@ -63,8 +80,8 @@ class SuitePlanner:
         doubts = [] if has_passed else ["Not checked: the rest of the tests that failed or were interrupted."]
         if recorder.is_incomplete:
             doubts.append("Not checked: the requests of a worker that crashed, or of a server whose trace was lost.")
-        summary = SuiteSummary(recorder.recordings, doubts)
-        self._lines = list(summary.format_lines(lists_all_tests=config.getoption("verbose") > 0))
+        summary = SuiteSummary(recorder.recordings, doubts, self._accept)
+        self._lines = list(summary.format_lines(is_verbose=config.getoption("verbose") > 0))
         strict = config.getoption("hashslot_plan_strict")
         if (strict or config.getoption("hashslot_plan_check")) and not summary.passes_check(strict=strict):
             self._failure = f"The run fails because of --hashslot-plan-{'strict' if strict else 'check'}."

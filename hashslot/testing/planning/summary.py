@@ -1,4 +1,4 @@
-"""Checks the recording of a suite as `hashslot plan` checks a log, and lists the problems by source line. No I/O."""
+"""Checks the recording of a suite as `hashslot plan` checks a log, and lists the problems by cause. No I/O."""
 
 from __future__ import annotations
 
@@ -9,38 +9,57 @@ from dataclasses import dataclass, field
 
 from hashslot.plan import wording
 from hashslot.plan.analysis import build_report
-from hashslot.plan.groups import describe_operation
+from hashslot.plan.groups import describe_operation, format_command
 from hashslot.plan.operations import LoggedOperation
 from hashslot.plan.options import DEFAULT_SHARDS
-from hashslot.plan.problems import KINDS
+from hashslot.plan.problems import BROADCAST, DATABASE, KINDS, find_database
 from hashslot.plan.records import SCRIPT_CLIENT, LoggedRequest
+from hashslot.plan.report import PlanReport
 from hashslot.plan.tags import TagRules
-from hashslot.plan.text_report import format_doubts, format_fixes
+from hashslot.plan.text_report import format_doubts, format_proposals, format_title
 from hashslot.plan.workload import WorkloadTotals
+from hashslot.testing.exploration.call_sites import LIBRARY_SEPARATOR
 from hashslot.testing.planning.recording import read_batches
 
-_MAX_TESTS = 5
+_MAX_CAUSES = 10
+_MAX_TESTS = 3
+_MAX_TAGS = 3
+"""A proposal with more tags is likely to fit the names that the tests have chosen, and not those of the application."""
 _UNKNOWN_SITE = "an unknown line: a handshake, another process, or a client other than redis-py and valkey-py"
 
 
 @dataclass(slots=True)
-class _ProblemSite:
-    """The operations of one source line that have the same problem: the first of them, and their number in each test."""
+class _Cause:
+    """The operations that one change would fix: an example for each source line, and their number in each test."""
 
-    example: str
+    examples: dict[str, str] = field(default_factory=dict)
     tests: Counter[str] = field(default_factory=Counter)
+
+    def format_lines(self, *, is_verbose: bool) -> Iterator[str]:
+        """Yield the count and an example, and then the source lines and the tests."""
+        sites = sorted(self.examples, key=lambda site: (not site, site))
+        yield f"  {self.tests.total():>9,}  {self.examples[sites[0]]}"
+        if is_verbose:
+            yield from (f"{'':13}at {site or _UNKNOWN_SITE}" for site in sites)
+        else:
+            others = f", and {wording.format_count(len(sites) - 1, 'more line')}" if sites[1:] else ""
+            yield f"{'':13}at {sites[0] or _UNKNOWN_SITE}{others}"
+        tests = sorted(self.tests)[: None if is_verbose or len(self.tests) <= _MAX_TESTS else 1]
+        yield from (f"{'':13}in {test}" for test in tests)
+        if hidden := len(self.tests) - len(tests):
+            yield f"{'':13}in {wording.format_count(hidden, 'more test')}, which -v lists"
 
 
 class SuiteSummary:
     """The plan for one pytest session."""
 
-    def __init__(self, recordings: Iterable[list[bytes]], doubts: Sequence[str]) -> None:
-        """Check the `recordings` of `SuiteRecorder`. `doubts` say what they lack."""
+    def __init__(self, recordings: Iterable[list[bytes]], doubts: Sequence[str], accept: Sequence[str]) -> None:
+        """Check the `recordings` of `SuiteRecorder`. `doubts` say what they lack, and `accept` has the known problems."""
         self._origins: list[tuple[str, str]] = []
         """Tests and source lines. The `line` of a request is an index here."""
-        self._problems: dict[str, dict[tuple[str, str], _ProblemSite]] = {kind: {} for kind in KINDS}
-        """By kind, and then by source line and command."""
-        workload = WorkloadTotals(TagRules(), on_problem=self._add_problem)
+        self._causes: dict[str, dict[tuple[str, str], _Cause]] = {kind: {} for kind in KINDS}
+        """By kind, and then by the result of `_identify_cause`."""
+        workload = WorkloadTotals(TagRules(), on_problem=self._add_problem, accept=accept)
         for batches in recordings:
             workload.add_records(self._read_requests(batches), "pytest")
         self._report = build_report(workload, [], DEFAULT_SHARDS, doubts) if workload.requests else None
@@ -53,37 +72,54 @@ class SuiteSummary:
             client = SCRIPT_CLIENT if command.client is None else command.client.encode()
             yield LoggedRequest(len(self._origins) - 1, None, command.database, client, command.args)
 
-    def _add_problem(self, kind: str, operation: LoggedOperation) -> None:
-        """Count `operation` for its source line. That of a transaction is the line of its first command."""
+    def _add_problem(self, kind: str, operation: LoggedOperation, culprit: LoggedOperation) -> None:
+        """Count `operation`, in which `culprit` has the problem. A transaction's line is that of its first command."""
         origins = [self._origins[command.request.line] for command in operation.flatten()]
         test, site = next((origin for origin in origins if origin[1]), origins[0])
-        sites, name = self._problems[kind], (site, operation.name)
-        if name not in sites:
-            sites[name] = _ProblemSite(describe_operation(operation))
-        sites[name].tests[test] += 1
+        cause = self._causes[kind].setdefault(_identify_cause(kind, culprit, site), _Cause())
+        if site not in cause.examples:
+            cause.examples[site] = describe_operation(operation)
+        cause.tests[test] += 1
 
     def passes_check(self, *, strict: bool) -> bool:
         """Return whether the suite passes, as for `hashslot plan --check` or `--strict`."""
         return not strict if self._report is None else self._report.passes_check(strict=strict)
 
-    def format_lines(self, *, lists_all_tests: bool) -> Iterator[str]:
-        """Yield the verdict, the problems with their source lines and tests, and the proposals."""
+    def format_lines(self, *, is_verbose: bool) -> Iterator[str]:
+        """Yield the verdict, the problems with their source lines and tests, and the fixes."""
         report = self._report
         if report is None or report.verdict == "unknown":
             yield "Will it run on a cluster? Unknown: no key was recorded on a standalone fixture, such as redis_node."
             return
         yield f"Will it run on a cluster? {wording.state_verdict(report)}"
-        for kind, sites in self._problems.items():
-            if sites:
-                yield f"  {KINDS[kind].title}:"
-            for (site, _), problem in sorted(sites.items(), key=lambda entry: (-entry[1].tests.total(), entry[0])):
-                yield f"  {problem.tests.total():>9,}  {problem.example}"
-                yield f"{'':13}at {site or _UNKNOWN_SITE}"
-                tests = sorted(problem.tests)[: None if lists_all_tests else _MAX_TESTS]
-                yield from (f"{'':13}in {test}" for test in tests)
-                if others := len(problem.tests) - len(tests):
-                    yield f"{'':13}in {wording.format_count(others, 'more test')}, which -v lists"
+        for kind, by_name in self._causes.items():
+            causes = [by_name[name] for name in sorted(by_name, key=lambda name: (-by_name[name].tests.total(), name))]
+            if causes:
+                yield f"  {format_title(kind)}"
+            for cause in causes[: None if is_verbose else _MAX_CAUSES]:
+                yield from cause.format_lines(is_verbose=is_verbose)
+            if not is_verbose and (others := causes[_MAX_CAUSES:]):
+                count = sum(cause.tests.total() for cause in others)
+                yield f"  {count:>9,}  at {wording.format_count(len(others), 'more line')}, which -v lists"
         yield from format_doubts(report)
         if report.problems:
-            yield from ("", "What would fix it?")
-            yield from format_fixes(report, lambda tags: f"hash tags {' '.join(tags)}")
+            yield from ("", "What would fix it?", *_format_fixes(report, is_verbose=is_verbose))
+
+
+def _identify_cause(kind: str, culprit: LoggedOperation, site: str) -> tuple[str, str]:
+    """Return what the problems of `kind` have in common if one change fixes them. `culprit` was sent at `site`."""
+    if kind == DATABASE and (database := find_database(culprit)):
+        return "", str(database)
+    return "" if kind == BROADCAST else site.rpartition(LIBRARY_SEPARATOR)[2], format_command(culprit)
+
+
+def _format_fixes(report: PlanReport, *, is_verbose: bool) -> Iterator[str]:
+    """Yield the changes to the code, and then the tags. Those come last, because tests often choose their own keys."""
+    yield from (f"  {change}" for change in wording.list_code_changes(report))
+    proposals = [each for each in report.proposals if is_verbose or len(each.tags) <= _MAX_TAGS]
+    if proposals:
+        yield "  If the application chooses these keys, and not the tests, it can rename them:"
+        yield from format_proposals(report, proposals, lambda tags: f"hash tags {' '.join(tags)}")
+    if hidden := len(report.proposals) - len(proposals):
+        yield f"  -v lists {wording.format_count(hidden, 'proposal')} with more than {_MAX_TAGS} hash tags."
+    yield "  To accept a known problem, pass --hashslot-plan-accept KIND[:COMMAND[:KEYS]]."

@@ -62,20 +62,53 @@ def draw_zipf_keys(count: int, distinct: int) -> list[str]:
         (["[1 x:1] SELECT 1"], ["database"]),
         (["[1 x:1] GET a", "MOVE a 1", "COPY {t}a {t}b DB 1", "SWAPDB 0 1"], ["database"] * 4),
         (["[1 x:1] MGET a b"], ["cross-slot", "database"]),
-        (["KEYS *", "SCAN 0", "FLUSHALL", "FLUSHDB", "DBSIZE", "RANDOMKEY", "PSUBSCRIBE __key*"], ["single-node"] * 7),
+        (["KEYS *", "DBSIZE", "RANDOMKEY", "PSUBSCRIBE __key*"], ["single-node"] * 4),
+        (["SCAN 0", "FLUSHALL", "FLUSHDB", "FUNCTION LOAD x", "FUNCTION FLUSH", "SCRIPT LOAD x"], []),
+        (["MULTI", "FLUSHDB", "KEYS *", "EXEC", "EVAL s 0", "[0 lua] SCAN 0"], ["single-node"] * 2),
         (["FT.SEARCH i x", "TS.MGET FILTER a=b", "MULTI", "FT.SUGGET a b", "FT.EXPLAIN i x", "EXEC"], []),
         (["MULTI", "TS.MGET FILTER a=b", "EXEC", "EVAL s 0", "[0 lua] FT.SEARCH i x"], ["cross-shard-query"] * 2),
         (["EVAL s 0", "[0 lua] KEYS *"], ["single-node"]),
         ([f"EVAL '{FLAGGED}' 1 a", f"EVALSHA_RO {FLAGGED_SHA.upper()} 0", "EVALSHA other 0"], ["no-cluster"] * 2),
         ([f"SCRIPT LOAD '{FLAGGED}'", "MULTI", f"EVALSHA {FLAGGED_SHA} 1 a", "EXEC"], ["no-cluster"]),
         (["EVAL '#!lua flags=no-writes\n--no-cluster' 0", "EVAL '#!js flags=no-cluster\n' 0"], []),
-        ([f"FUNCTION LOAD '{LIBRARY}'", "FCALL plain 1 a", "FCALL flagged 1 a"], ["no-cluster", "single-node"]),
+        ([f"FUNCTION LOAD '{LIBRARY}'", "FCALL plain 1 a", "FCALL flagged 1 a"], ["no-cluster"]),
     ],
 )
 def test_each_operation_counts_once_for_its_problem(tmp_path: Path, requests: list[str], kinds: list[str]) -> None:
     report = plan.run(write_log(tmp_path, *requests), shards=1)
     assert sorted(problem.kind for problem in report.problems for _ in range(problem.count)) == kinds
     assert report.runs_on_cluster == (not kinds)
+
+
+ACCEPTABLE = ["MGET user:1 user:2", "MGET user:1 job:2", "DEL a b", "MULTI", "KEYS *", "DBSIZE", "EXEC", "[2 x:1] GET a"]
+
+
+@pytest.mark.parametrize(
+    ("rule", "count", "remaining"),
+    [
+        ("cross-slot", 3, "GET KEYS"),
+        ("Cross-Slot:mget", 2, "DEL GET KEYS"),
+        ("cross-slot:MGET:user:*", 1, "DEL GET KEYS MGET"),
+        ("cross-slot:*:*:*", 2, "DEL GET KEYS"),
+        ("cross-slot:DEL:a*a", 0, "DEL GET KEYS MGET MGET"),
+        ("single-node:KEYS", 1, "DBSIZE DEL GET MGET MGET"),
+        ("single-node:DBSIZE", 1, "DEL GET KEYS MGET MGET"),
+        ("single-node:KEYS:*", 0, "DEL GET KEYS MGET MGET"),
+        ("database", 1, "DEL KEYS MGET MGET"),
+    ],
+)
+def test_rule_accepts_only_its_own_kind_command_and_keys(tmp_path: Path, rule: str, count: int, remaining: str) -> None:
+    report = plan.run(write_log(tmp_path, *ACCEPTABLE), shards=1, accept=rule)
+    assert [(each.rule, each.count) for each in report.accepted] == [(rule, count)]
+    assert sorted(problem.command for problem in report.problems for _ in range(problem.count)) == remaining.split()
+
+
+def test_each_other_database_is_one_entry_for_the_reader(tmp_path: Path) -> None:
+    requests = ["SELECT 1", "[1 x:1] GET a", "[1 x:1] SET b 1", "[1 x:1] INCR c", "[2 x:2] GET a", "MOVE a 3"]
+    report = plan.run(write_log(tmp_path, *requests), shards=1)
+    assert sorted(problem.database for problem in report.problems) == [0, 1, 1, 1, 1, 2]
+    assert all(f" {entry}\n" in report.text() for entry in ("4  database 1", "1  database 2", "1  MOVE a"))
+    assert report.html().count("<b>database 1</b>") == 1
 
 
 def test_warnings_do_not_keep_a_workload_from_running(tmp_path: Path) -> None:

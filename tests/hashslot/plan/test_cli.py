@@ -28,6 +28,27 @@ def test_check_fails_until_a_tag_fixes_the_problem(tmp_path: Path) -> None:
     ]
 
 
+def test_accepted_problems_pass_the_check_and_are_still_counted(tmp_path: Path) -> None:
+    log, rules = write_log(tmp_path, "MGET zza zzb", "KEYS *"), ["--accept", "cross-slot:MGET:zz*", "--accept", "watch"]
+    assert run_plan(log, "--check", *rules).exit_code == 1
+    result = run_plan(log, "--strict", *rules, "--accept", "single-node")
+    assert result.exit_code == 0 and "Yes, apart from the accepted problems" in result.stdout
+    assert "  Accepted: cross-slot:MGET:zz* (1), single-node (1)\n  Accepted, but not found: watch\n" in result.stdout
+    hidden = json.loads(run_plan(log, *rules, "--hide-keys", "--json").stdout)
+    assert hidden["accepted"] == [{"rule": "cross-slot:MGET:k1*", "count": 1}, {"rule": "watch", "count": 0}]
+    refused = run_plan(log, "--accept", "KEYS")
+    assert refused.exit_code == 2 and "such as single-node:KEYS" in refused.stderr
+
+
+@pytest.mark.real
+def test_number_is_a_port_unless_it_names_a_file(redis_node, redis_node_proc, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    redis_node.set("a", 1)
+    assert "(running server)" in run_plan(redis_node_proc.port, "--for", "0").stdout
+    Path(str(redis_node_proc.port)).write_text(format_log("GET a"))
+    assert "(MONITOR log)" in run_plan(redis_node_proc.port).stdout
+
+
 def format_unix_log(*requests: str) -> str:
     return format_log(*(f"[0 unix:/run/r.sock] {request}" for request in requests))
 

@@ -1,6 +1,10 @@
 """`pytest --hashslot-plan` lists what a cluster would reject, by test and source line."""
 
 import pytest
+from redis import RedisCluster
+
+from hashslot import plan
+from tests.hashslot.plan.logs import write_log
 
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]
@@ -64,7 +68,7 @@ def test_problems_are_listed_with_their_tests_and_lines(suite, flags, status):
         "* 1  EVAL user:3:orders, which runs GET user:3:cart",
         "* at test_shop.py:13",
         "* in test_shop.py::test_restart",
-        "  Commands that would reach only one node:",
+        "  Commands that would reach only one node (single-node):",
         "* 1  KEYS",
         "* at an unknown line*",
         "* in test_shop.py::test_other_client",
@@ -82,3 +86,57 @@ def test_strict_passes_only_with_a_complete_recording(suite, selection, verdict,
     suite.makepyfile(test_plain="def test_plain(): pass")
     result = suite.runpytest_inprocess("--hashslot-plan-strict", "-k", selection)
     assert result.ret == status and f"Will it run on a cluster? {verdict}" in result.stdout.str()
+
+
+LIBRARY_SUITE = """
+import pytest, redis
+
+@pytest.mark.parametrize("name", "abcde")
+def test_mget(redis_node, name):
+    redis_node.mget(f"{name}x", f"{name}y")
+
+def test_other_database(redis_node_proc):
+    with redis.Redis(redis_node_proc.host, redis_node_proc.port, db=1) as client:
+        client.get("a")
+        client.set("b", 1)
+
+def test_function(redis_node):
+    redis_node.function_load("#!lua name=mine\\nredis.register_function('f', function() return 1 end)")
+    redis_node.fcall("f", 1, "a")
+"""
+
+
+def test_each_cause_is_one_entry_and_the_change_to_the_code_comes_first(run):
+    run.makepyfile(test_library=LIBRARY_SUITE)
+    result = run.runpytest_inprocess("--hashslot-plan")
+    expected = [
+        "* 5  MGET ax ay",
+        "* at test_library.py:5",
+        "* in *test_mget?a?",
+        "* in 4 more tests*",
+        "  Databases other*",
+    ]
+    expected += ["* 3  *", "* at test_library.py:*", "* in *test_other_database", "  Commands that the client must send*"]
+    result.stdout.fnmatch_lines(expected, consecutive=True)
+    result.stdout.fnmatch_lines(
+        ["What would fix it?", "  Send MGET once per slot.*", "  Move those keys*"], consecutive=True
+    )
+
+
+def test_check_passes_with_broadcast_commands_and_accepted_problems(run):
+    run.makepyfile(test_library=LIBRARY_SUITE)
+    accepted = ["-o", "hashslot_plan_accept=database\nwatch", "--hashslot-plan-accept=cross-slot:MGET"]
+    result = run.runpytest_inprocess("--hashslot-plan-strict", *accepted)
+    result.stdout.fnmatch_lines(["  Accepted: database (3), cross-slot:MGET (5)", "  Accepted, but not found: watch"])
+    assert result.ret == 0
+    refused = run.runpytest_inprocess("--hashslot-plan", "--hashslot-plan-accept=MGET")
+    assert refused.ret == pytest.ExitCode.USAGE_ERROR and "The kinds are cross-slot" in refused.stderr.str()
+
+
+@pytest.mark.parametrize(
+    "command", ["FLUSHALL", "FLUSHDB", "SCAN 0", "FUNCTION FLUSH", "FUNCTION DELETE a", "KEYS *", "DBSIZE"]
+)
+def test_broadcast_commands_are_those_that_redis_py_sends_to_all_primaries(command, tmp_path):
+    report = plan.run(write_log(tmp_path, command), shards=1)
+    (found,) = [*report.problems, *report.warnings]
+    assert (found.kind == "broadcast") == (RedisCluster.COMMAND_FLAGS[found.command] == RedisCluster.PRIMARIES)
