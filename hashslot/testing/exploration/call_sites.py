@@ -136,7 +136,8 @@ def _find_function(owner: type) -> tuple[object, str, Any]:
     Instrumentation such as OpenTelemetry's puts wrapt's proxies around it. They must stay outermost, or they would lose
     their instance, and could not be removed.
     """
-    holder, name, function = owner, _METHOD, vars(owner).get(_METHOD)
+    holder: object = owner
+    name, function = _METHOD, vars(owner).get(_METHOD)
     while type(function) is not FunctionType and isinstance(function, FunctionType) and hasattr(function, "__wrapped__"):
         holder, name, function = function, "__wrapped__", function.__wrapped__
     return holder, name, function

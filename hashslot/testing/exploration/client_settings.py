@@ -11,6 +11,7 @@ import inspect
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
+from importlib import import_module
 from math import inf
 from typing import Any
 
@@ -25,7 +26,7 @@ def read_timeout_s(client: Any, module: str) -> float | None:
     with suppress(*_UNEXPECTED):
         if module.endswith(".cluster"):
             options = _get_cluster(client).nodes_manager.connection_kwargs
-            connection_class = sys.modules[module.removesuffix("cluster") + "connection"].Connection
+            connection_class = import_module(module.removesuffix("cluster") + "connection").Connection
         else:
             options, connection_class = client.connection_pool.connection_kwargs, client.connection_pool.connection_class
         timeout_s = options["socket_timeout"] if "socket_timeout" in options else _find_default_timeout(connection_class)
@@ -45,7 +46,7 @@ def read_retries(client: Any, module: str, command_options: Mapping[str, object]
         if module.endswith(".cluster"):
             retries = _read_cluster_retries(client, command_options)
         else:
-            retries = _read_standalone_retries(client, sys.modules[module.partition(".")[0]].ConnectionError)
+            retries = _read_standalone_retries(client, import_module(module.partition(".")[0]).ConnectionError)
         if isinstance(retries, int):
             return retries if retries >= 0 else sys.maxsize
     return None

@@ -9,6 +9,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from redis import RedisCluster
 from redis.crc import key_slot
 
 from hashslot import plan
@@ -109,6 +110,15 @@ def test_each_other_database_is_one_entry_for_the_reader(tmp_path: Path) -> None
     assert sorted(problem.database for problem in report.problems) == [0, 1, 1, 1, 1, 2]
     assert all(f" {entry}\n" in report.text() for entry in ("4  database 1", "1  database 2", "1  MOVE a"))
     assert report.html().count("<b>database 1</b>") == 1
+
+
+@pytest.mark.parametrize(
+    "command", ["FLUSHALL", "FLUSHDB", "SCAN 0", "FUNCTION FLUSH", "FUNCTION DELETE a", "KEYS *", "DBSIZE"]
+)
+def test_broadcast_commands_are_those_that_redis_py_sends_to_all_primaries(command, tmp_path):
+    report = plan.run(write_log(tmp_path, command), shards=1)
+    (found,) = [*report.problems, *report.warnings]
+    assert (found.kind == "broadcast") == (RedisCluster.COMMAND_FLAGS[found.command] == RedisCluster.PRIMARIES)
 
 
 def test_warnings_do_not_keep_a_workload_from_running(tmp_path: Path) -> None:

@@ -1,10 +1,6 @@
 """`pytest --hashslot-plan` lists what a cluster would reject, by test and source line."""
 
 import pytest
-from redis import RedisCluster
-
-from hashslot import plan
-from tests.hashslot.plan.logs import write_log
 
 pytestmark = pytest.mark.real
 pytest_plugins = ["pytester"]
@@ -131,12 +127,3 @@ def test_check_passes_with_broadcast_commands_and_accepted_problems(run):
     assert result.ret == 0
     refused = run.runpytest_inprocess("--hashslot-plan", "--hashslot-plan-accept=MGET")
     assert refused.ret == pytest.ExitCode.USAGE_ERROR and "The kinds are cross-slot" in refused.stderr.str()
-
-
-@pytest.mark.parametrize(
-    "command", ["FLUSHALL", "FLUSHDB", "SCAN 0", "FUNCTION FLUSH", "FUNCTION DELETE a", "KEYS *", "DBSIZE"]
-)
-def test_broadcast_commands_are_those_that_redis_py_sends_to_all_primaries(command, tmp_path):
-    report = plan.run(write_log(tmp_path, command), shards=1)
-    (found,) = [*report.problems, *report.warnings]
-    assert (found.kind == "broadcast") == (RedisCluster.COMMAND_FLAGS[found.command] == RedisCluster.PRIMARIES)

@@ -9,13 +9,12 @@ from unittest import mock
 import pytest
 import redis
 import redis.asyncio
-import valkey
-import wrapt
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from hashslot.testing.exploration.call_sites import CallLog
 
+valkey, wrapt = pytest.importorskip("valkey"), pytest.importorskip("wrapt")
 URL = "redis://127.0.0.1:1"
 """Nothing connects to it: the commands stay in pipelines."""
 
