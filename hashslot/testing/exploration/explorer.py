@@ -24,6 +24,7 @@ class Findings:
 
     Attributes:
         passed: The number of runs in which all faults have happened, and the test has passed.
+        raised: The number of runs in which the injected error has reached the test.
         requests: The number of requests at which faults were tried.
         failures: The failed runs, grouped by request and error.
         gaps: Reasons why the exploration is incomplete.
@@ -32,11 +33,17 @@ class Findings:
     """
 
     passed: int = 0
+    raised: int = 0
     requests: int = 0
     failures: dict[Hashable, list[RunResult]] = field(default_factory=dict)
     gaps: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     missed_polls: int = 0
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the test fails."""
+        return bool(self.failures)
 
 
 class Explorer:

@@ -56,7 +56,14 @@ def parse_faults(names: str | Iterable[str]) -> list[Fault]:
 
 @dataclass(frozen=True, slots=True)
 class ExploreOptions:
-    """The checked arguments of `explore`. `named` holds those of `faults` that the user has asked for by name."""
+    """The checked arguments of `explore`.
+
+    Attributes:
+        named: Those of `faults` that the user has asked for by name.
+        counts_errors: Whether a run that ends in the injected error is counted instead of failed.
+        allow: Further exceptions that count as the injected error, once a fault has fired.
+        strict: Whether warnings fail the test.
+    """
 
     faults: tuple[Fault, ...] = DEFAULT_FAULTS
     named: tuple[Fault, ...] = ()
@@ -64,6 +71,9 @@ class ExploreOptions:
     timeout_s: float | None = None
     ignored: tuple[bytes, ...] = ()
     max_runs: int = RUNS_MAX
+    counts_errors: bool = False
+    allow: tuple[type[BaseException], ...] = ()
+    strict: bool = False
 
 
 def build_options(
@@ -73,6 +83,7 @@ def build_options(
     timeout: float | None = None,
     ignore: str | bytes | Iterable[str | bytes] = (),
     max_runs: int | None = None,
+    strict: bool = False,
 ) -> ExploreOptions:
     """Return the options for these arguments of `explore`.
 
@@ -88,7 +99,7 @@ def build_options(
         raise ValueError("The limit on runs must be 1 or more.")
     patterns = [ignore] if isinstance(ignore, str | bytes) else ignore
     ignored = tuple(pattern.encode() if isinstance(pattern, str) else pattern for pattern in patterns)
-    return ExploreOptions(chosen, named, pairs, timeout, ignored, max_runs or RUNS_MAX)
+    return ExploreOptions(chosen, named, pairs, timeout, ignored, max_runs or RUNS_MAX, strict=strict)
 
 
 @dataclass(frozen=True, slots=True)

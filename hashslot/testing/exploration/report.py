@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import Literal, NamedTuple
 
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import Fault, RunPlan
@@ -22,6 +23,21 @@ _SENTENCES = {
     Fault.OOM: "The server was out of memory from this request on.",
     Fault.OUTAGE: "The server was down from this request on, without a failover.",
 }
+
+
+class Entry(NamedTuple):
+    """One finding of a report.
+
+    Attributes:
+        key: Equal for the same finding in different tests: its kind, and the application's line.
+        text: Its formatted block.
+        runs: The number of runs that have shown it.
+    """
+
+    kind: Literal["warning", "failure"]
+    key: str
+    text: str
+    runs: int
 
 
 def summarize(findings: Findings) -> str:
@@ -45,12 +61,24 @@ def list_omissions(findings: Findings) -> list[str]:
 
 def format_report(findings: Findings, format_replay: Callable[[RunPlan], str]) -> str:
     """Return the whole report. `format_replay` returns the way to repeat one run."""
-    lines = [summarize(findings), *list_omissions(findings)]
+    head = "\n".join([summarize(findings), *list_omissions(findings)])
+    return "\n\n".join([head, *(entry.text for entry in list_entries(findings, format_replay))])
+
+
+def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) -> list[Entry]:
+    """Return the warnings, and then the failures. Several entries can have one key."""
+    entries = []
     for runs in findings.failures.values():
-        lines.append("")
-        for label, text in _describe_failure(runs, format_replay):
-            lines.append(f"{label + ':':9}{text}".replace("\n", "\n" + " " * 9))
-    return "\n".join(lines)
+        error = runs[0].error
+        assert error is not None
+        text = _format_block(_describe_failure(runs, format_replay))
+        entries.append(Entry("failure", f"{error.kind} {error.location}", text, len(runs)))
+    return entries
+
+
+def _format_block(parts: Iterable[tuple[str, str]]) -> str:
+    """Return the labelled `parts` in two columns."""
+    return "\n".join(f"{label + ':':9}{text}".replace("\n", "\n" + " " * 9) for label, text in parts)
 
 
 def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], str]) -> Iterator[tuple[str, str]]:

@@ -30,6 +30,7 @@ class ExplorableServers(ResettableServers):
         timeout: float | None = None,
         ignore: str | bytes | Iterable[str | bytes] = (),
         max_runs: int | None = None,
+        strict: bool = False,
     ) -> AbstractContextManager[None]:
         """Run the test again for each request inside the `with` block, and each fault that applies to that request.
 
@@ -44,6 +45,7 @@ class ExplorableServers(ResettableServers):
             timeout: The client's timeout in seconds, for "late-reply". The `socket_timeout` of redis-py is found anyway.
             ignore: Glob patterns for keys whose requests get no faults and may differ between runs.
             max_runs: The limit on runs with faults, 500 by default. An exploration that reaches it is incomplete.
+            strict: Whether warnings fail the test: a write that took effect twice, or a key left without its TTL.
 
         Raises: ValueError or TypeError if an argument is invalid; ExplorationError if the block sends no request.
 
@@ -58,7 +60,8 @@ class ExplorableServers(ResettableServers):
         kinds = allow if isinstance(allow, tuple) else (allow,)
         if not all(isinstance(kind, type) and issubclass(kind, BaseException) for kind in kinds):
             raise TypeError("`allow` must be an exception class, such as redis.RedisError, or a tuple of them.")
-        return explore_block(self.exploration_target, build_options(faults, also, pairs, timeout, ignore, max_runs), allow)
+        options = build_options(faults, also, pairs, timeout, ignore, max_runs, strict)
+        return explore_block(self.exploration_target, options, allow)
 
     def explore_runs(self, replay: str | None = None) -> Iterator[Run]:
         """Yield the runs of an exploration, for unittest and scripts. These servers are reset before each.
