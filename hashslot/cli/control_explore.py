@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from hashslot.node.commands.arguments import parse_integer
@@ -21,6 +22,7 @@ EXPLORE_HELP = {
     "EXPLORE START [FAULTS names] [ALSO names] [PAIRS] [TIMEOUT seconds] [IGNORE pattern] [MAXRUNS count] [REPLAY id]": (
         "Starts to explore the faults of one test. Commas separate the names of faults."
     ),
+    "EXPLORE START STRICT [option ...]": "Also lets warnings fail the test: a double write, or a missing TTL.",
     "EXPLORE NEXT": "Resets the servers for the next run of the test and returns 1, or returns 0 after the last.",
     "EXPLORE BEGIN | END": "Encloses the requests that get faults. END heals, and returns the number of injected faults.",
     "EXPLORE FAIL message": "Records that the test has failed in this run.",
@@ -64,7 +66,7 @@ class ExploreCommands:
                 self._fail(message.decode(errors="replace"))
             case b"RESULT", [] if explorer is not None and explorer.plan is None:
                 findings = explorer.findings
-                verdict = "failed" if findings.failures else "incomplete" if findings.gaps else "passed"
+                verdict = "failed" if findings.has_failed else "incomplete" if findings.gaps else "passed"
                 return [verdict, format_report(findings, lambda plan: f"REHEARSE EXPLORE START REPLAY {plan}").encode()]
             case _:
                 raise CommandError(
@@ -115,9 +117,9 @@ def _parse_options(args: Args) -> tuple[ExploreOptions, RunPlan | None]:
     given: dict[str, Any] = {"ignore": []}
     rest, replayed = iter(args), None
     for name in map(bytes.upper, rest):
-        match name, b"" if name == b"PAIRS" else next(rest, None):
-            case b"PAIRS", _:
-                given["pairs"] = True
+        match name, b"" if name in (b"PAIRS", b"STRICT") else next(rest, None):
+            case b"PAIRS" | b"STRICT", _:
+                given[name.decode().lower()] = True
             case b"FAULTS" | b"ALSO", bytes(value):
                 given[name.decode().lower()] = value.decode(errors="replace")
             case b"TIMEOUT", bytes(value):
@@ -130,4 +132,4 @@ def _parse_options(args: Args) -> tuple[ExploreOptions, RunPlan | None]:
                 replayed = RunPlan.parse(value.decode(errors="replace"))
             case _:
                 raise CommandError("ERR unknown option or missing value for EXPLORE START. Try REHEARSE HELP.")
-    return build_options(**given), replayed
+    return replace(build_options(**given), knows_errors=False), replayed

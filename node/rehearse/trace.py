@@ -35,6 +35,7 @@ class Arrived(Struct, frozen=True, tag=True):
         key: Its first key, or None.
         args: Its shortened arguments; for a transaction, those of the first command.
         text: The request as a report shows it.
+        connection: The node's port, and its client's ID.
     """
 
     id: RequestId
@@ -44,14 +45,40 @@ class Arrived(Struct, frozen=True, tag=True):
     args: list[bytes]
     text: str
     may_block: bool = False
+    connection: tuple[int, int] = (0, 0)
+
+
+class KeyState(Struct, frozen=True, array_like=True):
+    """A key after a write that names it."""
+
+    database: int
+    key: bytes
+    exists: bool
+    has_ttl: bool
+
+
+class Digests(Struct, frozen=True, array_like=True):
+    """Digests of a request's arguments, and of the values of its keys before and after it has run."""
+
+    request: bytes
+    before: bytes
+    after: bytes
 
 
 class Replied(Struct, frozen=True, tag=True):
-    """A request has its reply. `outcome` is None if it has been redirected instead of run."""
+    """A request has its reply.
+
+    Attributes:
+        outcome: None if it has been redirected instead of run.
+        keys: Its keys, if it has had an effect.
+        digests: Present if it matches a breakpoint for replies, and so may be the stopped request or a repeat of it.
+    """
 
     id: RequestId
     text: str
     outcome: RequestOutcome | None
+    keys: tuple[KeyState, ...] = ()
+    digests: Digests | None = None
 
 
 class Stopped(Struct, frozen=True, tag=True):

@@ -18,12 +18,13 @@ from hashslot.node.clients.blocking import BlockedRequest
 from hashslot.node.engine.admission import SCRIPT_COMMANDS
 from hashslot.node.engine.executor import Postponed
 from hashslot.node.protocol.deferred import Deferred
-from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.errors import CommandError, InjectedError
 from hashslot.node.protocol.registry import Args, Command, Flag
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.rehearse.recent_requests import format_request, shorten_request, summarize_reply
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.reply_hook import asks_for_retry, run_with_reply_hook
+from hashslot.node.rehearse.request_keys import Parts, RequestKeys, ValueDigester
 from hashslot.node.rehearse.trace import (
     Arrived,
     Breakpoint,
@@ -50,6 +51,14 @@ def is_traced(command: Command) -> bool:
     if command.flags & Flag.ADMIN or "._" in command.name:
         return False
     return bool(command.key_index or command.flags & _DATA_FLAGS) or command.name in ("wait", "waitaof")
+
+
+def _list_parts(client: Client, command: Command, args: Args) -> Parts:
+    """Return the commands that the request `args` of `client` will run."""
+    transaction = client.transaction
+    if command.name == "exec" and transaction is not None and not transaction.aborted:
+        return list(transaction.queued or ())
+    return [(command, args)]
 
 
 def _format_queued(args: Args) -> bytes:
@@ -88,10 +97,13 @@ class RequestTracer:
         redact: Callable[[Args], Args],
         has_script: Callable[[bytes], bool],
         count_changes: Callable[[], int],
+        digest_value: ValueDigester,
     ) -> None:
         """Append to the trace in `directory`. `count_changes` returns a number that grows when a key changes."""
         self._core, self._directory, self._redact = core, directory, redact
         self._has_script, self._count_changes = has_script, count_changes
+        self._digest_value = digest_value
+        self._refusals_left = 0
         self._publishers = [command for name in (b"publish", b"spublish") if (command := core.commands.find(name))]
         self._numbers = itertools.count(1)
         self._breakpoint: Breakpoint | None = None
@@ -108,11 +120,16 @@ class RequestTracer:
         for waiter in blocked:
             if request := self._describe(waiter.client, waiter.command, waiter.args):
                 self._report(request)
-                waiter.deferred.before_sending(partial(self._on_reply, waiter.client, waiter.command, request, None))
+                keys = self._watch_keys(waiter.client, waiter.command, waiter.args, request)
+                waiter.deferred.before_sending(partial(self._on_reply, waiter.client, waiter.command, request, keys, None))
 
     def set_breakpoint(self, breakpoint: Breakpoint, counter: bytes) -> None:
         """Replace the breakpoint. Its matches are counted from now on, under the new name `counter`."""
         self._breakpoint, self._counter = breakpoint, counter
+
+    def refuse(self, count: int) -> None:
+        """Close the connections of the next `count` requests of any kind instead of running them."""
+        self._refusals_left = count
 
     def resume(self, client: Client) -> None:
         """Run the stopped request of `client`, or send its stopped reply."""
@@ -129,8 +146,12 @@ class RequestTracer:
     def run(self, client: Client, command: Command, args: Args, run: Callable[[], Reply]) -> Reply:
         """Report the request `args`, and return the reply of `run`, which executes it.
 
-        Raises: Postponed if it stops at the breakpoint; the CommandError of `run`.
+        Raises: Postponed if it stops at the breakpoint; the CommandError of `run`, or of a refusal.
         """
+        if self._refusals_left > 0:
+            self._refusals_left -= 1
+            client.close()
+            raise InjectedError("ERR The server is down.")
         if client in self._stopped and self._stopped[client] is None:
             raise Postponed(args)
         postponed_args, request = self._postponed.pop(client, (None, None))
@@ -145,15 +166,16 @@ class RequestTracer:
                 self._postponed[client] = args, request
                 raise Postponed(args)
         effects: int | None = self._count_effects()
-        reply = run_with_reply_hook(client, run, lambda unsent: self._on_reply(client, command, request, effects, unsent))
+        keys = self._watch_keys(client, command, args, request)
+        reply = run_with_reply_hook(
+            client, run, lambda unsent: self._on_reply(client, command, request, keys, effects, unsent)
+        )
         effects = None  # Before a deferred reply, other clients' requests run too.
         return reply
 
     def _describe(self, client: Client, command: Command, args: Args) -> Arrived | None:
         """Return the event for a request, or None if it is not traced or is known not to run."""
-        parts, transaction = [(command, args)], client.transaction
-        if command.name == "exec" and transaction is not None and not transaction.aborted:
-            parts = transaction.queued or []
+        parts = _list_parts(client, command, args)
         if self._has_ended or not any(is_traced(part) for part, _ in parts):
             return None
         if command.name.startswith("evalsha") and not self._has_script(args[1].lower()):
@@ -162,21 +184,31 @@ class RequestTracer:
         text = b"; ".join(map(_format_queued if command.name == "exec" else format_request, shown)).decode()
         if command.name == "exec":
             text = f"MULTI; {text}; {'...; ' if len(parts) > len(shown) else ''}EXEC"
+        port = self._core.config.port or self._core.config.tls_port
         return Arrived(
-            id=(self._core.config.port or self._core.config.tls_port, next(self._numbers)),
+            id=(port, next(self._numbers)),
             time_ns=self._core.io.ticks_ns(),
             command=command.name.replace("evalsha", "eval"),
             key=next((key for part, its_args in parts if part.key_index for key in part.get_keys(its_args)), None),
             args=shown[0],
             text=text,
             may_block=bool(command.key_index and command.flags & Flag.BLOCKING),
+            connection=(port, client.id),
         )
+
+    def _watch_keys(self, client: Client, command: Command, args: Args, request: Arrived) -> RequestKeys:
+        """Return the keys of `request`, which is about to run."""
+        at = self._breakpoint
+        digest_value = self._digest_value if at is not None and at.outcome is not None and at.matches(request) else None
+        return RequestKeys(client.database, _list_parts(client, command, args), self._core.context.now_ms, digest_value)
 
     def _count_effects(self) -> int:
         """Return a number that grows with each change of a key and each published message."""
         return self._count_changes() + sum(command.calls for command in self._publishers)
 
-    def _on_reply(self, client: Client, command: Command, request: Arrived, effects: int | None, reply: Deferred) -> None:
+    def _on_reply(
+        self, client: Client, command: Command, request: Arrived, keys: RequestKeys, effects: int | None, reply: Deferred
+    ) -> None:
         """Report `reply`. `effects` is `_count_effects` from before the request, or None if the reply was deferred."""
         data = client.encode_reply(reply.value)[:_SUMMARIZED_BYTES_MAX]
         is_empty = data in _EMPTY_REPLIES
@@ -186,7 +218,11 @@ class RequestTracer:
         else:
             has_effect = self._count_effects() != effects
         outcome = None if asks_for_retry(reply.value) else RequestOutcome(("w" if has_effect else "r") + "e" * is_empty)
-        self._report(Replied(request.id, summarize_reply(data, 0)[0].decode(), outcome))
+        now_ms = self._core.context.now_ms
+        states = keys.describe(now_ms) if outcome is not None and has_effect else ()
+        self._report(
+            Replied(request.id, summarize_reply(data, 0)[0].decode(), outcome, states, keys.compute_digests(now_ms))
+        )
         if outcome is not None and self._stop_at_breakpoint(client, request, outcome, reply):
             reply.withhold()
 

@@ -14,7 +14,7 @@ import sys
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from importlib import import_module
 from types import FrameType, FunctionType
 from typing import Any
@@ -23,6 +23,7 @@ from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.recent_requests import RecentRequests, shorten_request
 from hashslot.node.rehearse.trace import Arrived, CommandRan
 from hashslot.testing.exploration.client_settings import read_retries, read_timeout_s
+from hashslot.testing.exploration.origins import Origin, find_origin
 
 LIBRARY_SEPARATOR = ", through "
 """In `Call.site`, between the line of the application and that of a library."""
@@ -53,6 +54,7 @@ class Call:
     stack_id: int
     timeout_s: float | None = None
     retries: int | None = None
+    origin: Origin = field(default_factory=find_origin)
 
 
 class CallLog:

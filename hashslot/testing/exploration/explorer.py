@@ -10,12 +10,26 @@ from collections.abc import Generator, Hashable, Iterator
 from dataclasses import dataclass, field
 from math import inf
 
-from hashslot.testing.exploration.faults import LASTING_FAULTS, REPLY_FAULTS, WRITE_FAULTS, Fault, Injection, RunPlan
+from hashslot.testing.exploration.effects import Baseline, SideEffect
+from hashslot.testing.exploration.faults import (
+    LASTING_FAULTS,
+    NO_SLOTS,
+    REPLY_FAULTS,
+    WRITE_FAULTS,
+    Fault,
+    Injection,
+    RunPlan,
+)
 from hashslot.testing.exploration.points import KeyGeneralizer, RequestSequence
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
 
 Runs = Generator[RunPlan, RunResult, None]
 """Yields the plan of each run, and receives its result."""
+
+_NO_RETRIES = (
+    "A client never retries, as is the default with from_url(). So the writes that a retrying client would repeat "
+    "were not tested."
+)
 
 
 @dataclass(slots=True)
@@ -27,6 +41,8 @@ class Findings:
         raised: The number of runs in which the injected error has reached the test.
         requests: The number of requests at which faults were tried.
         failures: The failed runs, grouped by request and error.
+        warnings: The damage that comparing runs has shown, grouped by its kind and the application's line.
+        is_strict: Whether one of the warnings fails the test.
         gaps: Reasons why the exploration is incomplete.
         notes: Deliberate omissions.
         missed_polls: The number of runs that did not reach their request, because it is a poll.
@@ -36,6 +52,8 @@ class Findings:
     raised: int = 0
     requests: int = 0
     failures: dict[Hashable, list[RunResult]] = field(default_factory=dict)
+    warnings: dict[str, list[SideEffect]] = field(default_factory=dict)
+    is_strict: bool = False
     gaps: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     missed_polls: int = 0
@@ -43,7 +61,7 @@ class Findings:
     @property
     def has_failed(self) -> bool:
         """Whether the test fails."""
-        return bool(self.failures)
+        return bool(self.failures) or self.is_strict
 
 
 class Explorer:
@@ -87,13 +105,15 @@ class Explorer:
                 )
             elif name in first.blocks:
                 yield from _BlockExplorer(findings, name, first.blocks[name], recording).explore()
-        if not (findings.passed or findings.failures or findings.gaps):
+        if not (findings.passed or findings.raised or findings.failures or findings.gaps):
             findings.gaps.append("No fault has happened. Check the options `faults` and `ignore`.")
 
 
 def _judge(findings: Findings, result: RunResult, place: Hashable, *, is_poll: bool) -> bool:
     """Add `result`, whose faults were planned for `place`, to `findings`. Return whether it has passed."""
-    if result.error is not None:
+    if result.has_raised_injected_error:
+        findings.raised += 1
+    elif result.error is not None:
         kind = place if result.recording.fired else None, result.error.kind, result.error.location
         findings.failures.setdefault(kind, []).append(result)
     elif result.is_skipped:
@@ -117,6 +137,7 @@ class _BlockExplorer:
         self._findings, self._name, self._options, self._impossible = findings, name, second.options, second.impossible
         self._first, self._second = self._get_remainder(first), self._get_remainder(second)
         self._patterns = KeyGeneralizer(self._first.keys)
+        self._baseline, self._thread_id = Baseline(second), second.thread_id
         self._runs_left = self._options.max_runs
         """Negative by the number of runs that the limit has prevented."""
         self._tries_unknown_timeouts = True
@@ -126,9 +147,9 @@ class _BlockExplorer:
     def explore(self) -> Runs:
         """Run each fault at each request, and then the pairs."""
         self._compare_runs()
-        for fault in self._options.named:
-            if fault in self._impossible:
-                self._note(f"{fault.value} was not tried: {self._impossible[fault]}.")
+        for fault in self._options.faults:
+            if (reason := self._impossible.get(fault)) and (reason != NO_SLOTS or fault in self._options.named):
+                self._note(f"{fault.value} was not tried: {reason}.")
         yield from self._explore_sequence(self._second, (), self._name, False)
         for result, place, is_poll in self._survived:
             yield from self._explore_sequence(self._get_remainder(result.recording), result.plan.injections, place, is_poll)
@@ -167,7 +188,7 @@ class _BlockExplorer:
             self._note(f"Loops were sampled, which left out {omitted} of {len(sequence.explored)} requests.")
         for request, loop in sampled:
             for fault in self._list_faults(request):
-                self._runs_left -= 1
+                self._runs_left -= fault is not Fault.DOWNTIME or fault in self._options.named
                 if self._runs_left < 0:
                     continue
                 tried.add(request)
@@ -180,9 +201,19 @@ class _BlockExplorer:
                     )
                     continue
                 has_passed = _judge(self._findings, result, (earlier_place, loop), is_poll=is_poll or follows_poll)
+                self._add_warnings(result)
+                if fault in REPLY_FAULTS and request.has_effect and request.call and request.call.retries == 0:
+                    self._note(_NO_RETRIES)
                 if has_passed and self._options.pairs and not earlier and fault not in LASTING_FAULTS:
                     self._survived.append((result, (earlier_place, loop), is_poll))
         self._findings.requests += 0 if earlier else len(tried)
+
+    def _add_warnings(self, result: RunResult) -> None:
+        """Add the damage in `result`, unless the assertion of an explicit block has failed, which says more."""
+        if result.error is None or result.has_raised_injected_error or self._options.counts_errors:
+            for effect in self._baseline.compare(result):
+                self._findings.warnings.setdefault(f"{effect.kind} {effect.request.place}", []).append(effect)
+                self._findings.is_strict |= self._options.strict
 
     def _run_fault(
         self, sequence: RequestSequence, earlier: tuple[Injection, ...], request: Request, fault: Fault
@@ -208,14 +239,29 @@ class _BlockExplorer:
                 continue
             if fault is Fault.SLOT_MOVE and request.arrived.key is None:
                 continue
-            if fault is not Fault.LATE_REPLY or self._may_time_out(request):
+            if fault is Fault.LATE_REPLY and request.arrived.command.endswith("subscribe"):  # A subscriber does not wait.
+                continue
+            if omission := self._explain_omission(fault, request):
+                self._note(omission)
+            elif fault is not Fault.LATE_REPLY or self._tries_unknown_timeouts or self._get_timeout(request) is not None:
                 yield fault
 
-    def _may_time_out(self, request: Request) -> bool:
-        """Return whether the client may give up waiting for the reply to `request`. A subscriber does not wait."""
-        timeout_s = self._get_timeout(request)
-        has_timeout = self._tries_unknown_timeouts if timeout_s is None else timeout_s < inf
-        return has_timeout and not request.arrived.command.endswith("subscribe")
+    def _explain_omission(self, fault: Fault, request: Request) -> str:
+        """Return why `fault` is left out at `request` although it applies, or "".
+
+        Downtime ends a worker thread with an error that never reaches the test, which would then fail by waiting for it.
+        """
+        if fault is Fault.LATE_REPLY and self._get_timeout(request) == inf:
+            return (
+                "late-reply was not tried for a client without a timeout. If the code has its own, pass that as `timeout`."
+            )
+        if fault is not Fault.DOWNTIME or fault in self._options.named:
+            return ""
+        if not self._options.knows_errors:
+            return "downtime was not tried. If the test does not report the client's errors with FAIL, add ALSO downtime."
+        if request.call is not None and request.call.origin.thread_id != self._thread_id:
+            return "downtime was not tried at the requests of other threads. To try it there, name it in `also`."
+        return ""
 
     def _get_timeout(self, request: Request) -> float | None:
         """Return the timeout of the client of `request`, as `Call.timeout_s` defines it."""

@@ -24,20 +24,25 @@ class Fault(Enum):
     CRASH_BEFORE = "crash-before"
     CRASH_AFTER = "crash-after"
     SLOT_MOVE = "slot-move"
+    DOWNTIME = "downtime"
     LOST_WRITE = "lost-write"
     STALE_REPLICA = "stale-replica"
     OOM = "oom"
     OUTAGE = "outage"
 
 
-DEFAULT_FAULTS = (Fault.CLOSED, Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_BEFORE, Fault.CRASH_AFTER, Fault.SLOT_MOVE)
-"""These lose no acknowledged write, and are over when the client notices them."""
+DEFAULT_FAULTS = (
+    Fault.CLOSED, Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_BEFORE, Fault.CRASH_AFTER, Fault.SLOT_MOVE, Fault.DOWNTIME,
+)  # fmt: skip
+"""These lose no acknowledged write. All but the last are over when the client notices them."""
 REPLY_FAULTS = frozenset((Fault.LOST_REPLY, Fault.LATE_REPLY, Fault.CRASH_AFTER))
 """These happen after the request has run. The others begin before it."""
 WRITE_FAULTS = frozenset((Fault.LOST_REPLY, Fault.CRASH_AFTER, Fault.LOST_WRITE, Fault.STALE_REPLICA, Fault.OOM))
 """At a request without effect, these do nothing or equal another fault."""
-LASTING_FAULTS = frozenset((Fault.STALE_REPLICA, Fault.OOM, Fault.OUTAGE))
-"""These last until the end of the block."""
+LASTING_FAULTS = frozenset((Fault.DOWNTIME, Fault.STALE_REPLICA, Fault.OOM, Fault.OUTAGE))
+"""These last until the end of the block, or up to a time limit."""
+NO_SLOTS = "a standalone server has no slots"
+"""The only reason for leaving out a default fault that is not worth reporting."""
 
 
 def parse_faults(names: str | Iterable[str]) -> list[Fault]:
@@ -63,6 +68,7 @@ class ExploreOptions:
         counts_errors: Whether a run that ends in the injected error is counted instead of failed.
         allow: Further exceptions that count as the injected error, once a fault has fired.
         strict: Whether warnings fail the test.
+        knows_errors: Whether a run's exception is available, and not only a message from another process.
     """
 
     faults: tuple[Fault, ...] = DEFAULT_FAULTS
@@ -74,6 +80,7 @@ class ExploreOptions:
     counts_errors: bool = False
     allow: tuple[type[BaseException], ...] = ()
     strict: bool = False
+    knows_errors: bool = True
 
 
 def build_options(

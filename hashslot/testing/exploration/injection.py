@@ -19,7 +19,8 @@ from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint
 from hashslot.testing.exploration.call_sites import CallLog
-from hashslot.testing.exploration.faults import LASTING_FAULTS, ExploreOptions, Fault, Injection
+from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff
+from hashslot.testing.exploration.faults import LASTING_FAULTS, NO_SLOTS, ExploreOptions, Fault, Injection
 from hashslot.testing.exploration.recording import FiredFault, Recording, Request, TraceReader
 
 if TYPE_CHECKING:
@@ -33,6 +34,10 @@ _UNKNOWN_TIMEOUT_S = 1.0
 _TIMEOUT_MARGIN_S = 2.0
 _LASTING_S_MAX = 30.0
 """A lasting fault ends after this time, because a client may retry or wait for ever."""
+_CLOSE_CLIENTS = [["CLIENT", "KILL", "TYPE", kind] for kind in ("normal", "pubsub")]
+_DOWNTIME_S_MAX = 2.0
+_REFUSALS_MAX = 200
+"""Downtime ends after this number of refused requests, because a client may retry for ever without waiting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +51,7 @@ class Target:
     find_primary: Callable[[bytes], NodeHandle]
     find_replicas: Callable[[NodeHandle], list[NodeHandle]]
     primary_count: int
+    is_clustered: bool
 
 
 class _Stop(NamedTuple):
@@ -65,6 +71,7 @@ class TracedBlock:
         self.recording = Recording(options)
         self._steps = self._inject_all()
         self._cleanup, self._repairs = ExitStack(), ExitStack()
+        self._early_timeout = EarlyTimeout()
         self._breakpoint_count = 0
         self._is_ending = False
         self._has_lost_trace = False
@@ -87,6 +94,8 @@ class TracedBlock:
             cleanup.callback(path.unlink, missing_ok=True)
             self._reader = TraceReader(cleanup.enter_context(path.open("w+b", buffering=0)), calls, self.recording.requests)
             cleanup.enter_context(calls.observe())
+            if any(injection.fault is Fault.LATE_REPLY for injection in self._injections):
+                cleanup.enter_context(self._early_timeout.observe())
             cleanup.callback(self._end_trace)
             first = [self._build_break(injection.breakpoint) for injection in self._injections[:1]]
             self._target.execute(self._target.list_nodes(), ["REHEARSE", "TRACE", "START"], *first)
@@ -123,7 +132,7 @@ class TracedBlock:
         """Return `Recording.impossible`."""
         nodes, impossible = self._target.list_nodes(), {}
         if self._target.primary_count == 1:
-            impossible[Fault.SLOT_MOVE] = "there is only one primary"
+            impossible[Fault.SLOT_MOVE] = "there is only one primary" if self._target.is_clustered else NO_SLOTS
         if len(nodes) <= self._target.primary_count:
             impossible[Fault.STALE_REPLICA] = "there are no replicas"
         elif self._is_synchronous(nodes[0]):
@@ -195,7 +204,7 @@ class TracedBlock:
             self.recording.fired.append(fired)
             self._resume(waiting)
             if fault in LASTING_FAULTS:
-                yield from self._sleep(_LASTING_S_MAX)
+                yield from self._sleep(_DOWNTIME_S_MAX if fault is Fault.DOWNTIME else _LASTING_S_MAX)
                 self._repairs.close()
 
     def _inject(self, fault: Fault, stop: _Stop) -> None:
@@ -206,6 +215,10 @@ class TracedBlock:
                 self._send(node, "CLIENT", "KILL", "ID", stop.client_id)
             case Fault.CRASH_BEFORE | Fault.CRASH_AFTER:
                 self._crash(stop)
+            case Fault.DOWNTIME:
+                self._repairs.enter_context(skip_backoff())
+                self._repairs.callback(self._send, node, "REHEARSE", "TRACE", "REFUSE", 0)
+                self._target.execute([node], ["REHEARSE", "TRACE", "REFUSE", _REFUSALS_MAX], *_CLOSE_CLIENTS)
             case Fault.LOST_WRITE:
                 if self._is_primary(node):
                     self._send(node, "REHEARSE", "ROLLBACK")
@@ -241,8 +254,7 @@ class TracedBlock:
             self._servers.partition(node)
             self._servers.kill(node, failover=False, save=False)
         else:
-            closing = [["CLIENT", "KILL", "TYPE", kind] for kind in ("normal", "pubsub")]
-            self._target.execute([node], ["SCRIPT", "FLUSH"], *loads, *closing)
+            self._target.execute([node], ["SCRIPT", "FLUSH"], *loads, *_CLOSE_CLIENTS)
 
     def _is_primary(self, node: NodeHandle) -> bool:
         """Return whether `node` is a primary."""
@@ -279,10 +291,22 @@ class TracedBlock:
             limit_s = call.timeout_s + _TIMEOUT_MARGIN_S
         else:
             limit_s = _UNKNOWN_TIMEOUT_S
-        deadline_ns = ticks_ns() + limit_s * 1e9
+        deadline_ns, may_skip = ticks_ns() + limit_s * 1e9, self._may_skip_wait(stop.request)
         while not self._is_ending and self._send(stop.node, "CLIENT", "LIST", "ID", stop.client_id):
+            if may_skip and self._early_timeout.arm():
+                self._send(stop.node, "CLIENT", "KILL", "ID", stop.client_id)
+                break
             if ticks_ns() > deadline_ns:
                 self.recording.waited_s = limit_s if stated_s is None else 0
                 return stated_s is not None
             yield from self._sleep(_CLIENT_POLL_INTERVAL_S)
         return True
+
+    def _may_skip_wait(self, request: Request) -> bool:
+        """Return whether the block's own thread waits for the reply to `request`, and no key expires before its timeout."""
+        call, recording = request.call, self.recording
+        if call is None or call.timeout_s is None or recording.options.timeout_s is not None:
+            return False
+        replies = self._target.execute(self._target.list_nodes(), ["REHEARSE", "TRACE", "EXPIRY"])
+        expires = any(ttl_ms is not None and ttl_ms <= call.timeout_s * 1000 for (ttl_ms,) in replies)
+        return call.origin.thread_id == recording.thread_id and not expires

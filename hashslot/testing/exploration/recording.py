@@ -3,33 +3,56 @@
 from __future__ import annotations
 
 import hashlib
+import re
+import threading
 from collections.abc import Container
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
 import msgspec
 
-from hashslot.node.rehearse.trace import Arrived, Replied, RequestId, RequestOutcome, ScriptLoaded, Stopped, TraceEvent
+from hashslot.node.rehearse.trace import (
+    Arrived,
+    Digests,
+    KeyState,
+    Replied,
+    RequestId,
+    RequestOutcome,
+    ScriptLoaded,
+    Stopped,
+    TraceEvent,
+)
 from hashslot.testing.exploration.call_sites import Call, CallLog
+from hashslot.testing.exploration.errors import ErrorTypes, is_explained
 from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
 
 _DECODER: msgspec.json.Decoder[TraceEvent] = msgspec.json.Decoder(TraceEvent)
+_NUMBERED_TOKEN = re.compile(r"\b[A-Za-z]*[0-9][A-Za-z0-9]*")
 
 
 @dataclass(slots=True, eq=False)
 class Request:
-    """A request with its position in the block. Unless it has run, it has no `outcome`."""
+    """A request with its position in the block. Unless it has run, it has no `outcome`. See `Replied`."""
 
     index: int
     arrived: Arrived
     call: Call | None = None
     reply: str = ""
     outcome: RequestOutcome | None = None
+    keys: tuple[KeyState, ...] = ()
+    digests: Digests | None = None
 
     @property
     def has_effect(self) -> bool:
         """Whether it has changed or published something."""
         return self.outcome in (RequestOutcome.WROTE, RequestOutcome.WROTE_EMPTY)
+
+    @property
+    def place(self) -> str:
+        """The application's line that has sent it or, if that is unknown, its command and its key without numbers."""
+        if self.call is not None and self.call.site:
+            return self.call.site
+        return f"{self.arrived.command} {_NUMBERED_TOKEN.sub('*', (self.arrived.key or b'').decode(errors='replace'))}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +72,7 @@ class Recording:
         impossible: The faults that these servers cannot have, each with the reason.
         waited_s: How long a reply was withheld from a client that then did not time out, or 0.
         has_own_faults: Whether the test itself has injected a fault, or reset the servers, inside the block.
+        thread_id: The thread that runs the block.
     """
 
     options: ExploreOptions
@@ -57,15 +81,20 @@ class Recording:
     fired: list[FiredFault] = field(default_factory=list)
     waited_s: float = 0
     has_own_faults: bool = False
+    thread_id: int = field(default_factory=threading.get_ident)
 
 
 @dataclass(frozen=True, slots=True)
 class RunError:
-    """The exception that has ended a run: its type's name, its message, and the application's file and line."""
+    """The exception that has ended a run: its type's name, its message, and the application's file and line.
+
+    `chains` holds the types of the causes in each of its chains (`errors.py`). It is empty if they are unknown.
+    """
 
     kind: str
     message: str
     location: str = ""
+    chains: tuple[ErrorTypes, ...] = ()
 
 
 @dataclass(slots=True)
@@ -86,6 +115,17 @@ class RunResult:
     def has_fired(self) -> bool:
         """Whether all planned faults have happened."""
         return len(self.recording.fired) == len(self.plan.injections)
+
+    @property
+    def has_raised_injected_error(self) -> bool:
+        """Whether it has ended in an error that its faults explain, and that is no failure.
+
+        No client can hide downtime, so its error is never a failure.
+        """
+        options, faults = self.recording.options, [fired.fault for fired in self.recording.fired]
+        if self.error is None or not self.error.chains or not (options.counts_errors or Fault.DOWNTIME in faults):
+            return False
+        return all(is_explained(causes, faults, options.allow) for causes in self.error.chains)
 
 
 class TraceReader:
@@ -111,6 +151,7 @@ class TraceReader:
                     self._requests.append(self._by_id[event.id])
                 case Replied() if request := self._by_id.get(event.id):
                     request.reply, request.outcome = event.text, event.outcome
+                    request.keys, request.digests = event.keys, event.digests
                 case Stopped() if request := self._by_id.get(event.id):
                     self.stops.append((request, event.client_id))
                 case ScriptLoaded():

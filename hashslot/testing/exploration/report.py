@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, NamedTuple
 
+from hashslot.node.rehearse.recent_requests import format_request
+from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import Fault, RunPlan
 from hashslot.testing.exploration.recording import Request, RunResult
@@ -18,6 +20,7 @@ _SENTENCES = {
     Fault.CRASH_BEFORE: "The server crashed before the request ran.",
     Fault.CRASH_AFTER: "The request ran, and the server crashed before its reply.",
     Fault.SLOT_MOVE: "The key's slot moved to another primary just before the request.",
+    Fault.DOWNTIME: "The server closed all connections from this request on, for longer than the client retries.",
     Fault.LOST_WRITE: "The write was acknowledged, and then lost in a crash of the primary.",
     Fault.STALE_REPLICA: "The replicas received neither this write nor later ones.",
     Fault.OOM: "The server was out of memory from this request on.",
@@ -41,12 +44,22 @@ class Entry(NamedTuple):
 
 
 def summarize(findings: Findings) -> str:
+    """Return one line with the number of runs and their results."""
+    warnings = f" {_count(len(findings.warnings), 'warning')}{', and `strict` is set' * findings.is_strict}."
+    return _summarize_runs(findings) + (warnings if findings.warnings else "")
+
+
+def _summarize_runs(findings: Findings) -> str:
     """Return one sentence with the number of runs and their results."""
     failed = sum(bool(run.recording.fired) for runs in findings.failures.values() for run in runs)
-    runs = f"{_count(findings.passed + failed, 'run')} with faults at {_count(findings.requests, 'request')}"
+    runs = (
+        f"{_count(findings.passed + findings.raised + failed, 'run')} with faults at {_count(findings.requests, 'request')}"
+    )
+    raised = f", and {findings.raised} ended with the injected error" if findings.raised else ""
     if findings.failures:
-        return f"{failed} of {runs} failed." if failed else "The test failed in a run without faults."
-    return f"Incomplete: {runs} passed, but others are missing." if findings.gaps else f"{runs} passed."
+        return f"{failed} of {runs} failed{raised}." if failed else "The test failed in a run without faults."
+    passed = f"{runs}: {findings.passed} passed{raised}" if raised else f"{runs} passed"
+    return f"Incomplete: {passed}, but others are missing." if findings.gaps else f"{passed}."
 
 
 def list_omissions(findings: Findings) -> list[str]:
@@ -68,17 +81,47 @@ def format_report(findings: Findings, format_replay: Callable[[RunPlan], str]) -
 def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) -> list[Entry]:
     """Return the warnings, and then the failures. Several entries can have one key."""
     entries = []
+    for key, effects in findings.warnings.items():
+        text = _format_block(_describe_warning(effects[0], format_replay))
+        entries.append(Entry("warning", key, text, len({effect.run.plan for effect in effects})))
     for runs in findings.failures.values():
         error = runs[0].error
         assert error is not None
         text = _format_block(_describe_failure(runs, format_replay))
-        entries.append(Entry("failure", f"{error.kind} {error.location}", text, len(runs)))
+        fired = runs[0].recording.fired
+        is_wrong_result = fired and error.kind == "AssertionError"  # Each test notices it in a line of its own.
+        place = fired[-1].request.place if is_wrong_result else error.location
+        entries.append(Entry("failure", f"{error.kind} {place}", text, len(runs)))
     return entries
 
 
 def _format_block(parts: Iterable[tuple[str, str]]) -> str:
     """Return the labelled `parts` in two columns."""
     return "\n".join(f"{label + ':':9}{text}".replace("\n", "\n" + " " * 9) for label, text in parts)
+
+
+def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str]) -> Iterator[tuple[str, str]]:
+    """Yield the labelled parts of the report on `effect`."""
+    fired = effect.run.recording.fired[0]
+    if effect.kind == "double write":
+        yield "Warning", "A write took effect twice, and the caller saw one success."
+        yield from _describe_request("Request", effect.request)
+        yield "Cause", _SENTENCES[fired.fault]
+        yield "Repeat", _format_request(effect.other)
+    else:
+        yield "Warning", f"The key {format_request([effect.key]).decode()} was left without the TTL that it otherwise has."
+        yield from _describe_request("Written", effect.request)
+        yield "Cause", _SENTENCES[fired.fault]
+        yield "Request", _format_request(fired.request)
+        yield from _describe_request("Missing", effect.other)
+    yield "Replay", format_replay(effect.run.plan)
+
+
+def _describe_request(label: str, request: Request) -> Iterator[tuple[str, str]]:
+    """Yield `request` under `label`, and its line if that is known."""
+    yield label, _format_request(request)
+    if request.call is not None and request.call.site:
+        yield "From", request.call.site
 
 
 def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], str]) -> Iterator[tuple[str, str]]:
@@ -89,9 +132,7 @@ def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], 
         yield "Fault", "None. If the test passes at first, it depends on chance, or on state that an earlier run has left."
     for fired in recording.fired:
         yield "Fault", _SENTENCES[fired.fault]
-        yield "Request", _format_request(fired.request)
-        if fired.request.call is not None and fired.request.call.site:
-            yield "From", fired.request.call.site
+        yield from _describe_request("Request", fired.request)
     if recording.fired:
         following = recording.requests[recording.fired[0].request.index + 1 :]
         more = [f"... and {len(following) - _FOLLOWING_MAX} more"] if len(following) > _FOLLOWING_MAX else []

@@ -16,8 +16,9 @@ from unittest import SkipTest
 
 from hashslot.testing.exploration.call_sites import format_location, is_application_file
 from hashslot.testing.exploration.current import RUN_GETTERS
+from hashslot.testing.exploration.errors import is_explained, list_causes, list_chains
 from hashslot.testing.exploration.explorer import Explorer
-from hashslot.testing.exploration.faults import ExploreOptions, RunPlan
+from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S, Target, TracedBlock
 from hashslot.testing.exploration.recording import RunError, RunResult
 from hashslot.testing.exploration.report import format_report
@@ -90,11 +91,18 @@ def explore_block(target: Target, options: ExploreOptions, allow: AllowedErrors)
     try:
         with inject_in_background(block):
             yield
-    except allow as error:
-        if isinstance(error, ExplorationError) or not block.recording.fired:
+    except BaseException as error:
+        if isinstance(error, ExplorationError) or not block.recording.fired or not _is_allowed(error, allow):
             raise
     if not block.recording.requests and not run.result.plan.injections:
         raise ExplorationError(NO_REQUESTS)
+
+
+def _is_allowed(error: BaseException, allow: AllowedErrors) -> bool:
+    """Return whether `error` is one of `allow`, or a group of only such exceptions."""
+    if isinstance(error, allow):
+        return True
+    return isinstance(error, BaseExceptionGroup) and all(_is_allowed(member, allow) for member in error.exceptions)
 
 
 @contextmanager
@@ -131,15 +139,21 @@ def inject_in_background(block: TracedBlock) -> Iterator[None]:
 
 
 def describe_error(error: BaseException) -> RunError:
-    """Return the first paragraph of the message of `error`, with the innermost line of the application."""
+    """Return the first paragraph of the message of `error`, with the innermost line of the application.
+
+    Of an exception group, a member is described instead: one that is no connection error, if there is any.
+    """
+    causes = [list_causes(chain) for chain in list_chains(error)]
+    chains = tuple(tuple(map(type, chain)) for chain in causes)
+    shown = causes[min(range(len(chains)), key=lambda index: is_explained(chains[index], [Fault.CLOSED]))][0]
     locations = [
         format_location(frame.f_code.co_filename, line)
-        for frame, line in traceback.walk_tb(error.__traceback__)
+        for frame, line in (*traceback.walk_tb(error.__traceback__), *traceback.walk_tb(shown.__traceback__))
         if is_application_file(frame.f_code.co_filename) and not str(frame.f_globals.get("__name__")).startswith("hashslot.")
     ]
-    message = _OBJECT_EXPLANATION.sub("", str(error).strip())
+    message = _OBJECT_EXPLANATION.sub("", str(shown).strip())
     lines = itertools.takewhile(str.strip, message[:_MESSAGE_CHARS_MAX].splitlines()[:_MESSAGE_LINES_MAX])
-    return RunError(type(error).__name__, "\n".join(lines), locations[-1] if locations else "")
+    return RunError(type(shown).__name__, "\n".join(lines), locations[-1] if locations else "", chains)
 
 
 def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
@@ -161,7 +175,7 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
         explorer.add_result(run.result)
     show_progress(sys.stderr, None)
     report = format_report(explorer.findings, _format_replay)
-    if explorer.findings.failures:
+    if explorer.findings.has_failed:
         raise AssertionError(report)
     if explorer.findings.gaps:
         raise SkipTest(report)

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 class ExplorableServers(ResettableServers):
     """Test servers with fault exploration. Its modules are imported on first use, so other tests do not pay for them."""
 
+    _clustered: bool
+
     def explore(
         self,
         *,
@@ -38,13 +40,16 @@ class ExplorableServers(ResettableServers):
 
         Args:
             allow: The exceptions that the block may raise after a fault. The test then goes on after the block.
+                Any other fails the run, except the client's error during "downtime", which only ends it.
             faults: The faults to try instead of the default ones, which are "closed", "lost-reply", "late-reply",
-                "crash-before", "crash-after" and "slot-move".
+                "crash-before", "crash-after", "slot-move" and "downtime".
             also: Further faults: "lost-write", "stale-replica", "oom" or "outage".
             pairs: Whether each run that passes is extended by a second fault at each later request.
-            timeout: The client's timeout in seconds, for "late-reply". The `socket_timeout` of redis-py is found anyway.
+            timeout: The client's timeout in seconds, for "late-reply". The `socket_timeout` of redis-py is found anyway,
+                and its wait is then skipped if nothing else is due meanwhile.
             ignore: Glob patterns for keys whose requests get no faults and may differ between runs.
-            max_runs: The limit on runs with faults, 500 by default. An exploration that reaches it is incomplete.
+            max_runs: The limit on runs with faults, 500 by default, not counting the default "downtime". An exploration
+                that reaches it is incomplete.
             strict: Whether warnings fail the test: a write that took effect twice, or a key left without its TTL.
 
         Raises: ValueError or TypeError if an argument is invalid; ExplorationError if the block sends no request.
@@ -95,6 +100,7 @@ class ExplorableServers(ResettableServers):
             self._find_primary,
             self._find_replicas,
             len(self._get_initial_primaries()),
+            self._clustered,
         )
 
     @abstractmethod

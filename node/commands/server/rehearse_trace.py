@@ -8,6 +8,7 @@ import msgspec
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.redaction import redact_passwords
+from hashslot.node.commands.server.debug import compute_value_digest
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import OK, Reply
@@ -18,16 +19,20 @@ from hashslot.node.state.context import Context
 
 
 def rehearse_trace(ctx: Context, args: Args) -> Reply:
-    """Handle `REHEARSE TRACE COMMANDS | START | END | BREAK counter breakpoint | RESUME client-id`.
+    """Handle `REHEARSE TRACE COMMANDS | EXPIRY | START | END | BREAK counter breakpoint | RESUME client-id | REFUSE count`.
 
     COMMANDS reports what MONITOR would show until the node stops, regardless of resets and of the other subcommands.
-    Without a trace, the last three do nothing, because the node may have been restarted or reset since START.
+    EXPIRY returns the shortest TTL of any key in milliseconds, or nil.
+    Without a trace, the last four do nothing, because the node may have been restarted or reset since START.
     END returns whether there was one.
     """
     node, injector = ctx.node, ctx.node.fault_injection
     match args[2].upper(), args[3:]:
         case b"COMMANDS", []:
             node.monitors.set_observer(partial(trace_command, node.core, _require_directory(ctx)))
+        case b"EXPIRY", []:
+            expiries = (expiry_ms for database in node.core.databases for expiry_ms in database.expires.values())
+            return min((expiry_ms - ctx.now_ms for expiry_ms in expiries if expiry_ms > ctx.now_ms), default=None)
         case b"START", []:
             tracer = RequestTracer(
                 node.core,
@@ -35,6 +40,7 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
                 redact_passwords,
                 lambda sha: sha in node.scripts.by_name,
                 lambda: node.rdb_saver.unsaved_changes + node.context.dirty,
+                partial(compute_value_digest, expires=False),
             )
             injector.set_tracer(tracer)
             tracer.adopt(node.blocking.list_requests())
@@ -53,6 +59,9 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
             client = node.clients.get(parse_integer(client_id))
             if injector.tracer is not None and client is not None:
                 injector.tracer.resume(client)
+        case b"REFUSE", [count]:
+            if injector.tracer is not None:
+                injector.tracer.refuse(parse_integer(count))
         case _:
             raise CommandError(SYNTAX)
     return OK

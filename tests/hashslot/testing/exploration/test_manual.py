@@ -28,7 +28,6 @@ def use_short_assertion_messages(monkeypatch):
 
 
 def test_each_example_fails_with_its_report_and_passes_with_its_fix(run):
-    run.makeconftest(list_blocks("conftest.py")[0])
     reports = []
     for name in ("test_counter", "test_lock", "test_queue"):
         code, report, fix, *_ = list_blocks(f"{name}.py")
@@ -49,7 +48,7 @@ def test_readme_example_gives_its_report_and_can_be_replayed(run):
 
 def test_script_passes(capsys):
     exec(list_blocks("script.py")[0], {})
-    assert capsys.readouterr().err == "5 runs with faults at 1 request passed.\n"
+    assert capsys.readouterr().err == "6 runs with faults at 1 request: 5 passed, and 1 ended with the injected error.\n"
 
 
 def test_nodejs_example_passes_and_fails_with_a_counter(tmp_path):

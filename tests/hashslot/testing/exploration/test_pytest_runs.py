@@ -80,9 +80,9 @@ def test_each_run_has_new_function_fixtures_and_the_test_has_one_result(run):
     result.stdout.fnmatch_lines_random(
         [
             "From:    test_all.py:7",
-            "*test_async: 2 of 4 runs with faults at 1 request failed.",
-            "*test_unittest: 2 of 4 runs with faults at 1 request failed.",
-            "*test_state: 7 runs with faults at 3 requests passed.",
+            "*test_async: 2 of 5 runs with faults at 1 request failed*",
+            "*test_unittest: 2 of 5 runs with faults at 1 request failed*",
+            "*test_state: 9 runs with faults at 3 requests: 7 passed*",
             "*test_limit: Incomplete: 1 run *",
         ]
     )
@@ -116,5 +116,5 @@ def test_flag_explores_whole_bodies(run):
     result = run.runpytest_inprocess("--hashslot-explore")
     result.assert_outcomes(passed=4, failed=1)
     replay = "test_old.py::test_unsafe --hashslot-explore --hashslot-replay=lost-reply/incrby/n/1w@redis_node_proc"
-    result.stdout.fnmatch_lines_random([f"Replay:  pytest {replay}", "*own_fault: Not explored*", "*own_block: 2 runs *"])
+    result.stdout.fnmatch_lines_random([f"Replay:  pytest {replay}", "*own_fault: Not explored*", "*own_block: 3 runs *"])
     run.runpytest_inprocess(*replay.split()).stdout.fnmatch_lines(["E *assert 2 == 1"])

@@ -1,5 +1,6 @@
 """The findings of explorations, and their reports of missing runs."""
 
+import asyncio
 import itertools
 import re
 import secrets
@@ -7,6 +8,8 @@ import socket
 import subprocess
 import sys
 import threading
+from contextlib import suppress
+from dataclasses import replace
 from unittest import SkipTest
 
 import pytest
@@ -19,10 +22,14 @@ from redis.retry import Retry
 from hashslot import Cluster, ExplorationError, SentinelGroup
 from hashslot.node.rehearse.trace import Breakpoint, RequestOutcome
 from hashslot.node.text import glob
-from hashslot.testing.exploration.faults import Fault, Injection, RunPlan
+from hashslot.testing.exploration import faults as faults_module
+from hashslot.testing.exploration.faults import Fault, Injection, RunPlan, build_options
 from hashslot.testing.exploration.points import KeyGeneralizer
 
 pytestmark = pytest.mark.real
+
+ONE_SAFE_WRITE = "5 runs with faults at 1 request: 4 passed, and 1 ended with the injected error.\n"
+NO_RETRIES = {"retry": Retry(NoBackoff(), 0)}
 
 
 @pytest.fixture
@@ -57,7 +64,7 @@ def is_counted_once(client):
 )
 def test_repeated_write_is_found_with_its_line(server, explore, block, request_text):
     report = explore(server, block, is_counted_once)
-    assert report.startswith("2 of 4 runs with faults at 1 request failed.")
+    assert report.startswith("2 of 5 runs with faults at 1 request failed, and 1 ended with the injected error.")
     assert f"Request: {request_text}" in report and f"test_runs.py:{block.__code__.co_firstlineno}\nThen:" in report
 
 
@@ -73,7 +80,7 @@ def test_crash_loses_cached_scripts_except_one_that_is_about_to_run_first(server
 
 def test_crash_keeps_a_script_whose_first_call_is_being_retried(server, explore):
     report = explore(server, lambda client: client.register_script("return 1")(), pairs=True)
-    assert report == "6 runs with faults at 1 request passed."
+    assert report.startswith("9 runs with faults at 1 request: 6 passed, and 3 ended with the injected error.")
 
 
 def test_different_scripts_from_one_line_are_not_sampled(server, explore):
@@ -160,9 +167,9 @@ def test_stale_replica_is_found(cluster, server, explore):
 
 def test_pair_finds_what_single_faults_miss(server, explore):
     arguments = server, lambda client: client.incr("n"), lambda client: int(client.get("n")) <= 2
-    assert explore(*arguments).endswith("passed.")
+    assert "4 passed, and 1 ended" in explore(*arguments)
     report = explore(*arguments, pairs=True)
-    assert report.startswith("4 of 20 runs") and "lost-reply/incrby/n/1w+lost-reply/incrby/n/1w" in report
+    assert report.startswith("4 of 25 runs") and "lost-reply/incrby/n/1w+lost-reply/incrby/n/1w" in report
 
 
 def test_random_keys_in_a_pipeline_over_several_nodes(cluster, explore):
@@ -180,7 +187,7 @@ def test_random_keys_in_a_pipeline_over_several_nodes(cluster, explore):
 
 def test_key_that_changes_only_in_later_runs_is_found_again(server, explore):
     runs = itertools.count()
-    assert explore(server, lambda c: c.set(f"minute:{next(runs) // 3}", 1)) == "4 runs with faults at 1 request passed."
+    assert explore(server, lambda c: c.set(f"minute:{next(runs) // 3}", 1)).startswith(ONE_SAFE_WRITE)
 
 
 def test_poll_that_finds_the_job_is_found_among_any_number_of_others(server, explore):
@@ -193,7 +200,7 @@ def test_poll_that_finds_the_job_is_found_among_any_number_of_others(server, exp
         assert client.rpop("q")
 
     report = explore(server, work)
-    assert re.findall(r"REPLAY=(.*)", report) == ["lost-reply/rpop/q/1w"]
+    assert re.findall(r"REPLAY=(.*)", report) == ["lost-reply/lpush/q/1w", "lost-reply/rpop/q/1w"]  # A warning comes first.
     assert "Not counted: " in report and "did not fire" not in report
 
 
@@ -232,8 +239,8 @@ def test_missing_runs_make_it_incomplete(server, explore):
         (explore(server, write_for(2)), "closed/sadd/b/1 did not fire"),
         (explore(server, write_for(99), max_runs=4), "The limit of 4 runs left out 4 more"),
     ):
-        assert report.startswith("Incomplete: 4 runs") and reason in report
-    assert explore(server, write_for(1), ignore="b*") == "4 runs with faults at 1 request passed."
+        assert report.startswith("Incomplete: 5 runs") and reason in report
+    assert explore(server, write_for(1), ignore="b*").startswith(ONE_SAFE_WRITE)
 
 
 def test_misuse_is_an_error_and_leaves_nothing_behind(server, explore):
@@ -267,6 +274,190 @@ def test_crash_behind_sentinel():
             with run, group.get_client().master_for("mymaster") as client, group.explore(allow=redis.ConnectionError):
                 client.incr("n")
         assert group.primary.port != before.port and group.describe_state(before) == "up"
+
+
+@pytest.fixture
+def count_errors(monkeypatch):
+    """Makes blocks treat errors as `pytest --hashslot-explore` does."""
+    monkeypatch.setattr(faults_module, "build_options", lambda *args: replace(build_options(*args), counts_errors=True))
+
+
+def test_injected_error_is_counted_and_a_client_without_retries_is_named(server, explore, count_errors):
+    def use_url(_):
+        with redis.Redis.from_url(server.url) as client:
+            client.set("a", 1)
+            assert client.get("a") == b"1"
+
+    summary, note = explore(server, use_url).splitlines()
+    assert summary == "10 runs with faults at 2 requests: 0 passed, and 10 ended with the injected error."
+    assert "never retries" in note
+
+
+def test_error_that_the_fault_does_not_explain_fails_although_errors_are_counted(server, explore, count_errors):
+    def read(client):
+        with suppress(redis.ConnectionError):
+            value = client.get("a")
+        return value
+
+    assert "UnboundLocalError" in explore(server, read, client_options=NO_RETRIES, faults="closed")
+
+
+def test_allow_and_the_report_see_into_a_task_group(server, explore):
+    async def write(client):
+        client.set("a", 1)
+
+    async def run_group(client):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(write(client))
+
+    arguments = server, lambda client: asyncio.run(run_group(client)), lambda client: True, NO_RETRIES
+    assert explore(*arguments, faults="closed", allow=redis.RedisError) == "1 run with faults at 1 request passed."
+    assert f"test_runs.py:{write.__code__.co_firstlineno + 1}: ConnectionError" in explore(*arguments, faults="closed")
+
+
+def test_downtime_finds_a_lock_that_fails_open(server):
+    def acquire(client):
+        with suppress(redis.ConnectionError):
+            return client.set("lock", 1, nx=True)
+        with suppress(redis.ConnectionError):
+            return not client.ping()
+        return True
+
+    with pytest.raises(AssertionError, match=r"(?s)1 of 4 runs.*two holders.*downtime/set/lock/1"):
+        for run in server.explore_runs():
+            with run, server.get_client() as client:
+                assert acquire(client)
+                with server.explore():
+                    assert not acquire(client), "two holders"
+
+
+def test_error_of_a_cluster_client_ends_the_run_with_downtime(cluster, explore):
+    report = explore(cluster, lambda client: client.set("a", 1), faults="downtime")
+    assert report == "1 run with faults at 1 request: 0 passed, and 1 ended with the injected error."
+
+
+def test_downtime_reaches_the_assertions_only_if_its_error_is_allowed(server, explore):
+    arguments = server, lambda client: client.set("n", 1), is_counted_once
+    assert explore(*arguments).startswith(ONE_SAFE_WRITE)
+    assert "REPLAY=downtime/set/n/1" in explore(*arguments, allow=redis.ConnectionError)
+
+
+def test_downtime_ends_for_a_client_that_retries_for_ever(server, explore):
+    report = explore(server, lambda c: c.incr("n"), is_counted_once, {"retry": Retry(NoBackoff(), -1)}, faults="downtime")
+    assert report == "1 run with faults at 1 request passed."
+
+
+def test_omitted_faults_are_reported(server, explore):
+    def read_in_thread(client):
+        thread = threading.Thread(target=client.get, args=["a"])
+        thread.start()
+        thread.join()
+
+    report = explore(server, read_in_thread)
+    assert "late-reply was not tried for a client without" in report and "downtime was not tried at the requests" in report
+
+
+@pytest.mark.parametrize(
+    "block",
+    [
+        lambda client: client.incr("n"),
+        lambda client: client.rpush(f"jobs:{secrets.token_hex()}", secrets.token_hex()),
+        lambda client: client.xadd("events", {"a": 1}),
+        lambda client: client.pipeline().set("a", 1).hincrby("h", "n").execute(),
+        lambda client: client.register_script("return redis.call('incr', KEYS[1])")(["n"]),
+    ],
+)
+def test_double_write_is_a_warning_that_strict_turns_into_a_failure(server, block, capsys):
+    def explore_block(strict):
+        for run in server.explore_runs():
+            with run, server.get_client() as client, server.explore(strict=strict):
+                block(client)
+
+    explore_block(strict=False)
+    report = capsys.readouterr().err
+    assert report.count("A write took effect twice") == 1 and f"test_runs.py:{block.__code__.co_firstlineno}\n" in report
+    with pytest.raises(AssertionError, match="1 warning, and `strict` is set"):
+        explore_block(strict=True)
+
+
+def test_double_write_is_found_on_the_replica_that_takes_over(cluster, explore):
+    assert "Repeat:  INCRBY n 1 -> 2" in explore(cluster, lambda client: client.incr("n"), faults="crash-after")
+
+
+@pytest.mark.parametrize(
+    "block",
+    [
+        lambda client: client.set("a", 1, ex=100),
+        lambda client: client.hset("h", "a", 1),
+        lambda client: client.pipeline().delete("q").rpush("q", 1).expire("q", 100).execute(),
+        lambda client: client.pipeline(transaction=False).set("n", 0).incr("n").execute(),
+        lambda client: client.pipeline(transaction=False).hset("h", "a", 1).hset("h", "b", 2).execute(),
+        lambda client: (client.set("a", 1, ex=100), client.persist("a")),
+    ],
+)
+def test_harmless_repeat_is_no_warning(server, explore, block):
+    assert explore(server, block, faults="lost-reply,downtime", strict=True).partition("\n")[0].endswith("injected error.")
+
+
+def test_next_write_after_a_swallowed_error_is_no_double_write(server, explore):
+    def count_twice(client):
+        for _ in range(2):
+            with suppress(redis.ConnectionError):
+                client.incr("n")
+
+    assert "arning" not in explore(server, count_twice, client_options=NO_RETRIES, faults="lost-reply")
+
+
+@pytest.mark.parametrize("name", [lambda: "session", lambda: f"session:{secrets.token_hex()}"])
+def test_key_without_its_ttl_is_a_warning(server, explore, count_errors, name):
+    def store(client):
+        client.hset(key := name(), "user", "ann")
+        client.expire(key, 100)
+
+    report = explore(server, store, client_options=NO_RETRIES)
+    assert report.count("was left without the TTL") == 1 and "Written: HSET session" in report
+    assert "Missing: EXPIRE session" in report
+
+
+def test_separate_steps_of_a_whole_test_are_no_missing_ttl(server, explore, count_errors):
+    def test_expire(client):
+        client.set("a", 1)
+        client.expire("a", 100)
+
+    assert "arning" not in explore(server, test_expire, client_options=NO_RETRIES)
+
+
+def test_timeout_is_raised_without_waiting_for_it(server, explore):
+    async def count():
+        async with redis.asyncio.Redis.from_url(server.url, socket_timeout=3000) as client:
+            await client.incr("n")
+
+    for block in (lambda client: client.incr("n"), lambda _: asyncio.run(count())):
+        report = explore(server, block, client_options={"socket_timeout": 3000, **NO_RETRIES}, faults="late-reply")
+        assert "TimeoutError: Timeout reading" in report
+
+
+def test_wait_is_not_skipped_if_a_key_expires_meanwhile(server, explore):
+    def hold_lock(client):
+        client.set("lock", 1, px=900)
+        assert client.exists("lock"), "expired"
+
+    assert "expired" in explore(server, hold_lock, client_options={"socket_timeout": 1}, faults="late-reply")
+
+
+@pytest.mark.parametrize("socket_timeout", [None, 3000])
+def test_timeout_outside_an_asyncio_client_is_found(server, explore, socket_timeout):
+    async def count():
+        async with redis.asyncio.Redis.from_url(server.url, socket_timeout=socket_timeout) as client:
+            await client.ping()
+            try:
+                await asyncio.wait_for(client.incr("n"), 0.5)
+            except TimeoutError:
+                await client.incr("n")
+
+    assert "Then:    INCRBY n 1 -> 2" in explore(
+        server, lambda _: asyncio.run(count()), is_counted_once, faults="late-reply"
+    )
 
 
 @given(st.binary(), st.lists(st.binary(), max_size=3))
