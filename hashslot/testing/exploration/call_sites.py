@@ -23,7 +23,7 @@ from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.recent_requests import RecentRequests, shorten_request
 from hashslot.node.rehearse.trace import Arrived, CommandRan
 from hashslot.testing.exploration.client_settings import read_retries, read_timeout_s
-from hashslot.testing.exploration.origins import Origin, find_origin
+from hashslot.testing.exploration.origins import CallOrigin, find_origin
 
 LIBRARY_SEPARATOR = ", through "
 """In `Call.site`, between the line of the application and that of a library."""
@@ -54,7 +54,7 @@ class Call:
     stack_id: int
     timeout_s: float | None = None
     retries: int | None = None
-    origin: Origin = field(default_factory=find_origin)
+    origin: CallOrigin = field(default_factory=find_origin)
 
 
 class CallLog:

@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
-import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from importlib import import_module
 from types import FunctionType
 from typing import Any
 
@@ -70,7 +70,7 @@ class EarlyTimeout:
         if threading.get_ident() != self._thread_id:
             yield
             return
-        errors = sys.modules[f"{package}.exceptions"]
+        errors = import_module(f"{package}.exceptions")
         self._reads.append(may_end_early)
         try:
             yield
@@ -96,11 +96,20 @@ def _has_timer_within(seconds: float) -> bool:
     return timers is None or any(not timer.cancelled() and timer.when() <= loop.time() + seconds for timer in timers)
 
 
+@functools.cache
+def _list_classes(module: str) -> set[type]:
+    """Return the classes that `module` defines, if it is installed."""
+    with suppress(ImportError):
+        members = vars(import_module(module)).values()
+        return {member for member in members if isinstance(member, type) and member.__module__ == module}
+    return set()
+
+
 @contextmanager
 def _wrap_methods(
     modules: tuple[str, ...], name: str, wrap: Callable[[str, Callable[..., Any]], Callable[..., Any]]
 ) -> Iterator[None]:
-    """Replace the method `name` of all classes in the clients' imported `modules`, inside the context.
+    """Replace the method `name` of all classes in the installed clients' `modules`, inside the context.
 
     `wrap` receives the package's name and the method, and returns the replacement. Mocks are left alone.
     """
@@ -112,8 +121,7 @@ def _wrap_methods(
 
     with ExitStack() as patches:
         for path in (f"{package}.{module}" for package in _CLIENT_PACKAGES for module in modules):
-            members = vars(sys.modules[path]).values() if path in sys.modules else ()
-            for owner in {member for member in members if isinstance(member, type) and member.__module__ == path}:
+            for owner in _list_classes(path):
                 if type(original := vars(owner).get(name)) is FunctionType and not hasattr(original, "mock"):
                     wrapper = functools.wraps(original)(wrap(path.partition(".")[0], original))
                     setattr(owner, name, wrapper)

@@ -8,16 +8,16 @@ from types import FrameType
 from typing import NamedTuple
 
 
-class Origin(NamedTuple):
+class CallOrigin(NamedTuple):
     """A thread, and the file and line of the innermost test function on its stack, or None if there is none."""
 
     thread_id: int
     test_line: tuple[str, int] | None
 
 
-def find_origin() -> Origin:
+def find_origin() -> CallOrigin:
     """Return the origin of the current call."""
     frame: FrameType | None = sys._getframe()
     while frame is not None and not frame.f_code.co_name.startswith("test"):
         frame = frame.f_back
-    return Origin(threading.get_ident(), None if frame is None else (frame.f_code.co_filename, frame.f_lineno))
+    return CallOrigin(threading.get_ident(), None if frame is None else (frame.f_code.co_filename, frame.f_lineno))
