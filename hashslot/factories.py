@@ -22,6 +22,7 @@ import pytest
 
 if TYPE_CHECKING:
     from hashslot.testing.cluster import Cluster
+    from hashslot.testing.environment import ServerEnvironment
     from hashslot.testing.external import ExternalCluster
     from hashslot.testing.isolation import SessionServers
     from hashslot.testing.options import Version
@@ -78,6 +79,8 @@ OWN_RELEASED_OPTIONS: WeakKeyDictionary[pytest.Config, set[tuple[str, str]]] = W
 """For each pytest session, those of them that the plugin has registered. The others belong to the project."""
 SESSIONS: WeakKeyDictionary[pytest.Config, SessionServers] = WeakKeyDictionary()
 """The servers of each pytest session that has used one of these fixtures."""
+ENVIRONMENTS: WeakKeyDictionary[pytest.Config, ServerEnvironment] = WeakKeyDictionary()
+"""The variables of each pytest session with `--hashslot-env`."""
 PLANNER_PLUGIN = "hashslot-plan"
 """The name of the plugin that `--hashslot-plan` registers."""
 
@@ -277,7 +280,12 @@ def redis_node_proc(
         options = _resolve_options(
             request.config, "redis_node", port=port, load=load, settings=settings, password=password, tls=tls
         )
-        yield from _run_servers(request, Server, follow_time, version, options | more | {"unixsocket": unixsocket})
+        environment = ENVIRONMENTS.get(request.config) if request.fixturename == "redis_node_proc" else None
+        options |= {"unixsocket": unixsocket} | ({"port": environment.release_port()} if environment else {})
+        for server in _run_servers(request, Server, follow_time, version, options | more):
+            if environment:
+                environment.export(server.url, server.host, server.port)  # A factory may have added a password.
+            yield server
 
     return process
 

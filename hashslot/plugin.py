@@ -6,8 +6,10 @@ option that a project may define, and do nothing until a fixture starts a server
 
 from __future__ import annotations
 
+import argparse
 import os
 from collections.abc import Container, Generator, Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -34,6 +36,21 @@ _PLAN_FLAGS = {
     "hashslot_plan_check": "Like --hashslot-plan, and fail if there is such a request.",
     "hashslot_plan_strict": "Like --hashslot-plan-check, but an unknown or uncertain verdict fails too.",
 }
+_EXPLORE_OPTIONS = {
+    "allow": "Further exceptions that count as the injected error, such as myapp.CacheError.",
+    "faults": "The faults to try instead of the default ones, separated by commas.",
+    "also": "Faults to try besides the default ones, such as lost-write.",
+    "pairs": "Extend each run that passes by a second fault.",
+    "timeout": "The client's timeout in seconds, if it is not the socket_timeout of redis-py.",
+    "ignore": "A glob pattern for keys whose requests get no faults. Repeatable.",
+    "max_runs": "The limit on a test's runs with faults.  [default: 500]",
+    "strict": "Fail a test that has a warning.",
+    "run_timeout": "The time limit of one run in seconds.  [default: from the run without faults]",
+}
+"""Help text of each option of `--hashslot-explore`. `also` becomes `--hashslot-explore-also` and `hashslot_explore_also`."""
+_EXPLORE_SWITCHES = ("pairs", "strict")
+_INTERRUPTED = pytest.StashKey[str]()
+"""The report of the exploration that an interrupt has ended."""
 _EXPLORED: dict[pytest.Item, ExploredTest] = {}
 """The tests whose exploration is in progress."""
 _CALLED: set[pytest.Item] = set()
@@ -53,6 +70,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup(*_GROUP)
     group.addoption("--hashslot-explore", action="store_true", help="Run each test again with each fault at each request.")
     group.addoption("--hashslot-replay", metavar="ID", type=_check_run_id, help="Perform only this run of an exploration.")
+    for name, help_text in _EXPLORE_OPTIONS.items():
+        action = "append" if name == "ignore" else "store_true" if name in _EXPLORE_SWITCHES else "store"
+        group.addoption(_format_flag(f"hashslot_explore_{name}"), action=action, default=None, help=help_text)
+        kind: Any = "bool" if name in _EXPLORE_SWITCHES else "string"
+        parser.addini(f"hashslot_explore_{name}", help_text, type=kind)
+    help_text = "Set this variable to the URL of redis_node_proc before collection, or to NAME={url}/1. Repeatable."
+    group.addoption("--hashslot-env", action="append", metavar="NAME", help=help_text)
+    parser.addini("hashslot_env", help_text, type="linelist")
     for dest, help_text in _PLAN_FLAGS.items():
         group.addoption(_format_flag(dest), action="store_true", help=help_text)
     help_text = "A known problem that --hashslot-plan only counts, such as single-node:KEYS. Can be repeated."
@@ -61,11 +86,42 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the hooks of `--hashslot-plan`, if it is given."""
+    """Register the marker, check the options of `--hashslot-explore`, and prepare `--hashslot-env` and `--hashslot-plan`."""
+    config.addinivalue_line("markers", "hashslot_explore(**options): the options of --hashslot-explore for this test.")
+    if config.getoption("hashslot_explore", False):
+        from hashslot.testing.exploration.pytest_options import read_options
+
+        read_options(config)
+    _set_environment(config, config.option)  # In case a conftest.py has loaded this plugin.
+    if config in factories.ENVIRONMENTS:
+        config.addinivalue_line("usefixtures", "redis_node_proc")
     if any(config.getoption(dest, False) for dest in _PLAN_FLAGS):
         from hashslot.testing.planning.hooks import SuitePlanner
 
         config.pluginmanager.register(SuitePlanner(), factories.PLANNER_PLUGIN)
+
+
+def _set_environment(config: pytest.Config, flags: argparse.Namespace) -> None:
+    """Set the variables of `--hashslot-env`, once. `flags` has the command line, as far as it has been parsed.
+
+    Raises: pytest.UsageError if the options are invalid.
+    """
+
+    def read(name: str) -> Any:
+        """Return the flag or ini setting `name`."""
+        return getattr(flags, name, None) or config.getini(name)
+
+    if config in factories.ENVIRONMENTS or not read("hashslot_env"):
+        return
+    from hashslot.testing.environment import ServerEnvironment
+
+    port = read("hashslot_node_port").strip() or "0"
+    if not (port.isdecimal() and int(port) < 2**16):
+        raise pytest.UsageError(f"hashslot_node_port: {port!r} is not a port")
+    if str(read("hashslot_node_tls")).lower() in ("true", "yes", "1"):
+        raise pytest.UsageError("--hashslot-env cannot name TLS files before they exist. Set the variable in a fixture.")
+    factories.ENVIRONMENTS[config] = ServerEnvironment(read("hashslot_env"), int(port), read("hashslot_node_password"))
+    config.add_cleanup(factories.ENVIRONMENTS[config].close)
 
 
 def _check_run_id(text: str) -> str:
@@ -129,13 +185,15 @@ def _add_ini(parser: pytest.Parser, dest: str, name: str, help_text: str) -> Non
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_load_initial_conftests(early_config: pytest.Config, parser: pytest.Parser, args: list[str]) -> Iterator[None]:
-    """Register the released options after the project's conftest.py files have defined theirs."""
+    """Set the variables of `--hashslot-env` before the conftest.py files load, and add the released options afterwards."""
     # So far, pytest has taken the value of an unknown flag for a path, which would hide the conftest.py of `testpaths`.
     released = {_format_flag(dest) for dest, _ in _list_released_options()}
     paths = early_config.known_args_namespace.file_or_dir
     for flag, value in zip(args, args[1:], strict=False):  # noqa: RUF007
         if flag in released and value in paths and not os.path.exists(value.partition("::")[0]):
             paths.remove(value)
+    with suppress(pytest.UsageError):  # `pytest_configure` raises it again, where pytest reports it without a warning.
+        _set_environment(early_config, early_config.known_args_namespace)
     yield
     given_flags = {argument.partition("=")[0] for argument in args}
     factories.OWN_RELEASED_OPTIONS[early_config] = add_released_options(parser, given_flags)
@@ -191,11 +249,14 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     elif explored is not None and not explored.is_finishing:
         try:
             summary = explored.finish(call, factories.SESSIONS.get(item.config))
+        except (KeyboardInterrupt, pytest.exit.Exception):
+            item.config.stash[_INTERRUPTED] = f"{item.nodeid}: {explored.describe_stop('interrupted')}"
+            raise
         finally:
             del _EXPLORED[item]
     report = (yield).get_result()
     if is_repeat:
-        report.hashslot_is_repeat = True
+        report.hashslot_is_repeat, report.when = True, "repeat"  # JUnit reports count each passed "call".
     elif summary is not None:
         report.hashslot_exploration = summary  # pytest-xdist passes it on.
     elif report.failed and item not in _EXPLORED and (session := factories.SESSIONS.get(item.config)):
@@ -241,14 +302,47 @@ def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] 
     return ("skipped", "I", "INCOMPLETE") if getattr(report, "hashslot_exploration", {}).get("is_incomplete") else None
 
 
-def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """List each explored test with its number of runs, and with what has not been checked."""
-    reports = [
-        report for kind in terminalreporter.stats.values() for report in kind if hasattr(report, "hashslot_exploration")
-    ]
-    if reports or terminalreporter.config.getoption("hashslot_explore", False):
+def _list_explored_reports(terminalreporter: Any) -> list[Any]:
+    """Return the reports of the tests that have been explored, or left out with a reason."""
+    return [each for reports in terminalreporter.stats.values() for each in reports if hasattr(each, "hashslot_exploration")]
+
+
+def _has_missed_replay(config: pytest.Config) -> bool:
+    """Return whether `--hashslot-replay` was given, and no test has performed that run."""
+    terminalreporter = config.pluginmanager.get_plugin("terminalreporter")
+    if not config.getoption("hashslot_replay", None) or terminalreporter is None or hasattr(config, "workerinput"):
+        return False
+    has_run = _list_explored_reports(terminalreporter) or terminalreporter.stats.keys() & {"failed", "xfailed"}
+    return not has_run and not config.getoption("collectonly")
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """Fail a replay that has injected no fault, because its test may have used another server."""
+    if session.exitstatus == pytest.ExitCode.OK and _has_missed_replay(session.config):
+        session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_terminal_summary(terminalreporter: Any) -> Iterator[None]:
+    """Report each finding once, and what has not been checked."""
+    config, reports = terminalreporter.config, _list_explored_reports(terminalreporter)
+    for report in reports:
+        if report.failed and report.hashslot_exploration["is_whole_body"] and report.hashslot_exploration["entries"]:
+            # Other reporters, such as JUnit's, have received the full text. Here the findings follow, grouped.
+            report.longrepr, report.sections = report.hashslot_exploration["summary"], []
+    yield
+    lines: list[str] = []
+    if reports:
+        from hashslot.testing.exploration.pytest_summary import format_summary
+
+        outcomes = {report.nodeid: report.hashslot_exploration for report in reports}
+        lines += format_summary(outcomes, is_verbose=config.getoption("verbose") > 0)
+    if _INTERRUPTED in config.stash:
+        lines.append(config.stash[_INTERRUPTED])
+    elif _has_missed_replay(config):
+        lines.append("Error: the replay has injected no fault. Repeat the options that start hashslot's servers.")
+    elif config.getoption("hashslot_explore", False) and not reports and not config.getoption("hashslot_replay"):
+        lines.append("No test was explored. A test must pass, and send requests to a hashslot fixture.")
+    if lines:
         terminalreporter.section("fault exploration")
-        for report in reports:
-            terminalreporter.line(f"{report.nodeid}: " + "\n    ".join(report.hashslot_exploration["lines"]))
-        if not reports:
-            terminalreporter.line("No test was explored. A test must pass, and send requests to a hashslot fixture.")
+        terminalreporter.line("\n".join(lines))

@@ -1,5 +1,7 @@
 """Explorations under the pytest plugin: fixtures, asyncio, unittest, xdist, mocked time and whole bodies."""
 
+import shlex
+
 import pytest
 
 from tests.support.tools import require_library
@@ -116,5 +118,237 @@ def test_flag_explores_whole_bodies(run):
     result = run.runpytest_inprocess("--hashslot-explore")
     result.assert_outcomes(passed=4, failed=1)
     replay = "test_old.py::test_unsafe --hashslot-explore --hashslot-replay=lost-reply/incrby/n/1w@redis_node_proc"
-    result.stdout.fnmatch_lines_random([f"Replay:  pytest {replay}", "*own_fault: Not explored*", "*own_block: 3 runs *"])
+    pattern = f"Replay:  pytest {replay.replace(' ', ' *', 1)}"  # pytester adds an option of its own.
+    result.stdout.fnmatch_lines_random([pattern, "*own_fault: Not explored*", "*own_block: 3 runs *"])
     run.runpytest_inprocess(*replay.split()).stdout.fnmatch_lines(["E *assert 2 == 1"])
+
+
+def test_flag_takes_options_from_the_ini_file_the_command_line_and_markers(run):
+    run.makeconftest(CONFTEST)
+    run.makeini(
+        "[pytest]\nasyncio_default_fixture_loop_scope = function\nhashslot_explore_faults = lost-reply\n"
+        "hashslot_explore_ignore =\n  beat:*\n  a,b"
+    )
+    run.makepyfile(
+        test_old="""
+        import pytest
+
+        def test_plain(client):
+            assert client.incr("beat:1") == client.incr("a,b") == 1
+            client.set("k", 1)
+
+        @pytest.mark.hashslot_explore(faults="closed,crash-before")
+        def test_marked(client):
+            client.set("k", 1)
+
+        @pytest.mark.hashslot_explore(enabled=False)
+        def test_left_out(client):
+            assert client.incr("n") == 1
+        """
+    )
+    result = run.runpytest_inprocess("--hashslot-explore", "--strict-markers", "-v")
+    result.assert_outcomes(passed=3)
+    result.stdout.fnmatch_lines(["*test_plain: 1 run with faults at 1 request*", "*test_marked: 2 runs with faults*"])
+    result = run.runpytest_inprocess("--hashslot-explore", "--hashslot-explore-faults=closed,lost-reply,crash-after", "-v")
+    result.stdout.fnmatch_lines(["*test_plain: 3 runs with faults at 1 request*", "*test_marked: 2 runs with faults*"])
+
+
+@pytest.mark.parametrize(
+    ("option", "message"),
+    [
+        ("--hashslot-explore-also=flood", "*Unknown fault 'flood'*"),
+        ("--hashslot-explore-max-runs=many", "*max_runs is 'many'*"),
+        ("--hashslot-explore-run-timeout=-1", "*above 0 seconds*"),
+        ("--hashslot-env=REDIS_URL=redis://cache", "*is invalid. Give a name*"),
+    ],
+)
+def test_invalid_option_is_a_usage_error(run, option, message):
+    result = run.runpytest_inprocess("--hashslot-explore", option)
+    assert result.ret == pytest.ExitCode.USAGE_ERROR
+    result.stderr.fnmatch_lines([message])
+
+
+def test_finding_of_several_tests_is_shown_once_and_junit_has_each(run):
+    run.makeconftest(CONFTEST)
+    run.makepyfile(
+        test_old="""
+        import pytest
+
+        def take(client):
+            assert client.set("lock", "me", nx=True)
+
+        @pytest.mark.parametrize("number", range(4))
+        def test_lock(client, number):
+            take(client)
+        """
+    )
+    result = run.runpytest_inprocess("--hashslot-explore", "--hashslot-explore-faults=lost-reply", "--junitxml=out.xml")
+    result.assert_outcomes(failed=4)
+    assert result.stdout.str().count("Replay: ") == 1
+    result.stdout.fnmatch_lines(["Failure in *test_lock* and 1 more", "Runs * in 4 tests: *"])
+    assert (run.path / "out.xml").read_text().count("Replay: ") >= 4
+
+
+def test_replay_repeats_the_options_that_choose_the_server_and_fails_if_no_fault_fires(run):
+    run.makepyfile(
+        test_old="""
+        import os, redis
+        URL = os.environ.get("APP_URL")
+
+        def test_count():
+            if URL:
+                with redis.Redis(port=int(URL.rpartition(":")[2]), socket_timeout=None) as client:
+                    assert client.incr("n") == 1
+        """
+    )
+    options = ["--hashslot-env", "APP_URL", "--hashslot-explore-faults=lost-reply"]
+    result = run.runpytest_inprocess("-xq", "test_old.py", "-k", "count", "--tb=short", *options, "--hashslot-explore")
+    (replay,) = {line.removeprefix("Replay:  pytest ") for line in result.outlines if line.startswith("Replay:")}
+    arguments = [each for each in shlex.split(replay) if not each.startswith("--basetemp")]
+    assert arguments[:-2] == ["test_old.py::test_count", *options]
+    run.runpytest_inprocess(*arguments).stdout.fnmatch_lines(["E *assert 2 == 1"])
+    result = run.runpytest_inprocess(*arguments[-2:])
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    result.stdout.fnmatch_lines(["Error: the replay has injected no fault*"])
+    result = run.runpytest_inprocess(*arguments[:-1], arguments[-1].replace("incrby", "decrby"))
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["*did not fire, so nothing was replayed*"])
+
+
+def test_variables_name_the_server_before_conftest_is_imported(run):
+    run.makeconftest("import os\nEARLY = os.environ['BROKER'], os.environ['REDIS_URL']")
+    run.makepyfile(
+        """
+        import os, pytest, redis
+        from conftest import EARLY
+
+        @pytest.mark.parametrize("number", range(4))
+        def test_url(number):
+            with redis.Redis.from_url(EARLY[0]) as client:
+                assert client.incr("n") == 1 and client.client_info()["db"] == 1
+            assert EARLY[1] == os.environ["REDIS_URL"]
+        """
+    )
+    options = "--hashslot-env=BROKER={url}/1", "--hashslot-env", "REDIS_URL", "--hashslot-node-password=p@ss"
+    run.runpytest_subprocess("-n2", *options).assert_outcomes(passed=4)
+
+
+SPINNING_TEST = """
+import os, signal, time
+
+def test_spin(client, redis_node_proc):
+    with redis_node_proc.explore(faults="lost-reply"):
+        assert client.incr("n") == 1
+        while not client.set("lock", "me", nx=True, ex=600):
+            try:
+                {}
+            except Exception:
+                pass
+"""
+
+
+def test_run_that_hangs_is_a_failure_beside_the_others(run):
+    run.makeconftest(CONFTEST)
+    run.makepyfile(test_spin=SPINNING_TEST.format("time.sleep(600)"))
+    result = run.runpytest_subprocess("--hashslot-explore-run-timeout=3")
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["Error: *assert 2 == 1*", "Error: *test_spin.py:8: RunTimeout: The run did not end*"])
+
+
+def test_interrupt_prints_the_current_run_and_the_findings_so_far(run):
+    run.makeconftest(CONFTEST)
+    run.makepyfile(test_spin=SPINNING_TEST.format("raise KeyboardInterrupt"))
+    result = run.runpytest_subprocess()
+    assert result.ret == pytest.ExitCode.INTERRUPTED
+    result.stdout.fnmatch_lines(["*Stopped in the run lost-reply/set/lock/1w: interrupted", "Error: *assert 2 == 1*"])
+
+
+def test_other_plugins_and_kinds_of_test_keep_their_meaning(run, monkeypatch):
+    monkeypatch.delenv("PYTEST_ADDOPTS")
+    run.makeconftest(
+        CONFTEST
+        + """
+import pytest
+
+@pytest.fixture
+def errors(request):
+    request.node.errors = []
+    return request.node.errors
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item, call):
+    report = (yield).get_result()
+    if call.when == "call" and getattr(item, "errors", None):
+        report.outcome, report.longrepr = "failed", "An error was logged."
+
+def pytest_runtest_teardown(item, nextitem):
+    assert nextitem is None or nextitem.fixturenames is not None
+"""
+    )
+    run.makepyfile(
+        test_kinds='''
+        import signal, unittest, pytest
+        from hypothesis import given, settings, strategies
+        KEY = "k"
+
+        def documented():
+            """
+            >>> getfixture("client").set(KEY, 1)
+            True
+            """
+
+        def test_logged(client, errors):
+            errors += [1] * (client.incr("n") - 1)
+
+        @pytest.mark.xfail(raises=AssertionError, strict=True)
+        def test_known_bug(client):
+            assert client.incr("n") == 1
+
+        @pytest.mark.xfail(raises=KeyError)
+        def test_other_bug(client):
+            assert client.incr("n") == 1
+
+        class TestProperty:
+            @settings(deadline=None, database=None)
+            @given(strategies.just(1))
+            def test_given(self, redis_node_proc, value):
+                with redis_node_proc.get_client(socket_timeout=None) as client:
+                    client.set("k", value)
+
+        class TestCase(unittest.TestCase):
+            @pytest.fixture(autouse=True)
+            def connect(self, client):
+                self.client = client
+
+            def test_subtests(self):
+                for key in "ab":
+                    with self.subTest(key):
+                        self.client.set(key, 1)
+
+        ended = []
+
+        @pytest.fixture
+        def slow_teardown(request):
+            yield
+            ended.append(1)
+            if len(ended) == 3:
+                signal.raise_signal(signal.SIGALRM)
+
+        @pytest.mark.timeout(600)
+        def test_timeout(client, slow_teardown):
+            client.set("k", 1)
+        '''
+    )
+    options = "--hashslot-explore", "--hashslot-explore-faults=lost-reply", "--doctest-modules", "--junitxml=out.xml"
+    result = run.runpytest_subprocess(*options, "-o", "usefixtures=redis_node_proc", "-v")
+    outcomes = result.parseoutcomes()
+    assert [outcomes.get(name) for name in ("passed", "failed", "xfailed", "errors")] == [3, 3, 1, None]
+    result.stdout.fnmatch_lines_random(
+        [
+            "Error: *An error was logged.",
+            "*documented: 1 run with faults at 1 request passed.",
+            "*test_given: 1 run with faults at 1 request passed.",
+            "*test_timeout: Stopped in the run lost-reply/set/k/1w*Timeout*",
+        ]
+    )
+    assert f'tests="{7 + 2 * (pytest.version_tuple >= (9,))}"' in (run.path / "out.xml").read_text()

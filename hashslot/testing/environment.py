@@ -1,0 +1,82 @@
+"""Sets the variables of `--hashslot-env` before any test module or conftest.py is imported. Performs I/O: a socket.
+
+The server starts only with the first test. Until then its port is held without listening, so an application that connects on
+import gets an error, and reaches no other server.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+from random import SystemRandom
+from urllib.parse import quote
+
+import pytest
+
+_HOST = "127.0.0.1"
+_PORTS = range(20_000, 32_000)
+"""These are below the ephemeral ports, so no outgoing connection takes one while the server starts."""
+_ATTEMPTS = 100
+_PLACEHOLDER = re.compile(r"\{(url|host|port)\}")
+
+
+class ServerEnvironment:
+    """The environment variables that name the server of `redis_node_proc`."""
+
+    def __init__(self, assignments: Sequence[str], port: int, password: str) -> None:
+        """Set the variables of `assignments`, each `NAME` or `NAME=TEMPLATE`. A `port` of 0 chooses a free one.
+
+        Raises: pytest.UsageError if an assignment is invalid, or the port is in use.
+        """
+        self._templates, self._patch = dict(map(_parse_assignment, assignments)), pytest.MonkeyPatch()
+        with socket.socket() as probe:
+            if port and probe.connect_ex((_HOST, port)) == 0:
+                raise pytest.UsageError(f"--hashslot-env: port {port} is in use. Stop that server, or choose another port.")
+        self._socket = socket.socket()
+        self._port = port or _bind_free_port(self._socket)
+        login = f":{quote(password, safe='')}@" if password else ""
+        self.export(f"redis://{login}{_HOST}:{self._port}", _HOST, self._port)
+
+    def release_port(self) -> int:
+        """Return the port for the server, which is about to start."""
+        self._socket.close()
+        return self._port
+
+    def export(self, url: str, host: str, port: int) -> None:
+        """Set the variables for a server with this address."""
+        values = {"url": url, "host": host, "port": str(port)}
+        for name, template in self._templates.items():
+            self._patch.setenv(name, _PLACEHOLDER.sub(lambda found: values[found[1]], template))
+
+    def close(self) -> None:
+        """Restore the variables."""
+        self._socket.close()
+        self._patch.undo()
+
+
+def _bind_free_port(sock: socket.socket) -> int:
+    """Bind `sock` to a random one of `_PORTS`, and return that.
+
+    Raises: pytest.UsageError if none is found.
+    """
+    for port in SystemRandom().sample(_PORTS, _ATTEMPTS):  # A plugin may have given all workers the same seed.
+        with suppress(OSError):
+            sock.bind((_HOST, port))
+            return port
+    raise pytest.UsageError("--hashslot-env has found no free port. Choose one with --hashslot-node-port.")
+
+
+def _parse_assignment(text: str) -> tuple[str, str]:
+    """Return the name and the template of `text`.
+
+    Raises: pytest.UsageError if the name is invalid, or the template does not name the server.
+    """
+    name, has_template, template = (part.strip() for part in text.partition("="))
+    if not name.isidentifier() or (has_template and not _PLACEHOLDER.search(template)):
+        raise pytest.UsageError(
+            f"--hashslot-env: {text!r} is invalid. Give a name such as REDIS_URL, "
+            "or a name and a value with {url}, {host} or {port}, such as BROKER={url}/1."
+        )
+    return name, template or "{url}"

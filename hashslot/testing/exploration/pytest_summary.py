@@ -1,0 +1,118 @@
+"""Describes the explorations of a whole pytest session, with each finding once. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TypedDict
+
+from hashslot.testing.exploration.explorer import Findings
+from hashslot.testing.exploration.faults import RunPlan
+from hashslot.testing.exploration.report import list_entries, list_omissions, summarize
+
+_GAPS_MAX = 2
+_TESTS_MAX = 3
+
+
+class ExplorationOutcome(TypedDict):
+    """The exploration of one test, in values that pytest-xdist can pass on.
+
+    Attributes:
+        is_whole_body: Whether `--hashslot-explore` has made the block, and not the test itself.
+        runs: The numbers of runs with faults: "passed", "raised" and "failed".
+        entries: The kind, key and text of each `report.Entry`.
+    """
+
+    summary: str
+    is_whole_body: bool
+    is_incomplete: bool
+    runs: dict[str, int]
+    gaps: list[str]
+    notes: list[str]
+    entries: list[list[str]]
+
+
+def build_outcome(findings: Findings, format_replay: Callable[[RunPlan], str], *, is_whole_body: bool) -> ExplorationOutcome:
+    """Return the outcome of a test with `findings`."""
+    failed = sum(bool(run.recording.fired) for runs in findings.failures.values() for run in runs)
+    omissions = list_omissions(findings)
+    return ExplorationOutcome(
+        summary=summarize(findings),
+        is_whole_body=is_whole_body,
+        is_incomplete=bool(findings.gaps and not findings.has_failed),
+        runs={"passed": findings.passed, "raised": findings.raised, "failed": failed},
+        gaps=list(findings.gaps),
+        notes=[line for line in omissions if line not in findings.gaps and not line.startswith("...")],
+        entries=[[entry.kind, entry.key, entry.text] for entry in list_entries(findings, format_replay)],
+    )
+
+
+def build_unexplored_outcome(reason: str) -> ExplorationOutcome:
+    """Return the outcome of a test that has been left out for `reason`."""
+    return ExplorationOutcome(
+        summary=reason, is_whole_body=False, is_incomplete=False, runs={}, gaps=[], notes=[], entries=[]
+    )
+
+
+def format_summary(outcomes: Mapping[str, ExplorationOutcome], *, is_verbose: bool) -> Iterator[str]:
+    """Yield the lines that describe `outcomes`, which are keyed by test ID.
+
+    A test with a block of its own has its failures in its own report, so only its warnings appear here.
+    """
+    bodies = {test: outcome for test, outcome in outcomes.items() if outcome["is_whole_body"]}
+    yield from _format_entries(outcomes, "warning")
+    yield from _format_entries(bodies, "failure")
+    for test, outcome in outcomes.items():
+        if test not in bodies or is_verbose:
+            yield f"{test}: {outcome['summary']}"
+            yield from (f"    {line}" for line in (*outcome["gaps"][:_GAPS_MAX], *outcome["notes"]))
+            if len(outcome["gaps"]) > _GAPS_MAX:
+                yield f"    ... and {len(outcome['gaps']) - _GAPS_MAX} more runs or requests are missing."
+    if not is_verbose:
+        yield from _format_omissions({test: outcome["gaps"][:1] for test, outcome in bodies.items()}, "Incomplete")
+        yield from _format_omissions({test: outcome["notes"] for test, outcome in bodies.items()}, "Note")
+    if bodies:
+        passed, raised, failed = (
+            sum(each["runs"][name] for each in bodies.values()) for name in ("passed", "raised", "failed")
+        )
+        yield (
+            f"Runs with faults in {_count_tests(len(bodies))}: {passed} passed, {failed} failed, "
+            f"and {raised} ended when the injected error reached the test."
+        )
+
+
+def _format_entries(outcomes: Mapping[str, ExplorationOutcome], kind: str) -> Iterator[str]:
+    """Yield one block for each finding of `kind`, with the tests that have shown it. The most widespread come first."""
+    texts, tests = dict[str, str](), dict[str, dict[str, None]]()
+    for test, outcome in outcomes.items():
+        for entry_kind, key, text in outcome["entries"]:
+            if entry_kind == kind:
+                texts.setdefault(key, text)
+                tests.setdefault(key, {})[test] = None
+    for key in sorted(texts, key=lambda key: -len(tests[key])):
+        yield f"{kind.capitalize()} in {_list_tests(list(tests[key]))}"
+        yield from texts[key].splitlines()
+        yield ""
+
+
+def _format_omissions(lines_by_test: Mapping[str, Sequence[str]], label: str) -> Iterator[str]:
+    """Yield each kind of sentence in `lines_by_test` once. Those that differ only in their details are of one kind."""
+    examples, tests = dict[str, str](), dict[str, dict[str, None]]()
+    for test, lines in lines_by_test.items():
+        for line in lines:
+            kind = re.sub(r"\S*[\d/]\S*", "", line.partition(": ")[0])
+            examples.setdefault(kind, line)
+            tests.setdefault(kind, {})[test] = None
+    for kind, example in examples.items():
+        first, *others = tests[kind]
+        yield f"{label}, in {first}{f' and {len(others)} more' if others else ''}: {example}"
+
+
+def _list_tests(tests: Sequence[str]) -> str:
+    """Return the first of `tests`, and the number of the others."""
+    return ", ".join(tests[:_TESTS_MAX]) + (f" and {len(tests) - _TESTS_MAX} more" if len(tests) > _TESTS_MAX else "")
+
+
+def _count_tests(count: int) -> str:
+    """Return `count` with "test" in the singular or plural."""
+    return f"{count} test{'' if count == 1 else 's'}"

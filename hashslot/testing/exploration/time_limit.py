@@ -1,0 +1,80 @@
+"""Ends a run that hangs, by raising an exception in the main thread. Performs I/O: a thread and a signal.
+
+pytest-timeout and many applications use SIGALRM, so this uses another signal. Windows cannot send one to a thread, so there
+the exception is raised only once a blocking call has returned.
+"""
+
+from __future__ import annotations
+
+import _thread
+import signal
+import threading
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+from math import inf
+from types import FrameType
+
+from hashslot.testing.exploration.faults import LASTING_FAULTS, Fault, RunPlan
+from hashslot.testing.exploration.recording import RunResult
+
+_BASE_S = 15.0
+_SLOWDOWN = 10
+_LASTING_FAULT_S = 30.0
+_REPEAT_S = 0.5
+"""The exception is raised again after this time, because an event loop or a bare `except` may have swallowed it."""
+_SIGNAL = signal.Signals.__members__.get("SIGVTALRM", signal.SIGABRT)
+_INTERRUPTIBLE_MODULES = ("time_limit", "pytest_runs", "call_sites")
+
+
+class RunTimeout(BaseException):
+    """A run has exceeded its time limit. `except Exception` in the code under test does not catch this."""
+
+
+def choose_limit_s(plan: RunPlan, first: RunResult, usual_s: float) -> float:
+    """Return the default time limit of the run `plan`. A run without faults, such as `first`, takes `usual_s` seconds."""
+    timeouts_s = [block.options.timeout_s for block in first.blocks.values()]
+    timeouts_s += [request.call.timeout_s for block in first.blocks.values() for request in block.requests if request.call]
+    timeout_s = max((each for each in timeouts_s if each is not None and each < inf), default=0)
+    waits_s = {Fault.LATE_REPLY: timeout_s} | dict.fromkeys(LASTING_FAULTS, _LASTING_FAULT_S)
+    return _BASE_S + _SLOWDOWN * usual_s + sum(waits_s.get(injection.fault, 0) for injection in plan.injections)
+
+
+@contextmanager
+def limit_time(limit_s: float) -> Iterator[None]:
+    """Raise RunTimeout inside the context once it has lasted `limit_s` seconds. Only the main thread can be limited."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    has_ended = threading.Event()
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        """Raise RunTimeout in the interrupted code."""
+        __tracebackhide__ = True
+        if not has_ended.is_set() and not _is_controlling_servers(frame):
+            raise RunTimeout(f"The run did not end within {limit_s:.3g} s.")
+
+    def watch() -> None:
+        """Signal the main thread from the time limit on."""
+        wait_s = limit_s
+        while not has_ended.wait(wait_s):
+            wait_s = _REPEAT_S
+            if hasattr(signal, "pthread_kill"):
+                signal.pthread_kill(threading.main_thread().ident or 0, _SIGNAL)
+            else:
+                _thread.interrupt_main(_SIGNAL)
+
+    previous, thread = signal.signal(_SIGNAL, interrupt), threading.Thread(target=watch, name="hashslot-limit", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join()
+        signal.signal(_SIGNAL, signal.SIG_DFL if previous is None else previous)
+
+
+def _is_controlling_servers(frame: FrameType | None) -> bool:
+    """Return whether `frame` is inside an operation on the test servers, such as a reset, which must not be left halfway."""
+    modules = (str(each.f_globals.get("__name__")) for each, _ in traceback.walk_stack(frame))
+    return any(name.startswith("hashslot.testing.") and not name.endswith(_INTERRUPTIBLE_MODULES) for name in modules)
