@@ -14,14 +14,16 @@ from types import TracebackType
 from typing import TextIO
 from unittest import SkipTest
 
+from hashslot.node.net.clock import ticks_ns
 from hashslot.testing.exploration.call_sites import format_location, is_application_file
 from hashslot.testing.exploration.current import RUN_GETTERS
 from hashslot.testing.exploration.errors import is_explained, list_causes, list_chains
-from hashslot.testing.exploration.explorer import Explorer
+from hashslot.testing.exploration.explorer import Explorer, Findings
 from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S, Target, TracedBlock
 from hashslot.testing.exploration.recording import RunError, RunResult
-from hashslot.testing.exploration.report import format_report
+from hashslot.testing.exploration.report import format_report, list_entries
+from hashslot.testing.exploration.time_limit import RunTimeout, choose_limit_s, limit_time
 
 AllowedErrors = type[BaseException] | tuple[type[BaseException], ...]
 
@@ -39,9 +41,10 @@ class ExplorationError(Exception):
 class Run:
     """One run of a test. As a context manager, it records a failure instead of raising it, unless `raises` is true."""
 
-    def __init__(self, plan: RunPlan, *, raises: bool = False) -> None:
-        """Prepare a run with the faults of `plan`."""
-        self.result, self._raises = RunResult(plan), raises
+    def __init__(self, plan: RunPlan, *, raises: bool = False, limit_s: float = 0, earlier: Findings | None = None) -> None:
+        """Prepare a run with the faults of `plan`. A context lasts at most `limit_s`, and prints `earlier` if it stops."""
+        self.result, self._raises, self._limit_s, self._earlier = RunResult(plan), raises, limit_s, earlier
+        self._limit = ExitStack()
         self.has_own_blocks = False
         """Whether the test has called `explore`."""
         self.whole_body = ExitStack()
@@ -50,13 +53,18 @@ class Run:
     def __enter__(self) -> None:
         """Make this the run to which `explore` adds its blocks."""
         RUN_GETTERS.append(lambda: self)
+        if self._limit_s:
+            self._limit.enter_context(limit_time(self._limit_s))
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
         """Record the test's failure, and return whether the loop goes on."""
+        self._limit.close()
         RUN_GETTERS.pop()
-        if self._raises or not isinstance(error, Exception) or isinstance(error, ExplorationError | SkipTest):
+        if self._raises or not isinstance(error, Exception | RunTimeout) or isinstance(error, ExplorationError | SkipTest):
             if error is not None and self.result.plan.injections and not self._raises:
                 print(f"Stopped in the run {_format_replay(self.result.plan)}", file=sys.stderr)
+                for entry in list_entries(self._earlier, _format_replay) if self._earlier else ():
+                    print(f"\n{entry.text}", file=sys.stderr)
             return False
         self.result.error = describe_error(error)
         return True
@@ -160,14 +168,18 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
     """Yield the runs of an exploration, each after a `reset`. See `ExplorableServers.explore_runs`."""
     __tracebackhide__ = True
     explorer, number = Explorer(RunPlan.parse(replay) if replay else None), 0
+    usual, usual_s = RunResult(RunPlan()), 0.0
     if RUN_GETTERS:
         RUN_GETTERS[-1]().discard_whole_body()
     while explorer.plan is not None:
         number += 1
         show_progress(sys.stderr, number)
         reset()
-        run = Run(explorer.plan, raises=number == 1)
+        limit_s = choose_limit_s(explorer.plan, usual, usual_s) if explorer.plan.injections and not replay else 0
+        run, began_ns = Run(explorer.plan, raises=number == 1, limit_s=limit_s, earlier=explorer.findings), ticks_ns()
         yield run
+        if not explorer.plan.injections:
+            usual, usual_s = run.result, (ticks_ns() - began_ns) / 1e9
         if number == 1 and not run.has_own_blocks:
             raise ExplorationError(
                 "The loop has no block. Its body needs `with run:`, and in that `with servers.explore():`."

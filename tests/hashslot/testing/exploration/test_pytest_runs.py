@@ -4,6 +4,7 @@ import shlex
 
 import pytest
 
+from hashslot.testing.exploration import runs
 from tests.support.tools import require_library
 
 pytestmark = pytest.mark.real
@@ -253,6 +254,15 @@ def test_run_that_hangs_is_a_failure_beside_the_others(run):
     result = run.runpytest_subprocess("--hashslot-explore-run-timeout=3")
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["Error: *assert 2 == 1*", "Error: *test_spin.py:8: RunTimeout: The run did not end*"])
+
+
+def test_loop_of_runs_ends_a_run_that_hangs(server, monkeypatch):
+    monkeypatch.setattr(runs, "choose_limit_s", lambda *_: 3)
+    with pytest.raises(AssertionError, match="RunTimeout: The run did not end"):
+        for run in server.explore_runs():
+            with run, server.get_client(socket_timeout=None) as client, server.explore(faults="lost-reply"):
+                if not client.set("lock", "me", nx=True):
+                    client.blpop("never", 0)
 
 
 def test_interrupt_prints_the_current_run_and_the_findings_so_far(run):
