@@ -23,6 +23,7 @@ from hashslot.local.launcher import Launcher, LaunchError
 from hashslot.local.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
 from hashslot.local.readiness import format_address
 from hashslot.node.base.version import REDIS_VERSION
+from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.help import format_subcommand_help
 from hashslot.node.commands.server.rehearse import ANSWER_SUMMARY, ANSWER_SYNTAX, UNKNOWN_FAULT, parse_fault
 from hashslot.node.engine.cross_protocol import HTTP_COMMANDS
@@ -61,6 +62,11 @@ _HELP = {
     "RESTART node [NOSAVE]": "Restarts the node, and waits until it is in sync.",
     "HEAL": "Brings all nodes back in their current roles, and ends lag and latency.",
     "MOVESLOT key node": "Migrates the key's slot to another primary.",
+    "STARTMOVE key [key ...] [TO node]": "Leaves a slot half migrated: only these keys move. Returns the target.",
+    "FINISHMOVE key": "Moves the rest of a half-migrated slot.",
+    "UNDOMOVE key": "Gives all keys of a half-migrated slot back to its owner.",
+    "ADDSHARD [REPLICAS count] [SLOTS count]": "Adds a shard, by default with an equal share of slots. Returns its primary.",
+    "REMOVESHARD node": "Moves the slots of the node's shard to the other shards, and removes its nodes.",
     "LOSEWRITES node": "Crashes a primary, and loses its writes since the last RESET, CHECKPOINT or failure.",
     "CHECKPOINT": "Marks all writes so far as safe from LOSEWRITES.",
     ANSWER_SYNTAX: ANSWER_SUMMARY,
@@ -112,7 +118,7 @@ class RehearseCommands:
         name = args[1].upper() if len(args) > 1 else b""
         try:
             self._servers.refresh_nodes()
-            reply = self._run_failure(name, args[2:]) or self._run_other(name, args)
+            reply = self._run_failure(name, args[2:]) or self._run_resharding(name, args[2:]) or self._run_other(name, args)
         except (ValueError, TypeError, OSError, NotStarted, LaunchError) as error:
             raise CommandError(f"ERR {str(error).removeprefix('ERR ')}") from None
         return reply
@@ -141,10 +147,35 @@ class RehearseCommands:
                 servers.lose_writes(which)
             case b"FAILOVER", [] | [_] if failover and save:
                 self._require_cluster().failover(which, force=b"FORCE" in flags)
-            case b"MOVESLOT", [key, target] if not flags:
-                self._require_cluster().move_slot(key, target)
             case b"HEAL", [] if not flags:
                 servers.heal()
+            case _:
+                return None
+        return resp.OK
+
+    def _run_resharding(self, name: bytes, arguments: Args) -> resp.Reply:
+        """Run a subcommand that moves slots or changes the number of shards. Return None for any other."""
+        match name, arguments:
+            case b"MOVESLOT", [key, target]:
+                self._require_cluster().move_slot(key, target)
+            case b"STARTMOVE", [key, *more, option, target] if option.upper() == b"TO":
+                return self._describe_node(self._require_cluster().start_move(key, *more, to=target))
+            case b"STARTMOVE", [key, *more]:
+                return self._describe_node(self._require_cluster().start_move(key, *more))
+            case b"FINISHMOVE", [key]:
+                self._require_cluster().finish_move(key)
+            case b"UNDOMOVE", [key]:
+                self._require_cluster().undo_move(key)
+            case b"ADDSHARD" | b"REMOVESHARD", _ if self._is_persistent:
+                raise CommandError("ERR With --dir, add and remove nodes with `hashslot cluster add-node` and `del-node`.")
+            case b"ADDSHARD", [] | [_, _] | [_, _, _, _]:
+                counts = dict(zip(map(bytes.upper, arguments[::2]), map(parse_integer, arguments[1::2]), strict=True))
+                if counts.keys() - {b"REPLICAS", b"SLOTS"}:
+                    raise CommandError(SYNTAX)
+                primary = self._require_cluster().add_shard(replicas=counts.get(b"REPLICAS"), slots=counts.get(b"SLOTS"))
+                return self._describe_node(primary)
+            case b"REMOVESHARD", [which]:
+                self._require_cluster().remove_shard(which)
             case _:
                 return None
         return resp.OK

@@ -32,6 +32,8 @@ class ChildNode(SupervisedProcess):
         self.directory = directory
         self.id = id
         self.is_joining = is_joining
+        self.is_removed = False
+        """Whether the node has been stopped because it has left the cluster."""
         self.process: subprocess.Popen[bytes] | None = None
         """Set only if the node is a new interpreter and not a fork."""
         self.restart_at = 0.0

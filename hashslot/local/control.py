@@ -99,6 +99,7 @@ def _describe_cluster(launcher: Launcher, command: str = "") -> LauncherReply:
         nodes=[
             NodeHandle(number, child.id, child.address.ip, child.address.port, child.pid, launcher.get_zone(child))
             for number, child in enumerate(launcher.children)
+            if not child.is_removed
         ],
         logs=[child.log_path for child in launcher.children],
         directory=str(launcher.directory),
@@ -133,6 +134,9 @@ def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherRep
     do, child, command = request.do, launcher.children[request.node], ""
     if do == "add":
         command = format_node_command(launcher.build_node_arguments(launcher.add_node(request.zone)))
+    elif do == "remove":
+        launcher.kill_node(child)
+        child.is_removed = True
     elif do == "kill":
         launcher.kill_node(child)
     elif do == "start":
@@ -149,6 +153,8 @@ def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherRep
         for member in launcher.children:
             _mirror_file(member.directory / launcher.settings.dbfilename, member.directory / _BASELINE_RDB_FILE)
     elif do == "renew":
+        if not request.only:
+            launcher.restore_initial_members()
         renewed = [launcher.children[number] for number in request.only] or launcher.children
         for member in renewed:
             launcher.kill_node(member)

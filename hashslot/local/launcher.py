@@ -19,7 +19,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import IO
 
@@ -45,6 +45,7 @@ from hashslot.local.node_options import (
     resolve_replica_count,
     share_includes,
 )
+from hashslot.local.probe import StatusProbe
 from hashslot.local.readiness import ReadinessCheck
 from hashslot.local.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.node.access.launcher_login import CONTROL_USER
@@ -119,6 +120,8 @@ class Launcher(NodeSupervisor):
         self._planned: list[PlannedNode] = []
         """The initial topology. Empty for a cluster that was loaded from its directory."""
         self._free_ports: ports.PortReservation | None = None
+        self._spare_addresses: list[Address] = []
+        """The addresses of added nodes that have been deleted. Using them again keeps the reserved ports few."""
         self.serve_control_port: Callable[[float], None] | None = None
         """Serves the control port for up to the given time, if there is one. The launcher then outlives its nodes."""
 
@@ -447,12 +450,12 @@ class Launcher(NodeSupervisor):
             self._spawn(child, options)
 
     def add_node(self, zone: str = "") -> ChildNode:
-        """Start and return one more node in the availability `zone`. It is not yet a member of the cluster.
+        """Start and return one more node in the availability `zone`. It responds, but is not yet a member of the cluster.
 
-        Raises: LaunchError if its ports are unavailable.
+        Raises: LaunchError if its ports are unavailable, or it does not start.
         """
         port = max(child.address.port for child in self.children) + 1 if self._manifest.port else 0
-        (address,) = self._allocate_addresses(port, 1)
+        address = self._spare_addresses.pop(0) if self._spare_addresses else self._allocate_addresses(port, 1)[0]
         if problem := ports.find_bind_problem(address):
             raise LaunchError(problem)
         child = ChildNode(address, self.directory / str(address.port))
@@ -461,7 +464,34 @@ class Launcher(NodeSupervisor):
         if zone:
             self._manifest = replace(self._manifest, node_zones=self._manifest.node_zones | {address.port: zone})
         self._spawn(child)
+        child.id = self._wait_for_id(child)
         return child
+
+    def _wait_for_id(self, child: ChildNode) -> str:
+        """Wait until the new node `child` responds, and return the ID that it has chosen.
+
+        Raises: LaunchError if it exits or does not respond in time. It then counts as removed.
+        """
+        login, deadline = list(filter(None, self._credentials)), time.monotonic() + READY_TIMEOUT_S
+        with closing(StatusProbe(child.address.ip, child.address.port, login, self._tls_context)) as probe:
+            while not (node_id := probe.fetch_status().get("id")):
+                if (exit_message := child.check_exited()) or time.monotonic() > deadline:
+                    self.kill_node(child)
+                    child.is_removed = True
+                    raise LaunchError(exit_message or f"The new node {child.name} does not respond. See {child.log_path}")
+                time.sleep(0.01)
+        return node_id
+
+    def restore_initial_members(self) -> None:
+        """Kill and delete the nodes that `add_node` has started, and count the removed initial nodes as members again."""
+        added = self.children[len(self._planned) :]
+        for child in added:
+            self.kill_node(child)
+            shutil.rmtree(child.directory)
+        self._spare_addresses[:0] = [child.address for child in added]
+        del self.children[len(self._planned) :]
+        for child in self.children:
+            child.is_removed = False
 
     def start_from_initial_topology(self, children: Sequence[ChildNode], epoch: int = 0) -> None:
         """Start the stopped `children` with the roles and slots that they had when the cluster was created.

@@ -16,7 +16,7 @@ from typing import Literal
 
 from msgspec import Struct, field, to_builtins
 
-LauncherAction = Literal["add", "kill", "start", "stop", "continue", "status", "keep", "renew"]
+LauncherAction = Literal["add", "remove", "kill", "start", "stop", "continue", "status", "keep", "renew"]
 
 
 class NotStarted(Exception):
@@ -53,9 +53,10 @@ class LaunchOptions(Struct, omit_defaults=True):
 class LauncherCommand(Struct, frozen=True):
     """A request to apply `do` to the node with index `node`, or to the cluster.
 
-    The actions are "add" (in the availability `zone`), "kill", "start" (with the additional arguments `options`), "stop"
-    (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep" (copy every node's RDB file to kept.rdb) and
-    "renew" (restart all nodes from those copies; or, without waiting, `only` some, above the cluster's current `epoch`).
+    The actions are "add" (in the availability `zone`), "remove" (kill it, and leave it out of replies), "kill", "start"
+    (with the additional arguments `options`), "stop" (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep"
+    (copy every node's RDB file to kept.rdb) and "renew" (restart the initial nodes from those copies, and delete the added
+    ones; or, without waiting, restart `only` some, above the cluster's current `epoch`).
     """
 
     do: LauncherAction
@@ -74,7 +75,7 @@ class NodeHandle:
     PID.
 
     Attributes:
-        number: The node's index in `nodes`.
+        number: The node's index in `nodes`, unless a shard has been removed. It never changes.
         id: The cluster node ID, as returned by CLUSTER MYID. Not meaningful for a standalone server.
         host: The address that clients connect to.
         port: The client port.

@@ -6,7 +6,6 @@ synchronous replication. In that mode, this module therefore promotes only a nod
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -14,31 +13,22 @@ from functools import partial
 from typing import Any
 
 from hashslot.client.replies import NodeReplyError, parse_info_fields
-from hashslot.cluster.admin.observed import NodeEntry
 from hashslot.local.health import (
-    STATUS_REQUESTS,
     Layout,
-    are_replicas_online,
-    explain_not_serving,
-    get_layout,
-    parse_members,
-    parse_status,
 )
 from hashslot.local.messages import LauncherCommand, NodeHandle
 from hashslot.local.node_options import SYNC_SETTINGS, resolve_replica_count
 from hashslot.testing.cluster_clients import ClusterClientFactory, SlotRanges
 from hashslot.testing.endpoints import ClusterEndpoint
 from hashslot.testing.options import Version
-from hashslot.testing.processes import Key, NodeName
-from hashslot.testing.servers import ManagedServers
+from hashslot.testing.processes import NodeName
+from hashslot.testing.resizing import ResizableCluster
 from hashslot.testing.state import DataLoader
+from hashslot.testing.topology import RENEWAL_TIMEOUT_S
 
-_POLLS_PER_BROADCAST = 4
 _FAILOVER_ATTEMPTS, _FAILOVER_TIMEOUT_S = 5, 6.0
 """By default, the nodes give up a manual failover after five seconds."""
 _ANNOUNCEMENT_TIMEOUT_S = 2.0
-_RENEWAL_TIMEOUT_S = 3.0
-"""After this time, restarting all nodes is the quicker way."""
 
 
 @dataclass(slots=True)
@@ -61,7 +51,7 @@ class _AcknowledgedWrites:
     are_outdated: bool = False
 
 
-class Cluster(ClusterEndpoint, ManagedServers):
+class Cluster(ClusterEndpoint, ResizableCluster):
     """A Redis-compatible cluster of local processes, with methods that inject failures.
 
     The first entries of `nodes` start as primaries and the rest as their replicas. Automatic failover is disabled, so
@@ -119,7 +109,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
             nodes=nodes, replicas=replicas, port=port, load=load, settings=more,
             password=password, tls=tls, follow_time=follow_time, version=version, zones=zones,
         )  # fmt: skip
-        self._primary_count = nodes // (1 + resolve_replica_count(nodes, replicas))
+        self._primary_count = self._shard_count = nodes // (1 + resolve_replica_count(nodes, replicas))
         self._client_factory = ClusterClientFactory()
         self._initial_layout: Layout = {}
         self._initial_slots: SlotRanges = []
@@ -152,6 +142,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         """Forget what was true of the previous processes, and record the initial roles and slots."""
         super()._on_all_started()
         self._acknowledged.clear()
+        self._shard_count, self._is_resized = self._primary_count, False
         self._initial_layout = self._fetch_layout(self.nodes[0])
         self._wait_for_in_sync_sets()
 
@@ -178,23 +169,14 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._connections.execute(missing, ["REHEARSE", "TELL"])
         return not missing
 
-    def _wait_for_in_sync_sets(self) -> None:
-        """Wait until synchronous replicas know that they are in their sets, if no node has a fault.
-
-        One that is promoted earlier loses its slots, and its writes, when the former primary returns.
-        """
-        if self._has_elections and all(self.describe_state(node) == "up" for node in self.nodes) and not self._list_fenced():
-            self._wait_until(
-                lambda: all(self._fetch_info(node, "replication").get("sync_state") != "catching-up" for node in self.nodes),
-                "a replica has not joined its in-sync set",
-            )
-
     def _try_partial_renewal(self) -> bool:
         """Restart the nodes that are down or have restarted, and the initial primaries of their shards and of changed ones.
 
         Those primaries start with a higher epoch, so that the rest of each shard follows them again. Returns False if the
         cluster does not return to its initial layout that way.
         """
+        if self._is_resized:
+            return False
         try:
             self.refresh_nodes()
             kept = self._choose_kept_nodes()
@@ -243,7 +225,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._forget_failures(restarted)
         self._execute(kept, ["REHEARSE", "FAILED"])
         self._wait_for_agreement(self._initial_layout)
-        self._wait_until(self._do_epochs_agree, "the nodes disagree about epochs", _RENEWAL_TIMEOUT_S)
+        self._wait_until(self._do_epochs_agree, "the nodes disagree about epochs", RENEWAL_TIMEOUT_S)
         self._execute(self.nodes, ["REHEARSE", "AGREED"])
         self._wait_for_replicas()
         self._finish_renewal(restarted)
@@ -258,51 +240,6 @@ class Cluster(ClusterEndpoint, ManagedServers):
             return True
         self._execute(self.nodes, ["REHEARSE", "TELL"])
         return False
-
-    # Topology ---------------------------------------------------------------------------------------------------------
-
-    def replicas_of(self, which: NodeName) -> list[NodeHandle]:
-        """Return the reachable replicas of a primary.
-
-        Args:
-            which: The primary, or a key that it serves.
-        """
-        return self._find_replicas(self.node(which))
-
-    def _find_replicas(self, primary: NodeHandle) -> list[NodeHandle]:
-        """Return the reachable nodes that replicate `primary`, according to their own view."""
-        others = [node for node in self._reachable_nodes if node.number != primary.number]
-        roles = self._execute(others, ["ROLE"])
-        return [node for node, (role,) in zip(others, roles, strict=True) if role[0] == b"slave" and role[2] == primary.port]
-
-    def _describe_role(self, node: NodeHandle) -> str:
-        """Return the role of the running `node` in its own view, with the slots of a primary."""
-        ranges = [f"{low}-{high}" if high > low else str(low) for low, high in self._fetch_view(node)[node.id].slots]
-        return f"primary of slots {', '.join(ranges)}" if ranges else super()._describe_role(node)
-
-    def _find_primary(self, key: Key | None) -> NodeHandle:
-        """Return the primary that serves `key`.
-
-        Raises: TypeError if there is no key to choose by; ValueError if no node is reachable.
-        """
-        if key is None and self._primary_count > 1:
-            raise TypeError("Pass a node, or a key to select the primary that serves it.")
-        if not self._reachable_nodes:
-            raise ValueError("No node is reachable, so the key's primary is unknown. Pass a node, or call heal().")
-        return self._find_slot_owner(self._fetch_slot(key or b""))
-
-    def _fetch_slot(self, key: Key) -> int:
-        """Return the hash slot of `key`."""
-        return int(self._execute(self._reachable_nodes[:1], ["CLUSTER", "KEYSLOT", key])[0][0])
-
-    def _find_slot_owner(self, slot: int) -> NodeHandle:
-        """Return the owner of `slot` according to the first reachable node."""
-        view = self._fetch_view(self._reachable_nodes[0])
-        return next(member for member in self.nodes if any(low <= slot <= high for low, high in view[member.id].slots))
-
-    def _fetch_view(self, node: NodeHandle) -> dict[str, NodeEntry]:
-        """Return the parsed CLUSTER NODES output of `node`, keyed by node ID."""
-        return parse_members(self._execute([node], ["CLUSTER", "NODES"])[0][0].decode())
 
     # Failure injection ------------------------------------------------------------------------------------------------
 
@@ -345,10 +282,6 @@ class Cluster(ClusterEndpoint, ManagedServers):
         self._acknowledged.pop(successor.id, None)
         self._end_lag(successor)
 
-    def _owns_slots(self, node: NodeHandle) -> bool:
-        """Return whether `node` is a primary with slots, according to its own view."""
-        return bool(self._fetch_view(node)[node.id].slots)
-
     def failover(self, which: NodeName | None = None, *, force: bool = False) -> None:
         """Promote a replica to primary of its shard.
 
@@ -360,8 +293,8 @@ class Cluster(ClusterEndpoint, ManagedServers):
             force: Whether a synchronous shard that waits for a node with all its acknowledged writes gives them up, as
                 after CLUSTER FAILOVER TAKEOVER. Its reachable node with the most data then serves.
 
-        Raises: ValueError if the shard has no reachable replica, the replica lags behind a reachable primary, or a
-            synchronous shard could lose acknowledged writes without `force`.
+        Raises: ValueError if the shard has no slots or no reachable replica, the replica lags behind a reachable primary,
+            or a synchronous shard could lose acknowledged writes without `force`.
         """
         node = self.node(which)
         view = self._fetch_view(self._reachable_nodes[0]) if self._reachable_nodes else {}
@@ -374,6 +307,8 @@ class Cluster(ClusterEndpoint, ManagedServers):
             return
         if not candidates:
             raise ValueError(f"{primary.host}:{primary.port} has no replica that is reachable, so it cannot fail over")
+        if not self._owns_slots(primary):
+            raise ValueError(f"{primary.host}:{primary.port} has no slots, so it cannot fail over. Move a slot to it first.")
         successor = node if node in candidates else min(candidates, key=self._is_lagging)
         if self._is_lagging(successor):
             raise ValueError(f"{successor.host}:{successor.port} lags. Call heal() first, or kill the primary.")
@@ -445,28 +380,6 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
         self._wait_until(are_claims_accepted, "a replaced primary still claims its slots")
 
-    def _wait_for_replicas(self) -> None:
-        """Wait until the reachable replicas are in sync, and the reachable nodes serve clients."""
-        self._wait_until(self._are_replicas_in_sync, "a replica is not in sync")
-        self._wait_until(self._is_serving, "a node still reports that the cluster is down")
-
-    def move_slot(self, key: Key, to: NodeName) -> None:
-        """Migrate the hash slot of `key`, with all its keys, and wait until every node knows the new owner.
-
-        Args:
-            key: Any key in the slot.
-            to: The target primary, or a key that it serves. Nothing happens if it already owns the slot.
-        """
-        target, source = self.node(to), self._find_primary(key)
-        if source == target:
-            return
-        slot = self._fetch_slot(key)
-        self._record(f"move slot {slot} to", [target])
-        self._execute([source], ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id])
-        self._wait_until(lambda: self._find_slot_owner(slot) == target, "the slot has not moved")
-        self._wait_for_agreement()
-        self.checkpoint()
-
     # Synchronous replication ------------------------------------------------------------------------------------------
 
     def _secure_writes(self, primary: NodeHandle, info: Mapping[str, str], replicas: list[NodeHandle]) -> None:
@@ -486,7 +399,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
     def _get_acknowledged_offset(self, info: Mapping[str, str]) -> int:
         """Return up to which offset a primary with the INFO replication `info` can acknowledge writes on its own."""
-        needs_votes = info["sync_state"] == "active" and self._primary_count > 1
+        needs_votes = info["sync_state"] == "active" and self._shard_count > 1
         return int(info["sync_committed_offset" if needs_votes else "master_repl_offset"])
 
     def _isolate(self, nodes: list[NodeHandle], *, keeps_clients: bool, failover: bool) -> None:
@@ -516,7 +429,7 @@ class Cluster(ClusterEndpoint, ManagedServers):
 
         The only primary of a cluster is a majority by itself, so it could unless it is fenced, or will be after a restart.
         """
-        if self._primary_count == 1:
+        if self._shard_count == 1:
             if self.node(primary).pid:
                 return primary not in self._list_fenced()
             return self._fetch_info(replica, "persistence")["aof_enabled"] == "1"
@@ -526,12 +439,6 @@ class Cluster(ClusterEndpoint, ManagedServers):
         epoch = self._fetch_info(primary, "replication")["sync_epoch"]
         is_in_set = self._acknowledged[primary.id].in_sync_epochs.get(replica.id) == epoch
         return not is_in_set or 2 * sum(voters) > len(voters)
-
-    def _list_fenced(self) -> list[NodeHandle]:
-        """Return the reachable synchronous primaries that cannot prove that they have their data, and so do not serve."""
-        nodes = self._reachable_nodes if self._has_elections else []
-        replies = zip(nodes, self._execute(nodes, ["INFO", "replication"]), strict=True)
-        return [node for node, (info,) in replies if b"sync_state:fenced" in info and self._owns_slots(node)]
 
     def _resolve_fenced_primaries(self) -> bool:
         """Let a node with all acknowledged writes serve the shard of each fenced primary, if there is one.
@@ -548,51 +455,6 @@ class Cluster(ClusterEndpoint, ManagedServers):
                 self._execute(self._reachable_nodes, ["REHEARSE", "AGREED"])
                 return False
         return is_settled
-
-    # Waiting for convergence ------------------------------------------------------------------------------------------
-
-    def _wait_for_agreement(self, expected: Layout | None = None) -> None:
-        """Wait until all reachable nodes report the same slot owners and roles: the `expected` ones, if given."""
-        polls, nodes = itertools.count(1), self._reachable_nodes
-
-        def do_views_agree() -> bool:
-            """Return whether they do. If they have not for a while, make the nodes gossip, which would take a second."""
-            first = expected or self._fetch_layout(nodes[0])
-            for node in nodes if expected else nodes[1:]:
-                if self._fetch_layout(node) != first:
-                    nodes.insert(0 if expected else 1, nodes.pop(nodes.index(node)))  # The next poll can stop early.
-                    if next(polls) % _POLLS_PER_BROADCAST == 0:
-                        self._execute(nodes, ["REHEARSE", "TELL"])
-                    return False
-            return True
-
-        timeout = {"timeout_s": _RENEWAL_TIMEOUT_S} if expected else {}
-        self._wait_until(do_views_agree, "the nodes disagree about slot owners or roles", **timeout)
-
-    def _fetch_layout(self, node: NodeHandle) -> Layout:
-        """Return the slot owners and roles that `node` knows."""
-        return get_layout(self._fetch_view(node))
-
-    def _are_replicas_in_sync(self) -> bool:
-        """Return whether both sides count each reachable replica of a reachable primary as online, unless it lags."""
-        view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
-        infos = {node.id: self._fetch_info(node, "replication") for node in nodes}
-        following = [node.id for node in nodes if not self._is_lagging(node)]
-        return all(
-            are_replicas_online(info, [infos[replica] for replica in following if view[replica].primary == primary])
-            for primary, info in infos.items()
-            if info.get("sync_state") != "fenced"
-        )
-
-    def _is_serving(self) -> bool:
-        """Return whether all reachable nodes serve.
-
-        Also returns True if an unreachable or fenced node owns slots, because the cluster cannot recover by waiting then.
-        """
-        view, nodes = self._fetch_view(self._reachable_nodes[0]), self._reachable_nodes
-        if any(view[member.id].slots for member in self.nodes if member not in nodes) or self._list_fenced():
-            return True
-        return not any(explain_not_serving("", parse_status(replies)) for replies in self._execute(nodes, *STATUS_REQUESTS))
 
 
 def _explain_waiting(primary: NodeHandle) -> str:

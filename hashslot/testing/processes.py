@@ -199,7 +199,7 @@ class NodeProcesses(ClientEndpoint):
 
     def describe_state(self, node: NodeHandle) -> str:
         """Return "killed", "paused", "partitioned", "lagging", "slow" or "up": the first that applies."""
-        if not self.nodes[node.number].pid:
+        if not self.node(node).pid:
             return "killed"
         faults = {
             "paused": node.number in self._paused,
@@ -213,14 +213,14 @@ class NodeProcesses(ClientEndpoint):
         """Return an up-to-date handle for a node.
 
         Args:
-            which: A node's handle, index, port, `(host, port)`, "host:port" or ID. Any other string is a key, and
+            which: A node's handle, number, port, `(host, port)`, "host:port" or ID. Any other string is a key, and
                 stands for the primary that serves it. None stands for the primary if there is only one.
 
         Raises: ValueError if there is no such node; TypeError if `which` is of another type.
         """
         self._require_launcher()
         if isinstance(which, NodeHandle):
-            return self.nodes[which.number]
+            which = which.number
         if which is None:
             return self._find_primary(None)
         if isinstance(which, str | bytes):

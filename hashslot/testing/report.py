@@ -73,7 +73,7 @@ class ReportingServers(NodeProcesses):
         if info["role"] == "master":
             return "primary"
         port = int(info["master_port"])
-        return f"replica of node {self.ports.index(port)}" if port in self.ports else f"replica of port {port}"
+        return f"replica of node {self.node(port).number}" if port in self.ports else f"replica of port {port}"
 
     def report(self) -> str:
         """Describe what has happened since the last reset, to explain a failed test.

@@ -307,10 +307,11 @@ class ResettableServers(ClockedServers):
         return next((layer.clock for layer in reversed(self._layers) if layer.clock is not None), ClockState())
 
     def _restore_volatile_state(self, node: NodeHandle) -> None:
-        """Give a restarted `node` the seeded settings, users and scripts, and the faults that have not been used up."""
+        """Give a restarted or added `node` the seeded settings, users and scripts, and the faults that are not used up."""
         self._start_recording([node])
         for layer in self._layers:
-            self._execute([node], *layer.nodes[node.number].list_config_requests())
+            changes = layer.nodes[node.number if node.number < len(layer.nodes) else 0]  # An added node has no seed.
+            self._execute([node], *changes.list_config_requests())
         self._send_clock_and_faults(node)
 
     def _send_clock_and_faults(self, node: NodeHandle) -> None:

@@ -42,7 +42,8 @@ _ERROR_REPLIES = {
 _NAME_BYTES_MAX = 100
 _DELAY_MS_MAX = 24 * 3600 * 1000
 _CONTROL_PORT_ONLY = frozenset(
-    b"EXPLORE NODES KILL PAUSE PARTITION FAILOVER RESTART HEAL MOVESLOT LOSEWRITES REPORT".split()
+    b"EXPLORE NODES KILL PAUSE PARTITION FAILOVER RESTART HEAL MOVESLOT LOSEWRITES REPORT "
+    b"STARTMOVE FINISHMOVE UNDOMOVE ADDSHARD REMOVESHARD".split()
 )
 
 
@@ -201,7 +202,7 @@ def _rehearse_help(ctx: Context, args: Args) -> Reply:
     return [
         *format_subcommand_help("REHEARSE", _HELP),
         "These affect only this node. The control port of `hashslot up --rehearse` applies them to all nodes,",
-        "and adds KILL, PAUSE, PARTITION, FAILOVER, RESTART, HEAL, MOVESLOT and LOSEWRITES.",
+        "and adds KILL, PAUSE, PARTITION, FAILOVER, RESTART, HEAL, MOVESLOT, LOSEWRITES and more.",
     ]
 
 

@@ -77,6 +77,29 @@ def test_every_fault_the_clock_and_the_reset(hashslot):
     assert not any(map(is_alive, pids[1:])) and not is_listening(up["control"]["port"])
 
 
+def test_half_migrated_slot_and_shards(hashslot):
+    up = start(hashslot, "--rehearse", "--nodes", 2)
+    rehearse, client = connect_control(up, protocol=3), redis.RedisCluster.from_url(up["url"])
+    initial = [node["id"] for node in rehearse("NODES")]
+    client.mset({"{a}1": 1, "{a}2": 2})
+    added = rehearse("ADDSHARD slots 100 REPLICAS 1")
+    assert rehearse("NODES")[2] == added and len(rehearse("NODES")) == 4
+    assert rehearse(f"STARTMOVE {{a}}1 TO {added['port']}") == added
+    with pytest.raises(redis.exceptions.TryAgainError):
+        redis.Redis(port=up["nodes"][1]["port"], **ONCE).mget("{a}1", "{a}2")
+    assert rehearse("UNDOMOVE a") == "OK" and rehearse("STARTMOVE {a}1 {a}3")["id"] == initial[0]
+    assert rehearse("FINISHMOVE a") == "OK" and rehearse(f"REMOVESHARD {initial[1]}") == "OK"
+    assert len(rehearse("NODES")) == 3 and client.mget("{a}1", "{a}2") == [b"1", b"2"]
+    for line in ("ADDSHARD SLOTS", "ADDSHARD SLOTS x", "ADDSHARD KEYS 1", "ADDSHARD REPLICAS 99", "STARTMOVE", "UNDOMOVE a"):
+        with pytest.raises(redis.ResponseError):
+            rehearse(line)
+    rehearse("RESET")
+    assert [node["id"] for node in rehearse("NODES")] == initial and not is_listening(added["port"])
+    added = rehearse("ADDSHARD")
+    hashslot("down")
+    assert not is_alive(added["pid"])
+
+
 def test_standalone_server_with_password_and_tls(hashslot):
     up = start(hashslot, "--rehearse", "--standalone", "--tls", "--requirepass", "secret")
     tls = {"ssl": True, "ssl_ca_certs": up["tls"]["cacert"]}
@@ -118,6 +141,8 @@ def test_down_chooses_among_clusters_and_reset_spares_persistent_data(hashslot, 
     kept = start(hashslot, "--nodes", 1, "--rehearse", "--sync", "--dir", tmp_path / "kept")
     with pytest.raises(redis.ResponseError, match="would delete the data"):
         connect_control(kept)("RESET")
+    with pytest.raises(redis.ResponseError, match="hashslot cluster add-node"):
+        connect_control(kept)("ADDSHARD")
     with socket.create_connection(tuple(kept["control"].values())) as browser:
         browser.sendall(b"POST / HTTP/1.1\r\nHost: x\r\n\r\nREHEARSE KILL\r\n")
         assert browser.recv(100) == b""
