@@ -15,6 +15,7 @@ from msgspec.structs import asdict, replace
 
 from hashslot.lab.actions import LabActions
 from hashslot.lab.auto_balance import BalancerSwitch
+from hashslot.lab.cache_stats import compute_hit_rate
 from hashslot.lab.load import HOT_RANGE_SLOTS, LoadGenerator
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
@@ -28,9 +29,15 @@ _STEP_TIMEOUT_S = 60.0
 _VIEWING_S = 3.0
 _LAGGING_WRITES = 40
 """The primary of a lagging replica is killed after it has acknowledged this many more checked writes."""
+_NOT_COUNTED = "Lost writes are not counted while nodes evict keys."
 _HOT_FRACTION = 0.7
 _MIN_PRIMARIES = 3
 """With fewer primaries, those that survive are not a majority."""
+_CACHE_LOAD = LoadSpec(skew=0.8, keys=10_000, size=2048, reads=1.0, rate=1000, fill=True)
+_CACHE_MAXMEMORY = 4 << 20
+"""The memory limit of each node under `_CACHE_LOAD`, whose values take 20 MB in all."""
+_FILLING_S, _MEASURING_S = 45.0, 10.0
+"""The longest wait for the primaries to fill up, and the time over which a hit rate is measured."""
 
 
 class _ExperimentStoppedError(Exception):
@@ -41,7 +48,7 @@ class ExperimentStatus(Struct):
     """The progress of the latest experiment, as frames report it.
 
     Attributes:
-        name: "failover", "lagging-replica" or "hot-spot".
+        name: "failover", "lagging-replica", "hot-spot" or "another-shard".
         state: "running", "finished", "stopped" or "failed".
         text: The current step, and in the end the result.
         command: The shell command that is equivalent to the last action.
@@ -51,6 +58,20 @@ class ExperimentStatus(Struct):
     state: str = "running"
     text: str = ""
     command: str = ""
+
+
+class _CacheMeasurement(Struct, frozen=True):
+    """The load's hit rate, and the nodes' evictions per second. `caveat` says why they may mislead, or is ""."""
+
+    shards: int
+    hit_rate: float
+    evictions: float
+    caveat: str
+
+    def __str__(self) -> str:
+        """Return the hit rate and its conditions, such as "61.5 % on 3 shards"."""
+        caveat = f" ({self.caveat})" if self.caveat else ""
+        return f"{self.hit_rate * 100:.1f} % on {self.shards} shard{'s' * (self.shards > 1)}{caveat}"
 
 
 class ExperimentRunner:
@@ -71,6 +92,7 @@ class ExperimentRunner:
             "failover": self._run_failover,
             "lagging-replica": self._run_lagging_replica,
             "hot-spot": self._run_hot_spot,
+            "another-shard": self._run_another_shard,
         }
         self._status = ExperimentStatus("")
         self._task: asyncio.Task[None] | None = None
@@ -148,11 +170,14 @@ class ExperimentRunner:
         await self._perform("restart", node=primary)
         await self._wait_until_healthy()
         lost = await self._count_lost_writes() - lost_before
-        return f"The slots were unserved for {outage_s:.1f} s. Acknowledged writes lost: {lost}."
+        writes = _NOT_COUNTED if self._monitor.evicting else f"Acknowledged writes lost: {lost}."
+        return f"The slots were unserved for {outage_s:.1f} s. {writes}"
 
     async def _run_lagging_replica(self) -> str:
         """Kill the primary of a lagging replica, first in the default mode and then in synchronous mode."""
         self._choose_shard()  # Refuse an unsuitable cluster before its mode is changed.
+        if self._monitor.evicting:
+            raise ActionError(f"{_NOT_COUNTED} Choose a load with fewer keys, or start the lab without --maxmemory.")
         lost_in_default_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=False)
         lost_in_synchronous_mode = await self._kill_primary_of_lagging_replicas(is_synchronous=True)
         stopped = f"All slots stopped meanwhile ({FULL_COVERAGE})." if self._nodes.requires_full_coverage else ""
@@ -219,6 +244,67 @@ class ExperimentRunner:
             f"Slots moved: {moved}. Client errors: {errors}. The hot spot and the balancer stay on."
         )
 
+    async def _run_another_shard(self) -> str:
+        """Measure the hit rate of a full cache before and after a shard is added. The shard stays. Return the result.
+
+        If the nodes are evicting keys, the user's load and limit are measured. Otherwise it sets its own for the duration.
+        """
+        load, node = self._generator.load, self._monitor.frame["nodes"][0]
+        if load.replay is not None:
+            raise ActionError("This experiment generates its own load. For your log, add a shard and even out the slots.")
+        if self._monitor.evicting:
+            return await self._compare_hit_rates("your load and maxmemory")
+        try:
+            self._status.command = await self._nodes.set_memory_limit(_CACHE_MAXMEMORY, "allkeys-lru")
+            await self._perform("load", load=str(_CACHE_LOAD))
+            return await self._compare_hit_rates(f"{_CACHE_MAXMEMORY >> 20} MiB per node")
+        finally:
+            if self._task is not None and not self._task.cancelling():
+                await self._perform("load", load=str(load))
+                await self._nodes.set_memory_limit(node["maxmemory"], node["maxmemory_policy"])
+
+    async def _compare_hit_rates(self, conditions: str) -> str:
+        """Measure the hit rate, add a shard, and measure it again. Return the result, which names the `conditions`."""
+        before = await self._measure_cache("")
+        self._status.text = f"The hit rate is {before}. A shard is added, and gets its share of the slots."
+        await self._perform("add-shard")
+        await self._perform("rebalance")
+        await self._wait_until_healthy()
+        after = await self._measure_cache(f"The hit rate was {before}. ")
+        return (
+            f"With {conditions}, the hit rate went from {before} to {after}, and evictions from {before.evictions:.0f} to "
+            f"{after.evictions:.0f} per second. The new shard stays."
+        )
+
+    async def _measure_cache(self, preface: str) -> _CacheMeasurement:
+        """Wait until all primaries evict keys, and measure the hit rate. `preface` precedes the steps' descriptions.
+
+        Raises: ActionError if the load reads nothing.
+        """
+        monitor, generator = self._monitor, self._generator
+        self._status.text = f"{preface}The cache fills until every primary evicts keys."
+        full: set[str] = set()
+        end_s = time.monotonic() + _FILLING_S
+
+        def are_all_full() -> bool:
+            """Return whether every primary has evicted a key since this step began."""
+            full.update(node["id"] for node in monitor.frame["nodes"] if node["evictions"])
+            return full >= monitor.sample.slot_counts.keys()
+
+        await self._wait_until(lambda: are_all_full() or time.monotonic() > end_s, "the cache to fill")
+        is_full = are_all_full()
+        await self._sleep(_VIEWING_S)
+        self._status.text = f"{preface}The hit rate is measured for {_MEASURING_S:g} s."
+        hits, misses, evictions = generator.hit_count, generator.miss_count, monitor.frame["figures"]["evictions_in_all"]
+        errors = generator.error_count
+        await self._sleep(_MEASURING_S)
+        caveat = "unreliable: requests failed" if generator.error_count > errors else "" if is_full else "not yet full"
+        hit_rate = compute_hit_rate(generator.hit_count - hits, generator.miss_count - misses)
+        if hit_rate is None:
+            raise ActionError("The load has read nothing, so it has no hit rate. Raise its read ratio.")
+        evictions = monitor.frame["figures"]["evictions_in_all"] - evictions
+        return _CacheMeasurement(len(monitor.sample.slot_counts), hit_rate, evictions / _MEASURING_S, caveat)
+
     # Steps ------------------------------------------------------------------------------------------------------------
 
     async def _perform(self, action: str, **arguments: str) -> None:
@@ -255,9 +341,11 @@ class ExperimentRunner:
         await self._wait_until_healthy()
 
     async def _count_lost_writes(self) -> int:
-        """Wait until every checked list has been read again, and return the total of lost writes."""
+        """Wait until every checked list has been read again or the check is paused. Return the total of lost writes."""
         now_s = time.monotonic()
-        await self._wait_until(lambda: self._writes.checked_s > now_s, "the writes to be checked")
+        await self._wait_until(
+            lambda: self._writes.checked_s > now_s or bool(self._monitor.evicting), "the writes to be checked"
+        )
         return self._writes.lost
 
     async def _refresh_heat(self) -> None:

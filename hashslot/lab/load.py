@@ -23,10 +23,13 @@ from hashslot.client.replies import Address, NodeReplyError, parse_redirection
 from hashslot.client.retrying import RequestUnit, RetryingClient
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.lab.cache_stats import compute_hit_rate
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.user_load import AddEvent, LabReplay, read_key_weights
 
 PREFIX = "lab:"
+_CACHE_PREFIX = f"{PREFIX}cache:"
+"""A load that fills on a miss has keys of its own. It would never replace the values that another load has left."""
 KEY_TTL_S = 3600
 """Generated keys expire, so that they do not stay forever in a cluster that the lab does not own."""
 HOT_RANGE_SLOTS = 2048
@@ -61,7 +64,8 @@ class RequestSampler:
         weights = key_weights.values() if key_weights else ((rank + 1) ** -load.skew for rank in range(load.keys))
         self._cumulative_weights = list(accumulate(weights))
         self._value = b"x" * load.size
-        names = (f"{PREFIX}hot:{number}" for number in count())
+        self._prefix = _CACHE_PREFIX if load.fill else PREFIX
+        names = (f"{self._prefix}hot:{number}" for number in count())
         hot_keys = (name for name in names if (key_slot(name.encode()) - load.hotslot) % SLOT_COUNT < HOT_RANGE_SLOTS)
         self._hot_keys = list(islice(hot_keys, _HOT_KEY_COUNT))
 
@@ -69,11 +73,11 @@ class RequestSampler:
         """Return the name of the key with popularity `rank`, where 0 is the hottest key."""
         load = self._load
         if not rank and load.split > 1:
-            return f"{PREFIX}0#{self._source.randrange(load.split)}"
+            return f"{self._prefix}0#{self._source.randrange(load.split)}"
         # Spread the tagged keys evenly over the ranks, whatever their fraction is.
         if int((rank + 1) * load.tags) > int(rank * load.tags):
-            return f"{PREFIX}{{tag {rank % 10}}}:{rank}"
-        return f"{PREFIX}{rank}"
+            return f"{self._prefix}{{tag {rank % 10}}}:{rank}"
+        return f"{self._prefix}{rank}"
 
     def next_request(self) -> tuple[str | bytes | int, ...]:
         """Return the arguments of one random GET or SET, following the load's key popularity and share of reads."""
@@ -86,6 +90,10 @@ class RequestSampler:
             key = self._own_keys[rank] if self._own_keys else self.make_key(rank)
         if self._source.random() < self._load.reads:
             return ("GET", key)
+        return self.build_write(key)
+
+    def build_write(self, key: str | bytes | int) -> tuple[str | bytes | int, ...]:
+        """Return the arguments of the SET that writes `key`."""
         return ("SET", key, self._value, "EX", KEY_TTL_S)
 
 
@@ -94,6 +102,7 @@ class IntervalStats(Struct):
 
     Every request counts once: in `requests` if it was served, or in `errors` when it first fails. `latencies` are in ms
     and include retries. `skipped` requests were never sent. `delay_s` is the total by which the `ticks` were late.
+    `hits` and `misses` are the served GETs that have found a value, and those that have not.
     """
 
     began_s: float
@@ -104,6 +113,8 @@ class IntervalStats(Struct):
     skipped: int = 0
     ticks: int = 0
     delay_s: float = 0.0
+    hits: int = 0
+    misses: int = 0
     latencies: list[float] = []
 
 
@@ -129,6 +140,7 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         """The replay's totals at the end of the previous interval."""
         self.replay: LabReplay | None = None
         self._source = source
+        self._sampler: RequestSampler | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._scheduler: asyncio.Task[None] | None = None
         self._intervals = deque([IntervalStats(time.monotonic())], _LATENCY_WINDOW_S)
@@ -136,6 +148,8 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         self.load = load
         self.moved_count = self.ask_count = self.error_count = 0
         """Totals of MOVED replies, ASK replies and failed requests since the start."""
+        self.hit_count = self.miss_count = 0
+        """Totals of the generated GETs that have found a value, and of those that have not."""
         self.served_s: dict[Address, float] = {}
         """The monotonic time at which each node last served a request."""
 
@@ -166,10 +180,12 @@ class LoadGenerator(RetryingClient[RequestUnit]):
         self._retries = []
         if self._scheduler is not None:
             self._scheduler.cancel()
+        self._sampler = None
         if self.replay is not None:
             self._scheduler = self._spawn(self.replay.run())
         elif load.rate:
-            self._scheduler = self._spawn(self._send_on_schedule(RequestSampler(load, self._source, key_weights)))
+            self._sampler = RequestSampler(load, self._source, key_weights)
+            self._scheduler = self._spawn(self._send_on_schedule(self._sampler))
 
     async def close(self) -> None:
         """Stop generating load: cancel all requests, and wait until their tasks have finished."""
@@ -219,11 +235,21 @@ class LoadGenerator(RetryingClient[RequestUnit]):
             self.served_s[sender] = time.monotonic()
             stats.requests += not unit.has_failed
             self._finish(unit)
+            if unit.requests[0][0] == "GET":
+                self._count_read(unit.requests[0][1], is_hit=replies[0] is not None)
         elif redirection := parse_redirection(replies[0], sender):
             self._count(moved=not redirection.is_ask, ask=redirection.is_ask)
             self._follow_redirect(unit, redirection, sender)
         else:
             self._handle_failure(unit, sender)
+
+    def _count_read(self, key: Any, *, is_hit: bool) -> None:
+        """Count a served GET of `key`. After a miss, write the key if the load fills."""
+        stats = self._intervals[-1]
+        stats.hits, stats.misses = stats.hits + is_hit, stats.misses + (not is_hit)
+        self.hit_count, self.miss_count = self.hit_count + is_hit, self.miss_count + (not is_hit)
+        if not is_hit and self.load.fill and self._sampler is not None:
+            self.send_requests([self._sampler.build_write(key)])
 
     def _handle_failure(self, unit: RequestUnit, address: Address) -> None:
         """Count `unit` as an error unless it has failed before, and retry it."""
@@ -262,21 +288,25 @@ class LoadGenerator(RetryingClient[RequestUnit]):
     def finish_interval(self) -> dict[str, float | None]:
         """Return the statistics since the previous call, and start a new interval. Call this once per second.
 
-        The dict has the rates per second of served requests, errors, MOVED and ASK, and the totals of redirects and errors.
-        Latency percentiles are in ms and cover ten intervals, except "p99_1s". "behind" is true if the generator itself
-        could not keep up, so that the results understate what the cluster can do.
+        The dict has the rates per second of served requests, errors, MOVED, ASK, hits and misses, and the totals of
+        redirects and errors. The hit rate and the latency percentiles, in ms, cover ten intervals, except "p99_1s". "behind"
+        is true if the generator itself could not keep up, so that the results understate what the cluster can do.
         """
         current, now_s = self._intervals[-1], time.monotonic()
         if self.replay is not None:
             self._count_replayed_requests(self.replay, current)
         elapsed_s = max(now_s - current.began_s, _TICK_S)
         latencies = sorted(latency for interval in self._intervals for latency in interval.latencies)
+        hits, misses = sum(each.hits for each in self._intervals), sum(each.misses for each in self._intervals)
         self._intervals.append(IntervalStats(now_s))
         return {
             "requests": round(current.requests / elapsed_s),
             "errors": round(current.errors / elapsed_s),
             "moved": round(current.moved / elapsed_s),
             "ask": round(current.ask / elapsed_s),
+            "hits": round(current.hits / elapsed_s),
+            "misses": round(current.misses / elapsed_s),
+            "hit_rate": compute_hit_rate(hits, misses),
             "p50": _get_quantile(latencies, 0.5),
             "p99": _get_quantile(latencies, 0.99),
             "p999": _get_quantile(latencies, 0.999),

@@ -4,6 +4,7 @@ zipf:1.1                            Zipf-distributed keys with this exponent; 0 
 zipf:1.1,keys=100000,rate=2000      with this many keys and requests per second
 zipf:1.4,split=8                    the hottest key is split into eight keys
 zipf:1.1,hot=0.7,hotslot=4000       70 % of the requests go to a few keys in the slots from 4000 on
+zipf:0.9,reads=1,fill=yes           a cache: only reads, and a SET after each miss
 keys=keys.txt,rate=2000             the keys of a file, each as often as it is requested there
 file=shop.log,speed=10,rdb=dump.rdb a MONITOR log at ten times its pace, after the keys of an RDB file
 none                                no load
@@ -21,7 +22,7 @@ from hashslot.node.text.numbers import parse_memory
 
 _LIMITS = {"keys": 10_000_000, "size": 1_000_000, "rate": 100_000, "split": 1000, "hotslot": SLOT_COUNT - 1}
 """The maximum of each integer parameter of a generated load."""
-_GENERATED_PARAMETERS = ("skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot")
+_GENERATED_PARAMETERS = ("skew", "keys", "tags", "size", "reads", "rate", "split", "hot", "hotslot", "fill")
 _KEY_SHAPE_PARAMETERS = ("skew", "tags", "split")
 """These shape the generated keys, and so do not apply to those of a file."""
 _REPLAY_PARAMETERS = ("file", "speed", "rdb", "tag", "repeat")
@@ -70,6 +71,7 @@ class LoadSpec(Struct, frozen=True):
         split: The number of keys that the hottest key is split into.
         hot: The fraction of requests that go to a hot spot: 24 more keys in 2,048 consecutive slots.
         hotslot: The first slot of the hot spot.
+        fill: Whether a read that misses is followed by a write of its key, as in an application with a cache.
         key_source: If not "", the keys and their popularity come from this source, as in `hashslot simulate`.
         replay: If set, this log is sent instead of generated requests.
     """
@@ -83,6 +85,7 @@ class LoadSpec(Struct, frozen=True):
     split: int = 1
     hot: float = 0.0
     hotslot: int = 0
+    fill: bool = False
     key_source: str = ""
     replay: ReplaySpec | None = None
 
@@ -99,7 +102,7 @@ class LoadSpec(Struct, frozen=True):
             return str(self.replay)
         defaults = LoadSpec()
         overrides = [
-            f",{name}={getattr(self, name):.10g}"
+            ",fill=yes" if name == "fill" else f",{name}={getattr(self, name):.10g}"
             for name in _GENERATED_PARAMETERS[1:]
             if getattr(self, name) != getattr(defaults, name)
         ]
@@ -127,12 +130,12 @@ def parse_load(text: str) -> LoadSpec:
         raise InvalidLoadError("Invalid --load: give keys=HOST:PORT, and the password in HASHSLOT_AUTH.")
     if key_source:
         _refuse_parameters(pairs, _KEY_SHAPE_PARAMETERS, f"does not apply to the keys of {key_source}. Leave it out")
-    values = {}
+    fill, values = _parse_yes_or_no("fill", given.pop("fill", "no")), {}
     for name, value in given.items():
         limit = _LIMITS.get(name, 5 if name == "skew" else 1)
         number = _parse_in_range(name, value, int(name in ("keys", "split")), limit)
         values[name] = int(number) if name in _LIMITS else number
-    return LoadSpec(**values, key_source=key_source)  # type: ignore[arg-type]
+    return LoadSpec(**values, fill=fill, key_source=key_source)  # type: ignore[arg-type]
 
 
 def _split_parameter(token: str) -> tuple[str, str]:
@@ -164,11 +167,17 @@ def _parse_replay(pairs: Sequence[tuple[str, str]]) -> ReplaySpec:
     Raises: InvalidLoadError if a value is invalid.
     """
     given = dict(pairs)
-    if (repeat := given.get("repeat", "yes").lower()) not in ("yes", "no"):
-        raise InvalidLoadError("Invalid --load: repeat must be yes or no")
+    repeat = _parse_yes_or_no("repeat", given.get("repeat", "yes"))
     speed = _parse_in_range("speed", given.get("speed", "1"), _MIN_SPEED, _MAX_SPEED)
     tags = tuple(value for name, value in pairs if name == "tag")
-    return ReplaySpec(given["file"], speed, given.get("rdb", ""), tags, repeat == "yes")
+    return ReplaySpec(given["file"], speed, given.get("rdb", ""), tags, repeat)
+
+
+def _parse_yes_or_no(name: str, text: str) -> bool:
+    """Return whether the value `text` of the parameter `name` is "yes". Raises: InvalidLoadError unless it is "no"."""
+    if text.lower() not in ("yes", "no"):
+        raise InvalidLoadError(f"Invalid --load: {name} must be yes or no")
+    return text.lower() == "yes"
 
 
 def _parse_number(text: str) -> float | None:

@@ -5,6 +5,8 @@ thing at a time, so each of its reads is the *final read* that the checker needs
 lost in a later failover, so a writer rereads its last two lists every two seconds, and after every failure.
 
 Memory and CPU use are bounded because older lists are deleted. A write is checked for at least a minute.
+
+An evicted list looks like a lost one. So the writers pause while nodes evict keys, and then begin new lists.
 """
 
 from __future__ import annotations
@@ -104,6 +106,10 @@ class CheckedWriter:
         self.checked_s = began_s
         return True
 
+    def abandon_lists(self) -> None:
+        """Stop checking the current lists, and forget all losses. Their TTLs remove them."""
+        self._lists, self._lost_in_deleted_lists = deque(), 0
+
     async def _delete_oldest_list(self) -> None:
         """Stop checking the oldest list and delete it. If that fails, its TTL removes it."""
         oldest = self._lists.popleft()
@@ -121,6 +127,7 @@ class LostWriteCounter:
     def __init__(self, access: ConnectOptions) -> None:
         """Prepare the writers, which log in with `access`. They start with `run`, after `set_members`."""
         self._addresses: list[Address] = []
+        self._lost_in_abandoned_lists = 0
         run_id = secrets.token_hex(4)  # Another lab may use the same cluster.
         self._writers = [
             CheckedWriter(RoutingClient(self._addresses, access, random.Random()), f"{PREFIX}check:{{{tag}}}:{run_id}:")
@@ -130,7 +137,13 @@ class LostWriteCounter:
     @property
     def lost(self) -> int:
         """The number of acknowledged writes that are known to be lost."""
-        return sum(writer.lost for writer in self._writers)
+        return self._lost_in_abandoned_lists + sum(writer.lost for writer in self._writers)
+
+    def abandon_lists(self, lost: int) -> None:
+        """Stop checking the current lists, which may have been evicted. `lost` is the count from before that could be."""
+        self._lost_in_abandoned_lists = lost
+        for writer in self._writers:
+            writer.abandon_lists()
 
     @property
     def acknowledged(self) -> Counter[Address]:

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.lab.cache_stats import CacheTracker
 from hashslot.lab.samples import ClusterSample, NodeStats
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.timeline import LabEvent, OutageTracker, find_owner_changes, group_by_route
@@ -34,11 +35,12 @@ def find_common_host_prefix(frame: Frame) -> str:
 
 
 class NodeRates(Struct, frozen=True):
-    """One node's requests per second, CPU use in percent of one core, and bus bytes sent per second."""
+    """One node's CPU use in percent of one core, and its requests, bus bytes sent and evictions per second."""
 
     requests: float = 0.0
     cpu: float = 0.0
     bus_bytes: float = 0.0
+    evictions: float = 0.0
 
 
 class LabMetrics:
@@ -49,6 +51,7 @@ class LabMetrics:
         self._outages = OutageTracker()
         self._heat = SlotHeatMap()
         self._shards = ShardTracker()
+        self.cache = CacheTracker()
         self._node_stats: dict[str, tuple[float, NodeStats, int | None]] = {}
         self._rates: dict[str, NodeRates] = {}
         self._changed_s = 0.0
@@ -69,8 +72,7 @@ class LabMetrics:
     def on_node_stats(self, at_s: float, node: str, stats: NodeStats, bus_bytes: int | None) -> None:
         """Record the INFO counters `stats` of the node with ID `node` at time `at_s`, and update its per-second rates.
 
-        The rates are requests, CPU use and bus traffic. `bus_bytes` is the total that the node has sent on the cluster
-        bus, or None if it does not report that.
+        `bus_bytes` is the total that the node has sent on the cluster bus, or None if it does not report that.
         """
         previous_s, previous, previous_bytes = self._node_stats.get(node, (at_s, stats, bus_bytes))
         elapsed_s = at_s - previous_s
@@ -79,7 +81,9 @@ class LabMetrics:
                 (stats.requests - previous.requests) / elapsed_s,
                 (stats.cpu_s - previous.cpu_s) / elapsed_s * 100,
                 ((bus_bytes or 0) - (previous_bytes or 0)) / elapsed_s,
+                max(0, stats.evictions - previous.evictions) / elapsed_s,
             )
+        self.cache.on_node_stats(at_s, node, previous, stats)
         self._node_stats[node] = at_s, stats, bus_bytes
 
     def on_slot_stats(self, slot: int, keys: int, request_bytes: int | None) -> None:
@@ -126,7 +130,8 @@ class LabMetrics:
             "clients": stats.clients, "requests": round(rate.requests) if node_sample.is_responding else 0,
             "cpu": round(rate.cpu, 1) if node_sample.is_responding else 0.0, "server": stats.server,
             "sync": stats.sync_state, "in_sync": self._is_in_sync(node, stats, node_sample.entry.primary),
-            "zone": stats.zone,
+            "zone": stats.zone, "maxmemory": stats.maxmemory, "maxmemory_policy": stats.maxmemory_policy,
+            "evictions": round(rate.evictions) if node_sample.is_responding else 0,
         }  # fmt: skip
 
     def is_synchronous(self, primary: str | None) -> bool:
@@ -150,16 +155,12 @@ class LabMetrics:
         return max(0, self._node_stats[primary][1].offset - stats.offset)
 
     def _summarize_cluster(self, sample: ClusterSample) -> dict[str, float | None]:
-        """Return the cluster-wide metrics that the lab displays: load imbalance, keys moved, outages and bus traffic."""
+        """Return the cluster-wide metrics that the lab displays: load imbalance, keys moved, outages and more."""
         loads = [
             self._rates.get(node, NodeRates()).requests for node in sample.slot_counts if sample.nodes[node].is_responding
         ]
         mean = sum(loads) / len(loads) if loads else 0
-        bus = [
-            self._rates.get(node, NodeRates()).bus_bytes
-            for node, node_sample in sample.nodes.items()
-            if node_sample.is_responding
-        ]
+        rates = [self._rates.get(node, NodeRates()) for node, item in sample.nodes.items() if item.is_responding]
         has_bus_stats = all(
             node_sample.cluster_info.bus_bytes is not None
             for node_sample in sample.nodes.values()
@@ -171,7 +172,10 @@ class LabMetrics:
             "slots_without_owner": self._outages.unavailable_slot_count,
             "last_outage_s": round(self._outages.last_s, 2),
             "longest_outage_s": round(self._outages.longest_s, 2),
-            "bus_bytes": round(sum(bus)) if has_bus_stats else None,
+            "bus_bytes": round(sum(rate.bus_bytes for rate in rates)) if has_bus_stats else None,
+            "hit_rate": self.cache.hit_rate,
+            "evictions": round(sum(rate.evictions for rate in rates)),
+            "evictions_in_all": self.cache.eviction_count,
         }
 
 

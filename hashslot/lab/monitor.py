@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 
 from msgspec import to_builtins
@@ -108,6 +108,11 @@ class ClusterMonitor:
         """Seconds since the lab started."""
         return time.monotonic() - self._started_at
 
+    @property
+    def evicting(self) -> Collection[str]:
+        """The IDs of the nodes that are evicting keys. While there are any, lost writes cannot be counted."""
+        return self._metrics.cache.evicting
+
     def add_event(self, kind: str, text: str) -> None:
         """Add the line `text` to the lab's event timeline, stamped with the current time. `kind` selects its color."""
         self._record_events([LabEvent(round(self.now_s, 2), kind, text)])
@@ -146,7 +151,11 @@ class ClusterMonitor:
             "load": to_builtins(generator.load) | {"text": str(generator.load)},
             "log": None if generator.replay is None else generator.replay.describe(),
             "client": self._load_stats,
-            "writes": {"acknowledged": self._writes.acknowledged.total(), "lost": self._lost_count},
+            "writes": {
+                "acknowledged": self._writes.acknowledged.total(),
+                "lost": self._lost_count,
+                "paused": bool(self.evicting),
+            },
         }
 
     # Polling ----------------------------------------------------------------------------------------------------------
@@ -293,11 +302,20 @@ class ClusterMonitor:
             await asyncio.sleep(1.0)
             self._load_stats = generator.finish_interval() | {"t": round(self.now_s, 2)}
             self._record_events(self._redirects.on_counts(self.now_s, generator.moved_count, generator.ask_count))
-            previous_count, self._lost_count = self._lost_count, self._writes.lost
+            previous_count, self._lost_count = self._lost_count, await self._count_lost_writes()
             if self._lost_count == previous_count:  # The writers find one loss at different times.
                 lost, logged_count = previous_count - logged_count, previous_count
                 if lost > 0:
                     self.add_event("lost", f"{lost:,} acknowledged {'write was' if lost == 1 else 'writes were'} lost")
+
+    async def _count_lost_writes(self) -> int:
+        """Return the total of lost writes, without those that an eviction may explain."""
+        lost = self._writes.lost
+        if lost > self._lost_count and self._metrics.cache.can_evict:
+            await self._poll_all_stats()  # The first eviction may have come after the last poll.
+        if self.evicting:
+            self._writes.abandon_lists(lost := self._lost_count)
+        return lost
 
     async def _watch_slot_stats(self) -> None:
         """Keep the slot heat map current by polling CLUSTER SLOT-STATS on all primaries, until cancelled."""

@@ -57,6 +57,7 @@ class OwnNodes:
         settings = {name.lower(): value.lower() for name, value in settings.items()}
         self.is_synchronous = SYNC_SETTINGS.items() <= settings.items()
         self.requires_full_coverage = settings.get(FULL_COVERAGE) != "no"
+        self._memory_settings: Mapping[str, str] = {}
         self._applied = {monitor.get_address(node): self._build_requests(node) for node in monitor.sample.nodes}
         """The requests of `_build_requests` that each node has last acknowledged."""
 
@@ -218,10 +219,21 @@ class OwnNodes:
         self.requires_full_coverage = state == "on"
         return await self._update_running_nodes()
 
+    async def set_memory_limit(self, maxmemory: int, policy: str) -> str:
+        """Set `maxmemory`, in bytes, and `maxmemory-policy` on all nodes, also on those that start later.
+
+        Raises: ActionError if a node fails.
+        """
+        self._memory_settings = {"maxmemory": str(maxmemory), "maxmemory-policy": policy}
+        try:
+            return await self._update_running_nodes()
+        except (NoReplyError, NodeReplyError) as error:
+            raise ActionError(f"Cannot set maxmemory: {error}") from None
+
     def _get_settings(self) -> dict[str, str]:
-        """Return the node settings for the current positions of the switches."""
+        """Return the node settings for the current positions of the switches, and any memory limit that has been set."""
         settings = {name: value if self.is_synchronous else "no" for name, value in SYNC_SETTINGS.items()}
-        return settings | {FULL_COVERAGE: "yes" if self.requires_full_coverage else "no"}
+        return settings | {FULL_COVERAGE: "yes" if self.requires_full_coverage else "no", **self._memory_settings}
 
     # Sending the state to the nodes -----------------------------------------------------------------------------------
 

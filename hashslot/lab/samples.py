@@ -37,9 +37,10 @@ class ClusterInfoSample(Struct, frozen=True):
 class NodeStats(Struct, frozen=True):
     """The fields that the lab uses from one node's INFO.
 
-    `requests` and `cpu_s` are totals since the node started. `memory` is in bytes, `offset` is the replication offset,
-    and `link` is a replica's link status. `sync_state` is "" unless the node uses synchronous replication, and
-    `sync_replica_ids` is the in-sync set. `sync_waiting_for` has the IDs of the nodes that it waits for.
+    `requests`, `cpu_s`, `hits`, `misses` and `evictions` are totals since the node started. `memory` and `maxmemory` are in
+    bytes, `offset` is the replication offset, and `link` is a replica's link status. `sync_state` is "" unless the node
+    uses synchronous replication, and `sync_replica_ids` is the in-sync set. `sync_waiting_for` has the IDs of the nodes
+    that it waits for.
     `is_sync_eligible` is false for a replica of a synchronous primary that has `sync-eligible no`.
     """
 
@@ -56,6 +57,16 @@ class NodeStats(Struct, frozen=True):
     sync_waiting_for: tuple[str, ...] = ()
     is_sync_eligible: bool = True
     zone: str = ""
+    hits: int = 0
+    misses: int = 0
+    evictions: int = 0
+    maxmemory: int = 0
+    maxmemory_policy: str = "noeviction"
+
+    @property
+    def can_evict(self) -> bool:
+        """Whether the node evicts keys when it is full."""
+        return self.maxmemory > 0 and self.maxmemory_policy != "noeviction"
 
 
 class NodeSample(Struct, frozen=True):
@@ -268,6 +279,11 @@ def parse_node_stats(fields: Mapping[str, str], keys: int, *, is_sync_eligible: 
         sync_replica_ids=tuple(fields.get("sync_replica_ids", "").split()),
         is_sync_eligible=is_sync_eligible,
         zone=fields.get("availability_zone", ""),
+        hits=_get_int(fields, "keyspace_hits"),
+        misses=_get_int(fields, "keyspace_misses"),
+        evictions=_get_int(fields, "evicted_keys"),
+        maxmemory=_get_int(fields, "maxmemory"),
+        maxmemory_policy=fields.get("maxmemory_policy", "noeviction"),
     )
 
 

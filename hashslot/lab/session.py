@@ -118,7 +118,7 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
             )
             listeners += [backend.history.add_frame, server.frames.publish]
         generator.set_load(options.load, monitor.add_event)
-        exit_stack.callback(asyncio.create_task(writes.run(lambda: generator.load.rate > 0)).cancel)
+        exit_stack.callback(asyncio.create_task(writes.run(lambda: generator.load.rate > 0 and not monitor.evicting)).cancel)
         await monitor.run()
 
 

@@ -24,7 +24,7 @@ _COLUMNS = (*_LEFT_ALIGNED, "slots", "requests/s", "CPU", "keys", "lag", "memory
 _NARROW_COLUMN_COUNT = 8
 """The number of columns that fit in an 80-character terminal."""
 _WIDE_TERMINAL_WIDTH = 100
-_FIXED_LINES = 9
+_FIXED_LINES = 10
 """The number of lines used by everything except node rows and events."""
 _EVENT_LINES_RANGE = (3, 40)
 
@@ -153,6 +153,10 @@ def _render_metrics(frame: Frame) -> Text:
             f"   {client['requests']:,} requests/s   p50 {client['p50']} ms   p99 {client['p99']} ms"
             f"   p99.9 {client['p999']} ms   errors {client['errors_in_all']:,}   redirects {client['redirects_in_all']:,}"
         )
+    if "evictions" in metrics:  # Older recordings have neither.
+        hit_rate = metrics["hit_rate"] if client.get("hit_rate") is None else client["hit_rate"]
+        summary += f"\nhit rate {'-' if hit_rate is None else f'{hit_rate * 100:.1f} %'}"
+        summary += f"   evictions {metrics['evictions']:,}/s, {metrics['evictions_in_all']:,} in all"
     summary += f"\nbusiest node / mean {metrics['largest_to_mean'] or '-'}   keys moved {metrics['keys_moved']:,}"
     summary += f"   last outage {metrics['last_outage_s']} s, longest {metrics['longest_outage_s']} s"
     if metrics["bus_bytes"] is not None:

@@ -85,7 +85,8 @@ export class Controls {
     $("replay-form").elements.speed.value = load.replay?.speed ?? "";
     for (const input of $("load-form").querySelectorAll("input")) {
       input.disabled = Boolean(load.key_source) && KEY_SHAPE_INPUTS.includes(input.name);
-      input.value = input.disabled ? "" : load[input.name] ?? "";
+      if (input.type === "checkbox") input.checked = Boolean(load[input.name]);
+      else input.value = input.disabled ? "" : load[input.name] ?? "";
     }
   }
 

@@ -40,6 +40,7 @@ export class Plot {
 
 export const formatCount = new Intl.NumberFormat("en").format;
 export const formatCompact = new Intl.NumberFormat("en", { notation: "compact" }).format;
+export const formatPercent = (fraction) => typeof fraction === "number" ? `${(100 * fraction).toFixed(1)} %` : "–";
 export const formatShardName = (number) => `Shard ${number < 26 ? String.fromCharCode(65 + number) : number + 1}`;
 
 export function formatBytes(bytes) {

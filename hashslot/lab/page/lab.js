@@ -3,7 +3,7 @@
 import { Chart } from "./chart.js";
 import { describeCluster } from "./cluster.js";
 import { Controls } from "./controls.js";
-import { $, formatBytes, formatCount, formatDuration, html, setText, setTextAndClass } from "./dom.js";
+import { $, formatBytes, formatCount, formatDuration, formatPercent, html, setText, setTextAndClass } from "./dom.js";
 import { SlotMap } from "./map.js";
 import { ShardViews } from "./shards.js";
 
@@ -105,12 +105,19 @@ function describeReplay({ file, rdb, speed, repeat }, log) {
 
 const formatCounts = (counts) => Object.entries(counts).map(([kind, count]) => `${formatCount(count)}\u00a0${kind}`).join(", ");
 
-function showResults({ figures, writes, log }) {
+// The nodes' own hit rate includes the reads of all clients, so that of the generated load is preferred.
+const getHitRate = ({ client, figures }) => client.hit_rate ?? figures.hit_rate;
+
+function showResults(frame) {
+  const { figures, writes, log, load, nodes } = frame;
   const show = (id, value, note, className = "") => {
     setTextAndClass($(id).children[1], value, `value ${className}`);
     setText($(id).children[2], note);
   };
-  if (writes?.acknowledged) show("lost", formatCount(writes.lost), `of ${formatCount(writes.acknowledged)} checked writes`, writes.lost ? "bad" : "");
+  $("hit-rate").hidden = !load.fill && !nodes.some(({ maxmemory }) => maxmemory);
+  show("hit-rate", formatPercent(getHitRate(frame)), `Over 10 s; ${formatCount(figures.evictions ?? 0)} evictions/s`);
+  if (writes?.paused) show("lost", writes.lost ? formatCount(writes.lost) : "–", "Not checked during evictions", writes.lost ? "bad" : "");
+  else if (writes?.acknowledged) show("lost", formatCount(writes.lost), `of ${formatCount(writes.acknowledged)} checked writes`, writes.lost ? "bad" : "");
   else show("lost", "–", writes ? "Checked only under load" : "Not recorded");
   const longest = figures.longest_outage_s, ratio = figures.largest_to_mean;
   const note = longest ? `Longest outage ${longest.toFixed(1)} s` : "";
@@ -122,11 +129,13 @@ function showResults({ figures, writes, log }) {
   show("imbalance", ratio ? `${ratio.toFixed(1)}×` : "–", "By requests; 1.0 is even", ratio >= NOTABLE_IMBALANCE ? "warn" : "");
 }
 
-function showFigures({ figures, client, log }) {
+function showFigures(frame) {
+  const { figures, client, log } = frame;
   const values = {
     "p50 latency, 10 s": formatDuration(client.p50), "p99 latency, 10 s": formatDuration(client.p99), "p99.9 latency, 10 s": formatDuration(client.p999),
     "Redirects": formatCount(client.redirects_in_all ?? 0), "Errors": formatCount(client.errors_in_all ?? 0),
     "Keys last migrated": formatCount(figures.keys_moved), "Bus traffic": figures.bus_bytes === null ? "not reported" : `${formatBytes(figures.bus_bytes)}/s`,
+    ..."evictions" in figures && { "Hit rate, 10 s": formatPercent(getHitRate(frame)), "Keys evicted": formatCount(figures.evictions_in_all) },
     ...log && { "Replayed": formatCount(log.served), "Skipped in the log": formatCount(log.skipped), "Other error replies": formatCounts(log.error_replies) || "0" },
   };
   const list = $("figures");

@@ -41,7 +41,7 @@ export class ShardViews {
     this.parts.clear();
     const createNode = (node, leads) => {
       const box = html("button", { type: "button", class: leads ? "node leads" : "node", "data-id": node.id }, html("b"), html("span"), html("span", { class: "detail" }));
-      const row = paintShard(html("tr", { class: leads ? "" : "follows" }, html("th", { scope: "row" }), ...Array.from({ length: 9 }, () => html("td"))), node.shard);
+      const row = paintShard(html("tr", { class: leads ? "" : "follows" }, html("th", { scope: "row" }), ...Array.from({ length: 10 }, () => html("td"))), node.shard);
       const link = leads ? null : html("div");
       box.addEventListener("click", () => this.onSelect(node.id));
       this.parts.set(node.id, { box, row, link });
@@ -77,7 +77,8 @@ export class ShardViews {
       setTextAndClass(link, text, `link ${className}`);
     }
     const isReplica = node.role === "replica";
-    const statistics = [formatCount(node.requests), `${node.cpu.toFixed(1)} %`, formatCount(node.keys), formatBytes(node.memory), isReplica ? formatBytes(node.lag) : ""];
+    const statistics = [formatCount(node.requests), `${node.cpu.toFixed(1)} %`, formatCount(node.keys), formatBytes(node.memory),
+      node.evictions === undefined ? "" : formatCount(node.evictions), isReplica ? formatBytes(node.lag) : ""];
     [
       node.zone ? `${node.label} · ${node.zone}` : node.label, node.problem || node.slowness || "up", isReplica ? `replica of ${cluster.nodes.get(node.follows)?.label ?? "?"}` : node.role,
       node.slots ? formatCount(node.slots) : "", ...statistics.map((text) => isDown ? "–" : text), node.epoch,

@@ -1,4 +1,4 @@
-"""The lab's three experiments, clicked in Chromium on real nodes, in the light and the dark theme."""
+"""The lab's experiments, clicked in Chromium on real nodes, in the light and the dark theme."""
 
 from __future__ import annotations
 
@@ -69,6 +69,20 @@ def test_stopped_experiment_undoes_its_faults(browser: Any, url: str) -> None:
         page.locator("#progress[data-state=stopped]").wait_for()
         page.locator("#state", has_text="All slots served · 6 of 6 nodes up").wait_for()
         assert page.is_disabled("[data-action=heal]")
+
+
+def test_another_shard_raises_the_hit_rate(browser: Any) -> None:
+    """It has a lab of its own, because the new shard stays. Without replicas, that is cheaper."""
+    with start_lab("--nodes", "2") as own_url, open_page(browser, own_url, "light") as page:
+        start_experiment(page, "another-shard")
+        page.locator("#lost .note", has_text="Not checked during evictions").wait_for()
+        assert page.is_visible("#hit-rate") and page.is_checked("[name=fill]")
+        check_first_screen(page)
+        _, before, shards_before, after, shards_after, *evictions = read_result(page)
+        assert (shards_before, shards_after) == (2, 3) and 20 < before < after < 80 and min(evictions) > 0
+        page.locator("#hit-rate").wait_for(state="hidden")  # The load and the limit have been restored.
+        page.locator("#lost .note", has_text="checked writes").wait_for()
+        assert page.inner_text("#lost .value") == "0"
 
 
 def test_hot_spot_is_balanced(browser: Any, url: str) -> None:

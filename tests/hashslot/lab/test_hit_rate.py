@@ -1,0 +1,77 @@
+"""The lab's hit rate and evictions: counting them, filling on a miss, and not mistaking an eviction for a lost write."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from rich.console import Console
+
+from hashslot.lab.cache_stats import CacheTracker
+from hashslot.lab.load import LoadGenerator
+from hashslot.lab.load_spec import LoadSpec
+from hashslot.lab.samples import NodeStats
+from hashslot.lab.terminal import TerminalView
+from tests.hashslot.lab.pages import LabClient, start_lab
+
+LIMITED = NodeStats(requests=9000, hits=5000, misses=1000, evictions=700, maxmemory=1, maxmemory_policy="allkeys-lru")
+
+
+def test_only_recent_changes_of_the_counters_count() -> None:
+    tracker, later = CacheTracker(), replace(LIMITED, hits=5030, misses=1010, evictions=705)
+    tracker.on_node_stats(0, "a", LIMITED, LIMITED)
+    assert (tracker.hit_rate, tracker.eviction_count, tracker.evicting) == (None, 0, set())
+    tracker.on_node_stats(1, "a", LIMITED, later)
+    assert (tracker.hit_rate, tracker.eviction_count, tracker.evicting) == (0.75, 5, {"a"})
+    restarted = replace(LIMITED, requests=4, hits=1, misses=3, evictions=0)
+    tracker.on_node_stats(11, "a", later, restarted)
+    assert (tracker.hit_rate, tracker.eviction_count, tracker.evicting) == (0.25, 5, set())
+
+
+@pytest.mark.parametrize(("fill", "commands", "hit_rate"), [(True, "GET SET GET GET GET", 0.75), (False, "GET " * 4, 0)])
+def test_miss_is_followed_by_a_write_only_if_the_load_fills(fill: bool, commands: str, hit_rate: float) -> None:
+    address, data, seen = ("127.0.0.1", 1), {}, []
+
+    async def execute_all(requests: Any, timeout_s: float) -> list[Any]:
+        seen.extend(args[0] for args in requests)
+        data.update(args[1:3] for args in requests if args[0] == "SET")
+        return [data.get(args[1]) for args in requests]
+
+    async def run() -> dict[str, Any]:
+        pool = SimpleNamespace(get_connection=lambda _: SimpleNamespace(execute_all=execute_all))
+        generator = LoadGenerator(pool, LoadSpec(), random.Random(1))
+        generator.set_slot_owners({(0, 16_383): address})
+        generator.set_load(LoadSpec(size=0, rate=1, fill=fill))  # An empty value is a hit too.
+        generator._scheduler.cancel()
+        for _ in range(4):
+            generator.send_requests([("GET", "a")])
+            for _ in range(5):
+                await asyncio.sleep(0)
+        await generator.close()
+        return generator.finish_interval()
+
+    assert asyncio.run(run())["hit_rate"] == hit_rate and seen == commands.split()
+
+
+@pytest.mark.real
+@pytest.mark.timeout(180)
+def test_full_cache_reports_hits_and_evictions_but_no_lost_writes() -> None:
+    """With this policy, the nodes soon evict the lists of the checked writes too."""
+    load = "uniform,keys=400,size=20kb,rate=300,reads=1,fill=yes"
+    with start_lab("--nodes", "1", "--load", load, "--maxmemory", "2mb", "--maxmemory-policy", "allkeys-random") as url:
+        client = LabClient(url)
+        frame = client.until(lambda frame: frame["figures"]["evictions_in_all"] > 1000)
+        (node,), figures = frame["nodes"], frame["figures"]
+        assert 0 < frame["client"]["hit_rate"] < 0.35 and 0 < figures["hit_rate"] < 0.5
+        assert node["maxmemory"] == 2 << 20 and node["evictions"] == figures["evictions"] and frame["writes"]["paused"]
+        console = Console(width=80, record=True)
+        console.print(TerminalView(console).render(frame))
+        assert f"hit rate {frame['client']['hit_rate'] * 100:.1f} %   evictions " in console.export_text()
+        client.do("load", load="keys=5,size=1,reads=1")
+        acknowledged = frame["writes"]["acknowledged"]
+        assert client.until(lambda frame: frame["writes"]["acknowledged"] > acknowledged + 50)["writes"]["lost"] == 0
+        client.close()
