@@ -37,7 +37,7 @@ def count_slots(cluster):
 
 
 def has_data(client):
-    return client.mget_nonatomic(list(DATA)) == list(DATA.values())
+    return {key: client.get(key) for key in DATA} == DATA
 
 
 def test_half_migrated_slot_gives_ask_and_tryagain_until_the_move_is_finished(cluster):
