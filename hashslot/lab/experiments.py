@@ -33,10 +33,12 @@ _NOT_COUNTED = "Lost writes are not counted while nodes evict keys."
 _HOT_FRACTION = 0.7
 _MIN_PRIMARIES = 3
 """With fewer primaries, those that survive are not a majority."""
-_CACHE_LOAD = LoadSpec(skew=0.8, keys=10_000, size=2048, reads=1.0, rate=1000, fill=True)
-_CACHE_MAXMEMORY = 4 << 20
-"""The memory limit of each node under `_CACHE_LOAD`, whose values take 20 MB in all."""
-_FILLING_S, _MEASURING_S = 45.0, 10.0
+_CACHE_LOAD = LoadSpec(skew=0.8, keys=20_000, size=4096, reads=1.0, rate=1000, fill=True)
+_CACHE_MAXMEMORY = 8 << 20
+"""The memory limit of each node under `_CACHE_LOAD`, whose values take 82 MB in all. Under a much smaller limit, the
+memory that a node keeps after its first migration would cancel out the new shard.
+"""
+_FILLING_S, _MEASURING_S = 45, 10
 """The longest wait for the primaries to fill up, and the time over which a hit rate is measured."""
 
 
@@ -61,11 +63,11 @@ class ExperimentStatus(Struct):
 
 
 class _CacheMeasurement(Struct, frozen=True):
-    """The load's hit rate, and the nodes' evictions per second. `caveat` says why they may mislead, or is ""."""
+    """The load's hit rate, and the keys that all primaries hold. `caveat` says why they may mislead, or is ""."""
 
     shards: int
     hit_rate: float
-    evictions: float
+    keys: int
     caveat: str
 
     def __str__(self) -> str:
@@ -272,8 +274,8 @@ class ExperimentRunner:
         await self._wait_until_healthy()
         after = await self._measure_cache(f"The hit rate was {before}. ")
         return (
-            f"With {conditions}, the hit rate went from {before} to {after}, and evictions from {before.evictions:.0f} to "
-            f"{after.evictions:.0f} per second. The new shard stays."
+            f"With {conditions}, the hit rate went from {before} to {after}, and the keys held from {before.keys:,} to "
+            f"{after.keys:,}. The new shard stays."
         )
 
     async def _measure_cache(self, preface: str) -> _CacheMeasurement:
@@ -294,16 +296,18 @@ class ExperimentRunner:
         await self._wait_until(lambda: are_all_full() or time.monotonic() > end_s, "the cache to fill")
         is_full = are_all_full()
         await self._sleep(_VIEWING_S)
-        self._status.text = f"{preface}The hit rate is measured for {_MEASURING_S:g} s."
-        hits, misses, evictions = generator.hit_count, generator.miss_count, monitor.frame["figures"]["evictions_in_all"]
-        errors = generator.error_count
-        await self._sleep(_MEASURING_S)
-        caveat = "unreliable: requests failed" if generator.error_count > errors else "" if is_full else "not yet full"
+        self._status.text = f"{preface}The hit rate is measured for {_MEASURING_S} s."
+        hits, misses, errors, is_behind = generator.hit_count, generator.miss_count, generator.error_count, False
+        for _ in range(_MEASURING_S):
+            await self._sleep(1.0)
+            is_behind |= bool(monitor.frame["client"].get("behind"))
+        # Waiting requests take memory from the keys, and a key is missed again while its write waits.
+        caveat = "overloaded" if is_behind or generator.error_count > errors else "" if is_full else "not yet full"
         hit_rate = compute_hit_rate(generator.hit_count - hits, generator.miss_count - misses)
         if hit_rate is None:
             raise ActionError("The load has read nothing, so it has no hit rate. Raise its read ratio.")
-        evictions = monitor.frame["figures"]["evictions_in_all"] - evictions
-        return _CacheMeasurement(len(monitor.sample.slot_counts), hit_rate, evictions / _MEASURING_S, caveat)
+        keys = sum(node["keys"] for node in monitor.frame["nodes"] if node["slots"])
+        return _CacheMeasurement(len(monitor.sample.slot_counts), hit_rate, keys, caveat)
 
     # Steps ------------------------------------------------------------------------------------------------------------
 

@@ -32,7 +32,7 @@ def read_result(page: Any) -> list[float]:
     print(text)
     assert page.get_attribute("#progress", "data-state") == "finished", text
     check_first_screen(page)
-    return [float(number) for number in re.findall(r"\d+(?:\.\d+)?", text)]
+    return [float(number) for number in re.findall(r"\d+(?:\.\d+)?", text.replace(",", ""))]
 
 
 def test_failover_is_shown_from_cause_to_effect(browser: Any, url: str) -> None:
@@ -78,8 +78,8 @@ def test_another_shard_raises_the_hit_rate(browser: Any) -> None:
         page.locator("#lost .note", has_text="Not checked during evictions").wait_for()
         assert page.is_visible("#hit-rate") and page.is_checked("[name=fill]")
         check_first_screen(page)
-        _, before, shards_before, after, shards_after, *evictions = read_result(page)
-        assert (shards_before, shards_after) == (2, 3) and 20 < before < after < 80 and min(evictions) > 0
+        _, before, shards_before, after, shards_after, keys_before, keys_after = read_result(page)
+        assert (shards_before, shards_after) == (2, 3) and 20 < before < after < 80 and keys_before < keys_after
         page.locator("#hit-rate").wait_for(state="hidden")  # The load and the limit have been restored.
         page.locator("#lost .note", has_text="checked writes").wait_for()
         assert page.inner_text("#lost .value") == "0"
