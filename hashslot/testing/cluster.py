@@ -189,6 +189,7 @@ class Cluster(ClusterEndpoint, ResizableCluster):
                 ["CLUSTER", "INFO"],
             )  # fmt: skip
             epoch = max(int(parse_info_fields(reply[-1])["cluster_current_epoch"]) for reply in replies)
+            self._demote_successors(kept)
             if restarted:
                 self._connections.drop(self.nodes[number].address for number in restarted)
                 self._send_to_launcher(LauncherCommand("renew", only=restarted, epoch=epoch))
@@ -196,6 +197,17 @@ class Cluster(ClusterEndpoint, ResizableCluster):
         except OSError:
             return False
         return True
+
+    def _demote_successors(self, kept: list[NodeHandle]) -> None:
+        """Make each promoted node of `kept` a replica of its initial primary, unless that has rejoined as a replica.
+
+        A successor defends its slots against a replaced primary that returns with a higher epoch.
+        """
+        for node in kept:
+            if primary_id := self._initial_layout[node.id][1]:
+                view = self._fetch_view(node)
+                if view[node.id].slots and view[primary_id].is_primary:
+                    self._execute([node], ["FLUSHALL"], ["CLUSTER", "FLUSHSLOTS"], ["CLUSTER", "REPLICATE", primary_id])
 
     def _choose_kept_nodes(self) -> list[NodeHandle]:
         """Return the nodes that need no restart to return to the initial state. None can stay if slots have moved."""
