@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.keyspace.database import Value
+from hashslot.node.keyspace.memory_accounts import MemoryAccount
 
 BaselineKey = tuple[int, Value, int | None]
 """(slot, value, TTL in ms or None)"""
@@ -66,6 +67,7 @@ class Baselines(Struct):
         initial_config: The configuration before the first test.
         config: The configuration that RESET restores: `initial_config`, or the configuration at the last PIN.
         checkpoint: The data that ROLLBACK restores, and the time from which its TTLs count. None stands for `data`.
+        checkpoint_account: Exempts that copy from `maxmemory`, because evicting keys would not free it.
         clean_marker: The change counters when the data was last known to equal `data`.
         replicas_restored: Whether the replicas had then acknowledged the same data.
     """
@@ -76,5 +78,12 @@ class Baselines(Struct):
     initial_config: BaselineConfig | None = None
     config: BaselineConfig | None = None
     checkpoint: tuple[BaselineData, int] | None = None
+    checkpoint_account: MemoryAccount | None = None
     clean_marker: tuple[int, ...] = ()
     replicas_restored: bool = False
+
+    def drop_checkpoint(self) -> None:
+        """Free the checkpoint, and end its exemption from `maxmemory`."""
+        account, self.checkpoint, self.checkpoint_account = self.checkpoint_account, None, None
+        if account is not None:
+            account.close()

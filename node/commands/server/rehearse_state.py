@@ -18,6 +18,7 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options, check_may_propagate
 from hashslot.node.commands.server.rehearse_clock import set_clock
 from hashslot.node.keyspace.database import Database, Value
+from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.persistence.payload import dump, dump_functions
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args
@@ -114,7 +115,8 @@ def rehearse_reset(ctx: Context, args: Args) -> Reply:
         reply += [cluster.current_epoch, cluster.slotmap.version, len(cluster.members)]
         if node.search.catalog != baselines.data.catalog:
             reply.append(CATALOG_RESTORED)
-    baselines.checkpoint, baselines.data_ms = None, baselines.data.get_base_ms(ctx.now_ms)
+    baselines.drop_checkpoint()
+    baselines.data_ms = baselines.data.get_base_ms(ctx.now_ms)
     if (
         baselines.replicas_restored
         and not ctx.client.is_primary
@@ -175,7 +177,12 @@ def rehearse_documents(ctx: Context, args: Args) -> Reply:
 
 def rehearse_checkpoint(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE CHECKPOINT`: on a primary, save an in-memory copy of all keys for REHEARSE ROLLBACK."""
-    ctx.node.baselines.checkpoint = (_copy_data(ctx), ctx.now_ms) if _handles_data(ctx) else None
+    baselines = ctx.node.baselines
+    baselines.drop_checkpoint()
+    if _handles_data(ctx):
+        baselines.checkpoint_account = account = MemoryAccount(ctx.node.memory.transfers)
+        with account:
+            baselines.checkpoint = _copy_data(ctx), ctx.now_ms
     return OK
 
 
@@ -224,7 +231,8 @@ def _handles_data(ctx: Context) -> bool:
 def _adopt_current_data(ctx: Context, args: Args) -> None:
     """Make the current data the baseline, and propagate the request `args` so that replicas do the same."""
     baselines = ctx.node.baselines
-    baselines.data, baselines.data_ms, baselines.checkpoint = _copy_data(ctx), ctx.now_ms, None
+    baselines.drop_checkpoint()
+    baselines.data, baselines.data_ms = _copy_data(ctx), ctx.now_ms
     baselines.clean_marker, baselines.replicas_restored = _get_change_marker(ctx), False
     ctx.propagate(*args)
 

@@ -339,3 +339,15 @@ def test_synchronous_failover_outlasts_the_wait_for_a_lagging_sibling():
         writer.sendall(b"SET a 1\r\n")
         cluster.failover("a")
         assert cluster.node("a") == successor
+
+
+@pytest.mark.parametrize("size", [100, 2000, 40_000])
+def test_checkpoint_of_a_full_cache_evicts_few_keys(server, size):
+    with server.get_client() as client:
+        client.config_set("maxmemory", client.info("memory")["used_memory"] + 2**21, "maxmemory-policy", "allkeys-lru")
+        for first in range(0, 2**22 // size, 10):
+            client.mset({f"page:{number}": b"%*d" % (size, number) for number in range(first, first + 10)})
+        count = client.dbsize()
+        server.checkpoint()
+        assert client.set("new", b"x" * size)
+        assert client.dbsize() > 0.8 * count
