@@ -8,6 +8,7 @@ from typing import Literal
 
 from hashslot.node.rehearse.trace import Breakpoint, KeyState
 from hashslot.node.text import glob
+from hashslot.testing.exploration.call_sites import format_location
 from hashslot.testing.exploration.faults import REPLY_FAULTS
 from hashslot.testing.exploration.points import KeyGeneralizer
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
@@ -94,6 +95,22 @@ class Baseline:
         """Return whether the block is a whole test that writes a key in one line, and sets its TTL in another."""
         lines = [request.call.origin.test_line if request.call else None for request in (write, setter)]
         return self._options.counts_errors and lines[0] != lines[1]
+
+
+def has_asserted_repeated_delete(run: RunResult) -> bool:
+    """Return whether `run` has failed an assertion in the line of the test whose DEL or UNLINK was sent again.
+
+    The keys are gone as intended, and only the count in the reply differs. That is true of every client that retries.
+    """
+    if run.error is None or run.error.kind != "AssertionError" or len(run.recording.fired) != 1:
+        return False
+    fault, first = run.recording.fired[0].fault, run.recording.fired[0].request
+    if fault not in REPLY_FAULTS or first.arrived.command not in ("del", "unlink") or not first.has_effect:
+        return False
+    if first.call is None or (line := first.call.origin.test_line) is None:
+        return False
+    is_repeated = any(later.call is first.call and later.outcome for later in run.recording.requests[first.index + 1 :])
+    return is_repeated and format_location(*line) == run.error.location
 
 
 def _list_key_states(recording: Recording) -> Iterator[tuple[Request, KeyState]]:

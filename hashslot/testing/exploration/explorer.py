@@ -10,7 +10,7 @@ from collections.abc import Generator, Hashable, Iterator
 from dataclasses import dataclass, field
 from math import inf
 
-from hashslot.testing.exploration.effects import Baseline, SideEffect
+from hashslot.testing.exploration.effects import Baseline, SideEffect, has_asserted_repeated_delete
 from hashslot.testing.exploration.faults import (
     LASTING_FAULTS,
     NO_SLOTS,
@@ -22,6 +22,7 @@ from hashslot.testing.exploration.faults import (
 )
 from hashslot.testing.exploration.points import KeyGeneralizer, RequestSequence
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
+from hashslot.testing.exploration.time_limit import RunTimeout
 
 Runs = Generator[RunPlan, RunResult, None]
 """Yields the plan of each run, and receives its result."""
@@ -30,6 +31,8 @@ _NO_RETRIES = (
     "A client never retries, as is the default with from_url(). So the writes that a retrying client would repeat "
     "were not tested."
 )
+_HANGS_MAX = 2
+"""Each hang takes the whole time limit, so the exploration of a whole test ends after this many."""
 
 
 @dataclass(slots=True)
@@ -141,6 +144,7 @@ class _BlockExplorer:
         self._runs_left = self._options.max_runs
         """Negative by the number of runs that the limit has prevented."""
         self._tries_unknown_timeouts = True
+        self._hangs = 0
         self._survived: list[tuple[RunResult, Hashable, bool]] = []
         """The runs that a second fault can extend, each with its place and whether that is a poll."""
 
@@ -188,6 +192,9 @@ class _BlockExplorer:
             self._note(f"Loops were sampled, which left out {omitted} of {len(sequence.explored)} requests.")
         for request, loop in sampled:
             for fault in self._list_faults(request):
+                if self._options.counts_errors and self._hangs >= _HANGS_MAX:
+                    self._note(f"The remaining faults were not tried, because {_HANGS_MAX} runs did not end.")
+                    break
                 self._runs_left -= fault is not Fault.DOWNTIME or fault in self._options.named
                 if self._runs_left < 0:
                     continue
@@ -198,6 +205,13 @@ class _BlockExplorer:
                     self._note(
                         f"late-reply was not tried for a client that did not disconnect within "
                         f"{result.recording.waited_s:g} s. If it has a timeout, pass that as `timeout`."
+                    )
+                    continue
+                self._hangs += result.error is not None and result.error.kind == RunTimeout.__name__
+                if self._options.counts_errors and not self._options.strict and has_asserted_repeated_delete(result):
+                    self._note(
+                        "Runs were not counted in which the test asserts the reply of a repeated DEL or UNLINK, which finds "
+                        f"nothing to delete. With `strict`, they fail: {request.place}"
                     )
                     continue
                 has_passed = _judge(self._findings, result, (earlier_place, loop), is_poll=is_poll or follows_poll)

@@ -212,5 +212,6 @@ def _allow_new_instances(method: Any) -> None:
 def _skip_tracebacks(item: Any) -> Iterator[None]:
     """Keep pytest from formatting a failure of `item` inside the context, which takes longer than most runs."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(item, "repr_failure", lambda excinfo, style=None: excinfo.exconly())
+        for name in ("repr_failure", "_repr_failure_py"):  # The second is for setup and teardown.
+            patch.setattr(item, name, lambda excinfo, style=None: excinfo.exconly())
         yield

@@ -87,7 +87,8 @@ def _format_entries(outcomes: Mapping[str, ExplorationOutcome], kind: str) -> It
     for test, outcome in outcomes.items():
         for entry_kind, key, text in outcome["entries"]:
             if entry_kind == kind:
-                texts.setdefault(key, text)
+                if "\nError: " not in texts.setdefault(key, text) and "\nError: " in text:
+                    texts[key] = text  # This warning also explains why tests have failed.
                 tests.setdefault(key, {})[test] = None
     for key in sorted(texts, key=lambda key: -len(tests[key])):
         yield f"{kind.capitalize()} in {_list_tests(list(tests[key]))}"

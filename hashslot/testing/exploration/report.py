@@ -9,7 +9,7 @@ from hashslot.node.rehearse.recent_requests import format_request
 from hashslot.testing.exploration.effects import SideEffect
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import Fault, RunPlan
-from hashslot.testing.exploration.recording import Request, RunResult
+from hashslot.testing.exploration.recording import Request, RunError, RunResult
 
 _FOLLOWING_MAX = 8
 _GAPS_MAX = 10
@@ -79,12 +79,16 @@ def format_report(findings: Findings, format_replay: Callable[[RunPlan], str]) -
 
 
 def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) -> list[Entry]:
-    """Return the warnings, and then the failures. Several entries can have one key."""
-    entries = []
+    """Return the warnings, and then the failures that no warning explains. Several entries can have one key."""
+    entries, explained = [], set[RunPlan]()
     for key, effects in findings.warnings.items():
-        text = _format_block(_describe_warning(effects[0], format_replay))
+        failed = [effect for effect in effects if _has_failed_assertion(effect.run)]
+        explained.update(effect.run.plan for effect in failed)
+        text = _format_block(_describe_warning((failed or effects)[0], format_replay))
         entries.append(Entry("warning", key, text, len({effect.run.plan for effect in effects})))
     for runs in findings.failures.values():
+        if all(run.plan in explained for run in runs):
+            continue
         error = runs[0].error
         assert error is not None
         text = _format_block(_describe_failure(runs, format_replay))
@@ -93,6 +97,16 @@ def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) ->
         place = fired[-1].request.place if is_wrong_result else error.location
         entries.append(Entry("failure", f"{error.kind} {place}", text, len(runs)))
     return entries
+
+
+def _has_failed_assertion(run: RunResult) -> bool:
+    """Return whether `run` has ended in a failed assertion."""
+    return run.error is not None and run.error.kind == "AssertionError"
+
+
+def _format_error(error: RunError) -> str:
+    """Return the line, the type and the message of `error`."""
+    return ": ".join(filter(None, (error.location, error.kind, error.message)))
 
 
 def _format_block(parts: Iterable[tuple[str, str]]) -> str:
@@ -114,6 +128,8 @@ def _describe_warning(effect: SideEffect, format_replay: Callable[[RunPlan], str
         yield "Cause", _SENTENCES[fired.fault]
         yield "Request", _format_request(fired.request)
         yield from _describe_request("Missing", effect.other)
+    if effect.run.error is not None and _has_failed_assertion(effect.run):
+        yield "Error", _format_error(effect.run.error)
     yield "Replay", format_replay(effect.run.plan)
 
 
@@ -137,7 +153,7 @@ def _describe_failure(runs: list[RunResult], format_replay: Callable[[RunPlan], 
         following = recording.requests[recording.fired[0].request.index + 1 :]
         more = [f"... and {len(following) - _FOLLOWING_MAX} more"] if len(following) > _FOLLOWING_MAX else []
         yield "Then", "\n".join([*map(_format_request, following[:_FOLLOWING_MAX]), *more]) or "No further request ran."
-    yield "Error", ": ".join(filter(None, (run.error.location, run.error.kind, run.error.message)))
+    yield "Error", _format_error(run.error)
     names = list(dict.fromkeys("+".join(fired.fault.value for fired in other.recording.fired) for other in runs))
     if names[1:]:
         yield "Also by", ", ".join(names[1:])

@@ -190,6 +190,49 @@ def test_finding_of_several_tests_is_shown_once_and_junit_has_each(run):
     assert (run.path / "out.xml").read_text().count("Replay: ") >= 4
 
 
+def test_reply_of_a_repeated_delete_is_a_note_and_a_warning_replaces_its_failure(run):
+    run.makeconftest(CONFTEST)
+    run.makepyfile(
+        test_old="""
+        def test_delete(client):
+            client.set("a", 1)
+            assert client.delete("a")
+
+        def test_redeem(client):
+            client.set("token", 1)
+            if client.delete("token"):
+                client.set("paid", 1)
+            assert client.get("paid")
+
+        def test_count(client):
+            assert client.incr("n") == 1
+        """
+    )
+    options = "--hashslot-explore", "--hashslot-explore-faults=lost-reply"
+    result = run.runpytest_inprocess(*options)
+    result.assert_outcomes(passed=1, failed=2)
+    assert result.stdout.str().count("Replay: ") == 2
+    result.stdout.fnmatch_lines(
+        ["Warning in *test_count", "Error: *assert 2 == 1*", "Failure in *test_redeem", "Note*repeated DEL*test_old.py:3"]
+    )
+    run.runpytest_inprocess(*options, "--hashslot-explore-strict", "-k", "test_delete").assert_outcomes(failed=1)
+
+
+def test_whole_test_is_left_after_two_hangs(run):
+    run.makeconftest(CONFTEST)
+    run.makepyfile(
+        test_old="""
+        def test_locks(client):
+            for name in "abc":
+                if not client.set(name, "me", nx=True):
+                    client.blpop("never", 0)
+        """
+    )
+    options = "--hashslot-explore-faults=lost-reply", "--hashslot-explore-run-timeout=1"
+    result = run.runpytest_inprocess("--hashslot-explore", *options)
+    result.stdout.fnmatch_lines(["Note*remaining faults were not tried*", "Runs *: 0 passed, 2 failed*"])
+
+
 def test_replay_repeats_the_options_that_choose_the_server_and_fails_if_no_fault_fires(run):
     run.makepyfile(
         test_old="""
