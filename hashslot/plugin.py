@@ -260,7 +260,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     elif summary is not None:
         report.hashslot_exploration = summary  # pytest-xdist passes it on.
     elif report.failed and item not in _EXPLORED and (session := factories.SESSIONS.get(item.config)):
-        report.sections.extend(session.list_report_sections(getattr(item, "fixturenames", ())))
+        replay = item.config.getoption("hashslot_replay", None)
+        report.sections.extend(session.list_report_sections(getattr(item, "fixturenames", ()), replay))
 
 
 # Fault exploration ----------------------------------------------------------------------------------------------------

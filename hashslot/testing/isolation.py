@@ -15,8 +15,9 @@ if TYPE_CHECKING:
     import pytest
 
     from hashslot.testing.planning.recording import SuiteRecorder
+    from hashslot.testing.report import NO_FAULTS
     from hashslot.testing.seeds import SeedLayer
-    from hashslot.testing.servers import ManagedServers
+from hashslot.testing.servers import ManagedServers
 
 
 class SessionServers:
@@ -94,8 +95,12 @@ class SessionServers:
 
     # Failure reports --------------------------------------------------------------------------------------------------
 
-    def list_report_sections(self, fixture_names: Container[str]) -> Iterator[tuple[str, str]]:
-        """Yield a title and a report for each server that a test with `fixture_names` has used or injected a fault into."""
+    def list_report_sections(self, fixture_names: Container[str], replay: str | None) -> Iterator[tuple[str, str]]:
+        """Yield a title and a report for each server that a test with `fixture_names` has used or injected a fault into.
+
+        `replay` is the replayed run of an exploration, whose faults the servers' history may lack.
+        """
+        heading = f"Replay of {replay}." if replay else NO_FAULTS
         for servers, fixture in self.running.items():
             if fixture in fixture_names or servers in self._requested or servers.history or servers.has_had_commands():
-                yield f"hashslot: {fixture}", servers.report()
+                yield f"hashslot: {fixture}", servers.report().replace(NO_FAULTS, heading, 1)

@@ -12,6 +12,7 @@ from hashslot.local.messages import NodeHandle
 from hashslot.node.net.clock import ticks_ns
 from hashslot.testing.processes import NodeProcesses
 
+NO_FAULTS = "No faults were injected."
 _EVENTS_MAX = 30
 _COMMANDS_MAX = 20
 _LOG_LINES_MAX = 8
@@ -84,7 +85,7 @@ class ReportingServers(NodeProcesses):
         self.refresh_nodes()
         for node in self._running_nodes:
             self._save_for_report(node)
-        lines = ["Injected faults:" if self.history else "No faults were injected."]
+        lines = ["Injected faults:" if self.history else NO_FAULTS]
         if len(self.history) > _EVENTS_MAX:
             lines.append(f"  ({len(self.history) - _EVENTS_MAX} earlier ones)")
         lines += [f"  {event}" for event in self.history[-_EVENTS_MAX:]]

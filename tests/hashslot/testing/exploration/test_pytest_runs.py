@@ -216,6 +216,9 @@ def test_reply_of_a_repeated_delete_is_a_note_and_a_warning_replaces_its_failure
         ["Warning in *test_count", "Error: *assert 2 == 1*", "Failure in *test_redeem", "Note*repeated DEL*test_old.py:3"]
     )
     run.runpytest_inprocess(*options, "--hashslot-explore-strict", "-k", "test_delete").assert_outcomes(failed=1)
+    replay = "lost-reply/incrby/n/1w@redis_node_proc"
+    result = run.runpytest_inprocess(*options, f"--hashslot-replay={replay}", "-k", "test_count")
+    result.stdout.fnmatch_lines([f"Replay of {replay}."])
 
 
 def test_whole_test_is_left_after_two_hangs(run):
