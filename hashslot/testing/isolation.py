@@ -15,9 +15,8 @@ if TYPE_CHECKING:
     import pytest
 
     from hashslot.testing.planning.recording import SuiteRecorder
-    from hashslot.testing.report import NO_FAULTS
     from hashslot.testing.seeds import SeedLayer
-from hashslot.testing.servers import ManagedServers
+    from hashslot.testing.servers import ManagedServers
 
 
 class SessionServers:
@@ -100,6 +99,8 @@ class SessionServers:
 
         `replay` is the replayed run of an exploration, whose faults the servers' history may lack.
         """
+        from hashslot.testing.report import NO_FAULTS
+
         heading = f"Replay of {replay}." if replay else NO_FAULTS
         for servers, fixture in self.running.items():
             if fixture in fixture_names or servers in self._requested or servers.history or servers.has_had_commands():

@@ -19,9 +19,9 @@ _OMITTED_SWITCH = re.compile(
     r"-[xqv]+|--(exitfirst|quiet|verbose|lf|last-failed|ff|failed-first|nf|new-first|sw|stepwise|pyargs|hashslot-explore)"
 )
 _OMITTED_WITH_VALUE = re.compile(
-    r"-[kmnr]|--(numprocesses|dist|maxfail|junit-?xml|deselect|ignore|ignore-glob|tb|durations|hashslot-replay)"
+    r"-[kmnr]|--(numprocesses|dist|maxfail|junit-?xml|deselect|ignore|ignore-glob|tb|durations|basetemp|hashslot-replay)"
 )
-"""These and `_OMITTED_SWITCH` select tests or shape the report. Any other option may decide which server a test uses."""
+"""These and `_OMITTED_SWITCH` select tests, or shape the output. Any other option may decide which server a test uses."""
 
 
 class PytestOptions(NamedTuple):
