@@ -21,6 +21,10 @@ echo '1700000000.000001 [0 127.0.0.1:50000] "GET" "user:1:name"' > shop.log
 GIVEN = {
     "README.md": SHOP_FILES,
     "docs/lab.md": SHOP_FILES + "hashslot up --nodes 3\n",
+    "docs/plan.md": "".join(
+        f"echo '1700000000.000000 [0 127.0.0.1:5000] {request}' >> shop.log\n"
+        for request in ('"KEYS" "*"', '"MGET" "product:1" "product:2"')
+    ),
     "docs/simulation.md": "hashslot up\nredis-cli -c -p 7000 set cart:1 tea\n",
     "docs/verify.md": "hashslot up\n",
 }
