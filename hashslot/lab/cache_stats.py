@@ -20,7 +20,7 @@ def compute_hit_rate(hits: int, misses: int) -> float | None:
 
 
 class _CacheCounts(Struct, frozen=True):
-    """What one node has counted between two polls, the later of which was at `at_s`."""
+    """The changes of one node's counters between two polls, the later of which was at `at_s`."""
 
     at_s: float
     node: str

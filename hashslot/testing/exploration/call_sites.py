@@ -27,8 +27,8 @@ from hashslot.testing.exploration.origins import CallOrigin, find_origin
 
 LIBRARY_SEPARATOR = ", through "
 """In `Call.site`, between the line of the application and that of a library."""
-_CLIENT_PACKAGES = ("redis", "valkey")
-_TRANSPARENT_PACKAGES = frozenset((*_CLIENT_PACKAGES, "hashslot", "opentelemetry", "wrapt"))
+CLIENT_PACKAGES = ("redis", "valkey")
+_TRANSPARENT_PACKAGES = frozenset((*CLIENT_PACKAGES, "hashslot", "opentelemetry", "wrapt"))
 """Their lines say nothing about the origin of a request."""
 _MODULES = ("client", "cluster", "asyncio.client", "asyncio.cluster")
 _METHOD = "execute_command"
@@ -96,13 +96,19 @@ class CallLog:
 
 
 @functools.cache
+def list_classes(module: str) -> set[type]:
+    """Return the classes that `module` defines, if it is installed."""
+    with suppress(ImportError):
+        members = vars(import_module(module)).values()
+        return {member for member in members if isinstance(member, type) and member.__module__ == module}
+    return set()
+
+
+@functools.cache
 def _list_client_classes() -> set[type]:
     """Return the classes of the installed client libraries that receive commands, without the strategies of pipelines."""
-    classes = set()
-    for name in (f"{package}.{module}" for package in _CLIENT_PACKAGES for module in _MODULES):
-        with suppress(ImportError):
-            members = vars(import_module(name)).values()
-            classes |= {member for member in members if isinstance(member, type) and member.__module__ == name}
+    modules = [f"{package}.{module}" for package in CLIENT_PACKAGES for module in _MODULES]
+    classes = [owner for module in modules for owner in list_classes(module)]
     return {owner for owner in classes if _METHOD in vars(owner) and not owner.__name__.endswith("Strategy")}
 
 

@@ -11,12 +11,12 @@ import functools
 import inspect
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from importlib import import_module
 from types import FunctionType
 from typing import Any
 
-_CLIENT_PACKAGES = ("redis", "valkey")
+from hashslot.testing.exploration.call_sites import CLIENT_PACKAGES, list_classes
 
 
 @contextmanager
@@ -96,15 +96,6 @@ def _has_timer_within(seconds: float) -> bool:
     return timers is None or any(not timer.cancelled() and timer.when() <= loop.time() + seconds for timer in timers)
 
 
-@functools.cache
-def _list_classes(module: str) -> set[type]:
-    """Return the classes that `module` defines, if it is installed."""
-    with suppress(ImportError):
-        members = vars(import_module(module)).values()
-        return {member for member in members if isinstance(member, type) and member.__module__ == module}
-    return set()
-
-
 @contextmanager
 def _wrap_methods(
     modules: tuple[str, ...], name: str, wrap: Callable[[str, Callable[..., Any]], Callable[..., Any]]
@@ -120,8 +111,8 @@ def _wrap_methods(
             setattr(owner, name, original)
 
     with ExitStack() as patches:
-        for path in (f"{package}.{module}" for package in _CLIENT_PACKAGES for module in modules):
-            for owner in _list_classes(path):
+        for path in (f"{package}.{module}" for package in CLIENT_PACKAGES for module in modules):
+            for owner in list_classes(path):
                 if type(original := vars(owner).get(name)) is FunctionType and not hasattr(original, "mock"):
                     wrapper = functools.wraps(original)(wrap(path.partition(".")[0], original))
                     setattr(owner, name, wrapper)

@@ -20,7 +20,7 @@ _CLIENT_ERRORS = frozenset((
     "RedisClusterUnreachableError", "PrimaryNotFoundError",
 ))  # fmt: skip
 _STREAM_ERRORS = frozenset(("BrokenResourceError", "EndOfStream", "IncompleteReadError", "SSLEOFError"))
-"""What anyio, trio, asyncio and ssl raise if the peer has closed the connection."""
+"""The exceptions that anyio, trio, asyncio and ssl raise if the peer has closed the connection."""
 _MISTAKES = (ArithmeticError, AttributeError, LookupError, NameError, TypeError, ValueError)
 """Python raises these for a mistake in an error handler, whose context is then the handled error."""
 _UNAVAILABLE_FAULTS = frozenset((Fault.DOWNTIME, Fault.OUTAGE))

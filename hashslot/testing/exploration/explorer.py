@@ -62,6 +62,11 @@ class Findings:
     missed_polls: int = 0
 
     @property
+    def failed(self) -> int:
+        """The number of runs that have failed after a fault."""
+        return sum(bool(run.recording.fired) for runs in self.failures.values() for run in runs)
+
+    @property
     def has_failed(self) -> bool:
         """Whether the test fails."""
         return bool(self.failures) or self.is_strict

@@ -41,6 +41,8 @@ WRITE_FAULTS = frozenset((Fault.LOST_REPLY, Fault.CRASH_AFTER, Fault.LOST_WRITE,
 """At a request without effect, these do nothing or equal another fault."""
 LASTING_FAULTS = frozenset((Fault.DOWNTIME, Fault.STALE_REPLICA, Fault.OOM, Fault.OUTAGE))
 """These last until the end of the block, or up to a time limit."""
+LASTING_S_MAX = 30.0
+"""A lasting fault ends after this time, because a client may retry or wait for ever."""
 NO_SLOTS = "a standalone server has no slots"
 """The only reason for leaving out a default fault that is not worth reporting."""
 

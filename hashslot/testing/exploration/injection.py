@@ -20,7 +20,7 @@ from hashslot.node.rehearse.rehearse_dir import RehearseDirectory
 from hashslot.node.rehearse.trace import Breakpoint
 from hashslot.testing.exploration.call_sites import CallLog
 from hashslot.testing.exploration.client_waits import EarlyTimeout, skip_backoff
-from hashslot.testing.exploration.faults import LASTING_FAULTS, NO_SLOTS, ExploreOptions, Fault, Injection
+from hashslot.testing.exploration.faults import LASTING_FAULTS, LASTING_S_MAX, NO_SLOTS, ExploreOptions, Fault, Injection
 from hashslot.testing.exploration.recording import FiredFault, Recording, Request, TraceReader
 
 if TYPE_CHECKING:
@@ -32,8 +32,6 @@ _CLIENT_POLL_INTERVAL_S = 0.02
 _UNKNOWN_TIMEOUT_S = 1.0
 """How long a reply is withheld to find out whether a client has a timeout."""
 _TIMEOUT_MARGIN_S = 2.0
-_LASTING_S_MAX = 30.0
-"""A lasting fault ends after this time, because a client may retry or wait for ever."""
 _CLOSE_CLIENTS = [["CLIENT", "KILL", "TYPE", kind] for kind in ("normal", "pubsub")]
 _DOWNTIME_S_MAX = 2.0
 _REFUSALS_MAX = 200
@@ -204,7 +202,7 @@ class TracedBlock:
             self.recording.fired.append(fired)
             self._resume(waiting)
             if fault in LASTING_FAULTS:
-                yield from self._sleep(_DOWNTIME_S_MAX if fault is Fault.DOWNTIME else _LASTING_S_MAX)
+                yield from self._sleep(_DOWNTIME_S_MAX if fault is Fault.DOWNTIME else LASTING_S_MAX)
                 self._repairs.close()
 
     def _inject(self, fault: Fault, stop: _Stop) -> None:

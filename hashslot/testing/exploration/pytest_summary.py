@@ -8,7 +8,7 @@ from typing import TypedDict
 
 from hashslot.testing.exploration.explorer import Findings
 from hashslot.testing.exploration.faults import RunPlan
-from hashslot.testing.exploration.report import list_entries, list_omissions, summarize
+from hashslot.testing.exploration.report import format_count, list_entries, list_omissions, summarize
 
 _GAPS_MAX = 2
 _TESTS_MAX = 3
@@ -34,13 +34,12 @@ class ExplorationOutcome(TypedDict):
 
 def build_outcome(findings: Findings, format_replay: Callable[[RunPlan], str], *, is_whole_body: bool) -> ExplorationOutcome:
     """Return the outcome of a test with `findings`."""
-    failed = sum(bool(run.recording.fired) for runs in findings.failures.values() for run in runs)
     omissions = list_omissions(findings)
     return ExplorationOutcome(
         summary=summarize(findings),
         is_whole_body=is_whole_body,
         is_incomplete=bool(findings.gaps and not findings.has_failed),
-        runs={"passed": findings.passed, "raised": findings.raised, "failed": failed},
+        runs={"passed": findings.passed, "raised": findings.raised, "failed": findings.failed},
         gaps=list(findings.gaps),
         notes=[line for line in omissions if line not in findings.gaps and not line.startswith("...")],
         entries=[[entry.kind, entry.key, entry.text] for entry in list_entries(findings, format_replay)],
@@ -76,7 +75,7 @@ def format_summary(outcomes: Mapping[str, ExplorationOutcome], *, is_verbose: bo
             sum(each["runs"][name] for each in bodies.values()) for name in ("passed", "raised", "failed")
         )
         yield (
-            f"Runs with faults in {_count_tests(len(bodies))}: {passed} passed, {failed} failed, "
+            f"Runs with faults in {format_count(len(bodies), 'test')}: {passed} passed, {failed} failed, "
             f"and {raised} ended when the injected error reached the test."
         )
 
@@ -112,8 +111,3 @@ def _format_omissions(lines_by_test: Mapping[str, Sequence[str]], label: str) ->
 def _list_tests(tests: Sequence[str]) -> str:
     """Return the first of `tests`, and the number of the others."""
     return ", ".join(tests[:_TESTS_MAX]) + (f" and {len(tests) - _TESTS_MAX} more" if len(tests) > _TESTS_MAX else "")
-
-
-def _count_tests(count: int) -> str:
-    """Return `count` with "test" in the singular or plural."""
-    return f"{count} test{'' if count == 1 else 's'}"

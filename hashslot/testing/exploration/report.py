@@ -45,16 +45,15 @@ class Entry(NamedTuple):
 
 def summarize(findings: Findings) -> str:
     """Return one line with the number of runs and their results."""
-    warnings = f" {_count(len(findings.warnings), 'warning')}{', and `strict` is set' * findings.is_strict}."
+    warnings = f" {format_count(len(findings.warnings), 'warning')}{', and `strict` is set' * findings.is_strict}."
     return _summarize_runs(findings) + (warnings if findings.warnings else "")
 
 
 def _summarize_runs(findings: Findings) -> str:
     """Return one sentence with the number of runs and their results."""
-    failed = sum(bool(run.recording.fired) for runs in findings.failures.values() for run in runs)
-    runs = (
-        f"{_count(findings.passed + findings.raised + failed, 'run')} with faults at {_count(findings.requests, 'request')}"
-    )
+    failed = findings.failed
+    total = format_count(findings.passed + findings.raised + failed, "run")
+    runs = f"{total} with faults at {format_count(findings.requests, 'request')}"
     raised = f", and {findings.raised} ended with the injected error" if findings.raised else ""
     if findings.failures:
         return f"{failed} of {runs} failed{raised}." if failed else "The test failed in a run without faults."
@@ -68,7 +67,9 @@ def list_omissions(findings: Findings) -> list[str]:
     if len(findings.gaps) > _GAPS_MAX:
         lines.append(f"... and {len(findings.gaps) - _GAPS_MAX} more.")
     if findings.missed_polls:
-        lines.append(f"Not counted: {_count(findings.missed_polls, 'run')} without the poll that was to get the fault.")
+        lines.append(
+            f"Not counted: {format_count(findings.missed_polls, 'run')} without the poll that was to get the fault."
+        )
     return [*lines, *findings.notes]
 
 
@@ -166,6 +167,6 @@ def _format_request(request: Request) -> str:
     return f"{request.arrived.text} -> {request.reply}" if request.reply else request.arrived.text
 
 
-def _count(number: int, noun: str) -> str:
+def format_count(number: int, noun: str) -> str:
     """Return `number` with `noun` in the singular or plural."""
     return f"{number} {noun}{'' if number == 1 else 's'}"

@@ -15,12 +15,11 @@ from contextlib import contextmanager
 from math import inf
 from types import FrameType
 
-from hashslot.testing.exploration.faults import LASTING_FAULTS, Fault, RunPlan
+from hashslot.testing.exploration.faults import LASTING_FAULTS, LASTING_S_MAX, Fault, RunPlan
 from hashslot.testing.exploration.recording import RunResult
 
 _BASE_S = 15.0
 _SLOWDOWN = 10
-_LASTING_FAULT_S = 30.0
 _REPEAT_S = 0.5
 """The exception is raised again after this time, because an event loop or a bare `except` may have swallowed it."""
 _SIGNAL = signal.Signals.__members__.get("SIGVTALRM", signal.SIGABRT)
@@ -36,7 +35,7 @@ def choose_limit_s(plan: RunPlan, first: RunResult, usual_s: float) -> float:
     timeouts_s = [block.options.timeout_s for block in first.blocks.values()]
     timeouts_s += [request.call.timeout_s for block in first.blocks.values() for request in block.requests if request.call]
     timeout_s = max((each for each in timeouts_s if each is not None and each < inf), default=0)
-    waits_s = {Fault.LATE_REPLY: timeout_s} | dict.fromkeys(LASTING_FAULTS - {Fault.DOWNTIME}, _LASTING_FAULT_S)
+    waits_s = {Fault.LATE_REPLY: timeout_s} | dict.fromkeys(LASTING_FAULTS - {Fault.DOWNTIME}, LASTING_S_MAX)
     return _BASE_S + _SLOWDOWN * usual_s + sum(waits_s.get(injection.fault, 0) for injection in plan.injections)
 
 
