@@ -1,13 +1,14 @@
 """Build a mypyc-compiled copy of the code that fault runs execute, which makes long series several times faster.
 
 The copy makes two things explicit that mypyc cannot infer: constants are marked `Final`, and each msgspec `Struct`
-becomes a plain class with the methods that msgspec would generate. The logic is unchanged.
+becomes a plain class with the methods that msgspec would generate. Flags are tested as integers. The logic is unchanged.
 """
 
 from __future__ import annotations
 
 import ast
 import hashlib
+import re
 import shutil
 import subprocess
 import sys
@@ -26,11 +27,11 @@ COPIED = (
 )
 COMPILED = {
     "hashslot/gossip": "core cron detector events gossip_section heartbeats ids inbound machine members messages outbox "
-    "pings verification",
+    "pings sync_status verification",
     "hashslot/cluster": "core epochs events health idle machine roles saved_state settings slotmap transitions",
     "hashslot/cluster/failover": "elections failover_state hidden_majority isolated_primary lease lease_state "
     "manual_failover primary_link replica_migration restarts voting write_confirmation",
-    "hashslot/cluster/ownership": "claims pacing transfers",
+    "hashslot/cluster/ownership": "claims handovers numbers pacing transfers",
     "hashslot/cluster/synchronous": "in_sync_set sync_epochs sync_queries sync_state sync_waits",
     "hashslot/node/replies": "gate held_replies reply_tracker",
     "hashslot/simulation": "network nodes serving world",
@@ -43,7 +44,12 @@ _REPLACE = """
 from typing import Any
 
 def replace(old: Any, /, **changes: Any) -> Any:
-    return type(old)(**{name: getattr(old, name) for name in old.__match_args__} | changes)
+    if not hasattr(old, "copy_fields"):
+        return type(old)(**{name: getattr(old, name) for name in old.__match_args__} | changes)
+    new = old.copy_fields()
+    for name in changes:
+        setattr(new, name, changes[name])
+    return new
 
 def force_setattr(instance: Any, name: str, value: Any) -> None:
     setattr(instance, name, value)
@@ -81,6 +87,8 @@ def _generate_struct_methods(
         lines.append(f"self.{field}: {kind} = {value}")
     lines += ["self.__post_init__()"] * has_post_init
     text = f"__match_args__: Final = {names}\ndef __init__({', '.join(parameters)}) -> None: {'; '.join(lines)}\n"
+    if not has_post_init:
+        text += f"def copy_fields(self) -> {name}: return {name}({''.join(f'self.{field}, ' for field in names)})\n"
     if options.get("eq", True):
         same = "".join(f" and self.{field} == other.{field}" for field in names)
         text += f"def __eq__(self, other: object) -> bool: return self is other or isinstance(other, {name}){same}\n"
@@ -92,6 +100,7 @@ def _generate_struct_methods(
 def _prepare_for_mypyc(source: str) -> str:
     """Return a module's `source` with `Final` constants and with Structs rewritten as plain classes."""
     body: list[ast.stmt] = []
+    source = re.sub(r"([\w.]*flags) & (\w+Flag\.\w+)", r"int(\1) & int(\2)", source)
     for statement in ast.parse(source).body:
         body.append(statement)
         match statement:
@@ -120,7 +129,7 @@ def build() -> Path:
     names = [f"{directory}/{module}.py" for directory, modules in COMPILED.items() for module in modules.split()]
     compiled = {name: _prepare_for_mypyc(sources[name]) for name in names}
     copy = ROOT / "build/fault_runs" / sys.implementation.cache_tag
-    stamp = copy / hashlib.sha256(repr(compiled).encode()).hexdigest()
+    stamp = copy / hashlib.sha256(repr((compiled, _REPLACE)).encode()).hexdigest()
     if not stamp.exists():
         shutil.rmtree(copy, ignore_errors=True)
     generated = {"hashslot/__init__.py": "", "structs.py": _REPLACE, "mypy.ini": "[mypy]"}
@@ -128,7 +137,7 @@ def build() -> Path:
         (copy / name).parent.mkdir(parents=True, exist_ok=True)
         (copy / name).write_text(text)
     if not stamp.exists():
-        done = subprocess.run([sys.executable, "-c", _SETUP, *names], cwd=copy, capture_output=True, text=True)
+        done = subprocess.run([sys.executable, "-c", _SETUP, "structs.py", *names], cwd=copy, capture_output=True, text=True)
         if done.returncode:
             sys.exit(f"{done.stdout}{done.stderr}\nCompilation failed. Fault runs also work without --compiled.")
         stamp.touch()
