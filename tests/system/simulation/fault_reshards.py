@@ -58,6 +58,8 @@ class Reshard:
                 return  # The slot has moved on, which one operator would know.
             if cluster.settings.sync_eligible and (is_override or not self._reaches_in_sync_set(host)):
                 return  # The promise does not cover an override, and no reply is sent before the commit.
+            if setslot.find_target_to_close_first(cluster, request) is not None:
+                return  # This late command would cancel the next move of the slot, and leave its keys on that target.
             if is_override:
                 self.fault_run.overridden.add(self.slot)
             begin_setslot(host, request, has_keys)
