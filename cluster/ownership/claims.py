@@ -10,6 +10,7 @@ and moves that involve a node without handover numbers. Only claims by primaries
 - A newcomer takes no slots from a healthy owner (`transfers.get_protected_bits`), and a primary that is outside its
   synchronous shard's in-sync set takes none at all. The owner outbids them, so that they stop claiming the slots.
 - A successor likewise outbids a predecessor that returns with a higher epoch, which the voters had not heard of.
+- An UPDATE names a slot only under an epoch in which its owner has claimed it. All other slots are `unclaimed`.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
     `current` is the bitmask of the slots for which `sender` has this node's handover numbers. Also sends `sender` UPDATEs
     about slots that others own in a higher config epoch, and resolves a config epoch collision with this node.
     """
-    if _differs_from_slot_map(core, sender, header):
+    if _differs_from_slot_map(core, sender, header) or _is_new_epoch(sender, header.config_epoch):
         claimed = int.from_bytes(header.slots, "little")
         if sender.is_primary and epochs.is_plausible(core, header.config_epoch):
             apply_claim(core, sender, header.config_epoch, claimed, current, now_ms)
@@ -40,6 +41,11 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
         sender.has_joined_empty |= sender.handovers.digest == core.handovers.digest
     if sender.is_primary and core.myself.is_primary and header.config_epoch == core.myself.config_epoch:
         epochs.resolve_collision(core, sender, now_ms)
+
+
+def _is_new_epoch(member: Member, epoch: int) -> bool:
+    """Return whether no earlier ping of `member` had the config `epoch`. It may have changed shard since the last one."""
+    return member.verified_header is None or member.verified_header.config_epoch < epoch
 
 
 def _differs_from_slot_map(core: ClusterCore, sender: Member, header: BusHeader) -> bool:
@@ -85,6 +91,7 @@ def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, 
     if member.config_epoch < epoch:
         roles.set_primary_role(core, member)
         core.raise_config_epoch(member, epoch)
+        core.slotmap.unclaimed |= core.slotmap.bits(member.id) & ~claimed
         core.outbox.mark_changed()
     current = _find_current_bits(core, sender, member, link)
     if member.is_primary:
@@ -143,9 +150,10 @@ def apply_claim(
     """
     slotmap, own_bits = core.slotmap, core.slotmap.bits(core.shard_primary(core.myself).id)
     held, shard = slotmap.bits(claimant.id), core.get_shard_name(claimant)
-    handovers.record_override(core, held & claimed & current & slotmap.unclaimed, claimant)  # SETSLOT NODE named it first.
-    if is_complete:
-        slotmap.unclaimed = slotmap.unclaimed & ~(held & current) | (held & current & ~claimed)
+    outdated = ALL_SLOTS * _is_new_epoch(claimant, epoch)
+    if is_complete:  # SETSLOT NODE or an UPDATE may have named it first.
+        handovers.record_override(core, held & claimed & current & (outdated | slotmap.unclaimed), claimant)
+        slotmap.unclaimed = slotmap.unclaimed & ~(held & current) | (held & ~claimed & (outdated | current))
     won, inherited, slotmap.hinted = claimed & current & ~held, 0, slotmap.hinted & ~(held & claimed)
     for node in slotmap.owners():
         owner = core.members[node]
@@ -168,11 +176,11 @@ def apply_claim(
         if will_yield and (won | inherited) & refused & slotmap.bits(core.myself.id):
             transfers.outbid(core, epoch, f"{claimant.display_name} claims this node's slots without their data", now_ms)
         won, inherited = won & ~refused, inherited & ~refused
-    if is_complete or held:  # An UPDATE does not say which shard a new primary has joined.
+    if is_complete or not outdated:  # An UPDATE does not say which shard a primary has joined.
         handovers.record_override(core, won & ~inherited, claimant)
     # Redis before 7.2 has no shard IDs, and a replica may have moved into this shard without this node's knowledge.
     transfers.transfer_slots(core, won | inherited, claimant, is_failover=not claimed & ~own_bits)
-    slotmap.unclaimed |= inherited & current & ~claimed
+    slotmap.unclaimed |= inherited & ~claimed
     roles.follow_new_primary(core)
 
 

@@ -156,6 +156,34 @@ def test_update_omits_slots_that_the_owner_has_stopped_claiming(redis):
 
 
 @BOTH_KINDS
+def test_update_does_not_repeat_old_slots_under_an_epoch_from_another_update(redis):
+    """As above, but B has been elected in another shard, and this node hears of that from a third node."""
+    fake = FakeCluster(redis=redis)
+    fake[D].send_update(B, 9, [OTHERS])
+    assert list_updates(fake[C].answer())[:1] == [(B, 9, [OTHERS])]
+    fake.restart()
+    assert fake.cluster.slotmap.claimed_bits(B) == 1 << OTHERS
+
+
+def test_slots_that_a_presumed_successor_inherits_are_not_advertised_until_it_claims_them():
+    """E has moved to a shard that has received a slot from B, and has been elected there. This node has missed all that."""
+    fake = FakeCluster()
+    fake.spread(Record(OTHERS, OTHERS, 2, C))
+    fake[C].learn(Record(THEIRS, THEIRS, 2, C)).answer(with_records=False)
+    fake[C].send_update(E, 9, [THEIRS])
+    assert fake.cluster.slotmap.claimed_bits(E) == 1 << THEIRS
+
+
+def test_update_about_a_new_epoch_does_not_name_a_shard_in_a_record():
+    fake = FakeCluster()
+    fake.spread(record := Record(OTHERS, OTHERS, 2, C))
+    fake[D].send_update(B, 9, [OTHERS])
+    assert fake.owner(OTHERS) == B and fake.cluster.handovers.table.records == [record], "B may have changed shard"
+    fake[B].claim(9, gets=[OTHERS])
+    assert fake.cluster.handovers.table.records == [record._replace(shard=B)]
+
+
+@BOTH_KINDS
 def test_unclaimed_mark_is_cleared_when_the_owner_claims_the_slot_again(redis):
     fake = FakeCluster(redis=redis)
     fake[B].claim(2, gives=[THEIRS])
@@ -226,7 +254,10 @@ def test_replica_omits_from_its_header_the_slots_that_a_redis_voter_disputes():
 def test_redis_node_takes_a_slot_with_any_number_in_a_higher_epoch(by_update):
     fake = after_handover(redis=[C, D])
     effects = fake[D].send_update(C, 50, [THEIRS]) if by_update else fake[C].claim(50, gets=[THEIRS])
-    assert SlotsLost((THEIRS,)) in effects and fake.cluster.handovers.table.records == [RECEIVED._replace(shard=C)]
+    assert SlotsLost((THEIRS,)) in effects
+    if by_update:  # Only its own ping shows its shard.
+        fake[C].claim(50, gets=[THEIRS])
+    assert fake.cluster.handovers.table.records == [RECEIVED._replace(shard=C)]
 
 
 def test_update_from_redis_reports_a_failover_of_a_numbered_shard():
