@@ -226,12 +226,6 @@ def _split_node_line(cluster: ClusterView, node: NodeView, viewer: ClientProfile
 # Command replies ------------------------------------------------------------------------------------------------------
 
 
-def format_nodes_reply(cluster: ClusterView, viewer: ClientProfile) -> bytes:
-    """Return the CLUSTER NODES reply: one newline-terminated line per node (a verbatim string in RESP3)."""
-    times_ms = [time_ms for node in cluster.nodes for time_ms in (node.ping_sent_ms, node.pong_received_ms)]
-    return build_nodes_template(cluster, viewer) % tuple(times_ms)
-
-
 def build_nodes_template(cluster: ClusterView, viewer: ClientProfile) -> bytes:
     """Return the CLUSTER NODES reply with `%d` for the times of each node's ping and pong. The rest rarely changes."""
     lines = [_split_node_line(cluster, node, viewer) for node in cluster.nodes]
@@ -323,14 +317,6 @@ def _build_shard_node(cluster: ClusterView, node: NodeView, viewer: ClientProfil
     return entry
 
 
-def format_info_reply(cluster: ClusterView, counters: BusCounters) -> bytes:
-    """Return the CLUSTER INFO reply: `name:value` lines that end in CRLF (a verbatim string in RESP3).
-
-    It has the fields of Redis 7.2 and the byte counters of Valkey 9. Message types with a count of 0 are omitted.
-    """
-    return format_state_fields(cluster) + format_counter_fields(counters)
-
-
 def format_state_fields(cluster: ClusterView) -> bytes:
     """Return the first part of CLUSTER INFO, which describes the cluster's state."""
     assigned = {node.id: sum(end - start + 1 for start, end in node.slots) for node in cluster.nodes}
@@ -355,7 +341,7 @@ def format_state_fields(cluster: ClusterView) -> bytes:
 
 
 def format_counter_fields(counters: BusCounters) -> bytes:
-    """Return the second part of CLUSTER INFO, which counts bus messages and bytes."""
+    """Return the second part of CLUSTER INFO: the bus messages of each type that has occurred, and Valkey 9's bytes."""
     sent, received = counters.bytes_sent, counters.bytes_received
     return (
         f"{_format_message_counters('sent', counters.sent)}"

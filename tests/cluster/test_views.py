@@ -23,11 +23,10 @@ from hashslot.cluster.views import (
     client_endpoint,
     client_port,
     format_flags,
-    format_info_reply,
-    format_nodes_reply,
 )
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import MessageType, NodeFlag
+from tests.support.view_replies import format_info_reply, format_nodes_reply
 
 A, B, C = NodeId("f0" * 20), NodeId("47" * 20), NodeId("38" * 20)
 SHARD_A, SHARD_B = ShardId("aa" * 20), ShardId("bb" * 20)

@@ -23,11 +23,10 @@ from hashslot.cluster.views import (
     build_replicas_reply,
     build_shards_reply,
     build_slots_reply,
-    format_info_reply,
-    format_nodes_reply,
 )
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address
 from tests.cluster.real_servers import ME, PRIMARY, start_on_nodes_conf, state_with_silent_peers
+from tests.support.view_replies import format_info_reply, format_nodes_reply
 
 pytestmark = pytest.mark.real
 

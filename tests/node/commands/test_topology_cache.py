@@ -13,6 +13,7 @@ from hashslot.gossip.messages import NodeFlag
 from hashslot.node.protocol import resp
 from hashslot.node.state import redirection
 from tests.support.fakes.cluster_members import make_half_owner
+from tests.support.view_replies import format_info_reply, format_nodes_reply
 
 
 def change_something(rng: random.Random, cluster: ClusterMachine) -> None:
@@ -63,5 +64,5 @@ def test_replies_follow_every_change(seed: int) -> None:
         protocol, encode = rng.choice(((2, resp.encode2), (3, resp.encode3)))
         assert redis.wire("CLUSTER", "SLOTS", protocol=protocol) == encode(views.build_slots_reply(view, viewer))
         assert redis.wire("CLUSTER", "SHARDS", protocol=protocol) == encode(views.build_shards_reply(view, viewer))
-        assert redis.run("CLUSTER", "INFO").text == views.format_info_reply(view, cluster.counters)
-        assert redis.run("CLUSTER", "NODES").text == views.format_nodes_reply(view, viewer)
+        assert redis.run("CLUSTER", "INFO").text == format_info_reply(view, cluster.counters)
+        assert redis.run("CLUSTER", "NODES").text == format_nodes_reply(view, viewer)
