@@ -191,6 +191,9 @@ DISABLED = {
         patch.object(sync_queries, "needs_confirmation", sync_queries.is_wanted),
         without(sync_epochs, "_may_ignore_fence", "core.sync.is_forced", "not sync_queries.is_wanted(core)"),
     ],
+    "test_update_does_not_repeat_old_slots_under_an_epoch_from_another_update": [
+        without(claims, "on_update", "core.slotmap.bits(member.id) & ~claimed", "0")
+    ],
     "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [returning(restarts, "on_election_won", None)],
 }
 """By the name of a rule's test, the patches that disable the rule."""
