@@ -11,7 +11,14 @@ from hashslot.cluster.catalog import Catalog
 from hashslot.node.keyspace.database import Value
 from hashslot.node.keyspace.memory_accounts import MemoryAccount
 
-BaselineKey = tuple[int, Value, int | None]
+
+class DumpedValue(Struct, frozen=True, gc=False):
+    """A value as a DUMP payload. Unlike a copy, it shares no elements with the key, so evicting the key frees them."""
+
+    payload: bytes
+
+
+BaselineKey = tuple[int, Value | DumpedValue, int | None]
 """(slot, value, TTL in ms or None)"""
 
 
@@ -25,6 +32,7 @@ class BaselineData(Struct, frozen=True):
             under a mocked clock keep their expiry times.
         catalog: The definitions of the search indexes.
         documents: The result of `SearchState.list_documents`.
+        account: Exempts this copy from `maxmemory`, because evicting keys would not free it.
     """
 
     keys: dict[int, dict[bytes, BaselineKey]] = field(default_factory=dict)
@@ -32,6 +40,7 @@ class BaselineData(Struct, frozen=True):
     fixed_base_ms: int | None = None
     catalog: Catalog = field(default_factory=Catalog)
     documents: dict[bytes, list[bytes]] = field(default_factory=dict)
+    account: MemoryAccount | None = None
 
     def get_base_ms(self, now_ms: int) -> int:
         """Return the time from which the TTLs count if this data is restored at `now_ms`."""
@@ -67,7 +76,7 @@ class Baselines(Struct):
         initial_config: The configuration before the first test.
         config: The configuration that RESET restores: `initial_config`, or the configuration at the last PIN.
         checkpoint: The data that ROLLBACK restores, and the time from which its TTLs count. None stands for `data`.
-        checkpoint_account: Exempts that copy from `maxmemory`, because evicting keys would not free it.
+        accounts: The open accounts of these copies.
         clean_marker: The change counters when the data was last known to equal `data`.
         replicas_restored: Whether the replicas had then acknowledged the same data.
     """
@@ -78,12 +87,18 @@ class Baselines(Struct):
     initial_config: BaselineConfig | None = None
     config: BaselineConfig | None = None
     checkpoint: tuple[BaselineData, int] | None = None
-    checkpoint_account: MemoryAccount | None = None
+    accounts: set[MemoryAccount] = field(default_factory=set)
     clean_marker: tuple[int, ...] = ()
     replicas_restored: bool = False
 
+    def close_unused_accounts(self) -> None:
+        """End the exemption from `maxmemory` of the copies that have been replaced or dropped."""
+        copies = [self.kept_data, self.data] + ([self.checkpoint[0]] if self.checkpoint else [])
+        for account in self.accounts - {copy.account for copy in copies}:
+            self.accounts.remove(account)
+            account.close()
+
     def drop_checkpoint(self) -> None:
         """Free the checkpoint, and end its exemption from `maxmemory`."""
-        account, self.checkpoint, self.checkpoint_account = self.checkpoint_account, None, None
-        if account is not None:
-            account.close()
+        self.checkpoint = None
+        self.close_unused_accounts()

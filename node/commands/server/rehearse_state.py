@@ -18,12 +18,12 @@ from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options, check_may_propagate
 from hashslot.node.commands.server.rehearse_clock import set_clock
 from hashslot.node.keyspace.database import Database, Value
-from hashslot.node.keyspace.memory_accounts import MemoryAccount
-from hashslot.node.persistence.payload import dump, dump_functions
+from hashslot.node.keyspace.memory_accounts import IS_ESTIMATED, MemoryAccount
+from hashslot.node.persistence.payload import dump, dump_functions, restore
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import OK, Reply
-from hashslot.node.rehearse.baseline import BaselineConfig, BaselineData, BaselineKey
+from hashslot.node.rehearse.baseline import BaselineConfig, BaselineData, BaselineKey, DumpedValue
 from hashslot.node.rehearse.rehearse_dir import CATALOG_RESTORED
 from hashslot.node.settings.config import BY_NAME, ConfigError
 from hashslot.node.settings.setting_types import AnySetting, to_bytes
@@ -55,6 +55,7 @@ def rehearse_keep(ctx: Context, args: Args) -> Reply:
     _adopt_current_data(ctx, args[:2])
     baselines = ctx.node.baselines
     baselines.kept_data = baselines.data
+    baselines.close_unused_accounts()
     return OK
 
 
@@ -77,6 +78,7 @@ def rehearse_unpin(ctx: Context, args: Args) -> Reply:
         baselines.config = baselines.initial_config
     if _handles_data(ctx):
         baselines.data, baselines.clean_marker = baselines.kept_data, ()
+        baselines.close_unused_accounts()
         ctx.propagate(*args)
     return OK
 
@@ -180,9 +182,7 @@ def rehearse_checkpoint(ctx: Context, args: Args) -> Reply:
     baselines = ctx.node.baselines
     baselines.drop_checkpoint()
     if _handles_data(ctx):
-        baselines.checkpoint_account = account = MemoryAccount(ctx.node.memory.transfers)
-        with account:
-            baselines.checkpoint = _copy_data(ctx), ctx.now_ms
+        baselines.checkpoint = _copy_data(ctx), ctx.now_ms
     return OK
 
 
@@ -206,8 +206,7 @@ def rehearse_rollback(ctx: Context, args: Args) -> Reply:
             if saved := data.keys.get(database.index, {}).get(key):
                 slot, value, ttl_ms = saved
                 expiry_ms = None if ttl_ms is None else saved_ms + ttl_ms
-                _store_copy(database, key, slot, value, expiry_ms)
-                payload = dump(value, build_save_options(node))
+                payload = dump(_store_copy(database, key, slot, value, expiry_ms), build_save_options(node))
                 node.propagator.propagate(database, [b"RESTORE", key, b"%d" % (expiry_ms or 0), payload, b"ABSTTL"])
     node.expiry.update_next_field_expiry()
     if changed:
@@ -233,21 +232,41 @@ def _adopt_current_data(ctx: Context, args: Args) -> None:
     baselines = ctx.node.baselines
     baselines.drop_checkpoint()
     baselines.data, baselines.data_ms = _copy_data(ctx), ctx.now_ms
+    baselines.close_unused_accounts()
     baselines.clean_marker, baselines.replicas_restored = _get_change_marker(ctx), False
     ctx.propagate(*args)
 
 
 def _copy_data(ctx: Context) -> BaselineData:
-    """Return a copy of all keys, with their TTLs from now, and of the function libraries and the catalog."""
+    """Return a copy of all keys, with their TTLs from now, and of the function libraries and the catalog.
+
+    It is exempt from `maxmemory` until `Baselines.close_unused_accounts` finds it unused.
+    """
+    node, account = ctx.node, MemoryAccount(ctx.node.memory.transfers)
+    node.baselines.accounts.add(account)
+    copy = _copy_without_sharing if node.config.maxmemory and not IS_ESTIMATED else copy_value
     copies: dict[int, dict[bytes, BaselineKey]] = {}
-    for database in ctx.node.databases:
-        for key in list(database.keys()):
-            slot, expiry_ms = database.get_slot(key), database.expires.get(key)
-            ttl_ms = None if expiry_ms is None else expiry_ms - ctx.now_ms
-            copies.setdefault(database.index, {})[key] = slot, copy_value(database.slots[slot][key]), ttl_ms
-    is_followed = ctx.node.fault_injection.clock.state.is_followed
-    functions, search = tuple(ctx.node.libraries.list_sources()), ctx.node.search
-    return BaselineData(copies, functions, ctx.now_ms if is_followed else None, search.catalog, search.list_documents())
+    with account:
+        for database in node.databases:
+            for key in list(database.keys()):
+                slot, expiry_ms = database.get_slot(key), database.expires.get(key)
+                ttl_ms = None if expiry_ms is None else expiry_ms - ctx.now_ms
+                copies.setdefault(database.index, {})[key] = slot, copy(database.slots[slot][key]), ttl_ms
+        documents = node.search.list_documents()
+    base_ms = ctx.now_ms if node.fault_injection.clock.state.is_followed else None
+    return BaselineData(copies, tuple(node.libraries.list_sources()), base_ms, node.search.catalog, documents, account)
+
+
+def _copy_without_sharing(value: Value) -> Value | DumpedValue:
+    """Return `value` in a form that keeps none of the native keyspace's memory alive. Reading a string has copied it."""
+    return value if type(value) in (bytes, int) else DumpedValue(dump(value))
+
+
+def _is_unchanged(current: Value, saved: Value | DumpedValue) -> bool:
+    """Return whether the `current` value of a key equals its `saved` one."""
+    if isinstance(saved, DumpedValue):  # Restoring it may have changed the order of its elements.
+        return (payload := dump(current)) == saved.payload or payload == dump(restore(saved.payload))
+    return _are_values_equal([current], [saved]) or dump(current) == dump(saved)
 
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:
@@ -271,23 +290,20 @@ def _find_changed_keys(ctx: Context, data: BaselineData, saved_ms: int) -> list[
         changed += [(database, key) for key in current_keys if key not in saved_keys]
         for key, (slot, value, ttl_ms) in saved_keys.items():
             current, expiry_ms = database.slots[slot].get(key), None if ttl_ms is None else saved_ms + ttl_ms
-            if (
-                current is None
-                or database.expires.get(key) != expiry_ms
-                or not (_are_values_equal([current], [value]) or dump(current) == dump(value))
-            ):
+            if current is None or database.expires.get(key) != expiry_ms or not _is_unchanged(current, value):
                 changed.append((database, key))
     return changed
 
 
-def _store_copy(database: Database, key: bytes, slot: int, value: Value, expiry_ms: int | None) -> None:
-    """Store a copy of `value` at `key`, replacing any current value."""
+def _store_copy(database: Database, key: bytes, slot: int, value: Value | DumpedValue, expiry_ms: int | None) -> Value:
+    """Store a copy of `value` at `key`, replacing any current value. Return the copy."""
     for walker in database.walkers:
         walker.before_change(database, slot, key)
-    copy = copy_value(value)
+    copy = restore(value.payload) if isinstance(value, DumpedValue) else copy_value(value)
     database.data.store(key, slot, copy, expiry_ms)
     if type(copy) is Hash:
         database.schedule_field_expiry(key, copy)
+    return copy
 
 
 def _restore_data(ctx: Context, baseline: BaselineData) -> None:

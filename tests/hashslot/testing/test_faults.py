@@ -351,3 +351,27 @@ def test_checkpoint_of_a_full_cache_evicts_few_keys(server, size):
         server.checkpoint()
         assert client.set("new", b"x" * size)
         assert client.dbsize() > 0.8 * count
+
+
+@pytest.mark.parametrize("copy", ["checkpoint", "keep_changes"])
+@pytest.mark.parametrize(
+    "write", [["RPUSH"], ["SADD"], ["ZADD", 1], ["XADD", "*", "f"], ["SET"]], ids=lambda write: write[0]
+)
+def test_copy_of_a_full_cache_neither_counts_nor_keeps_evicted_elements_alive(server, copy, write):
+    def fill(prefix):
+        for number in range(60):
+            client.execute_command(write[0], f"{prefix}:{number}", *write[1:], b"%*d" % (40_000, number))
+        return {key: client.dump(key) for key in client.keys()}
+
+    with server.get_client() as client:
+        client.config_set("maxmemory", client.info("memory")["used_memory"] + 2**21, "maxmemory-policy", "allkeys-lru")
+        saved = fill("old")
+        layer = getattr(server, copy)()
+        try:
+            assert 0.8 * len(saved) < len(fill("new")) < 1.2 * len(saved)
+            server.reset() if layer else server.lose_writes()
+            assert len(saved.items() & {key: client.dump(key) for key in client.keys()}.items()) > 0.8 * len(saved)
+        finally:
+            server.drop_changes(layer)
+        server.reset()
+        assert client.info("memory")["mem_not_counted_for_evict"] < 50_000
