@@ -47,7 +47,7 @@ class MigratingCluster(ClusteredServers):
             key: Any key in the slot.
             to: The target primary, or a key that it serves. Nothing happens if it already owns the slot.
 
-        Raises: ValueError if the slot is half migrated.
+        Raises: ValueError if the slot is half migrated, or if another one is and a node is paused, partitioned or lagging.
         """
         target, source = self.node(to), self._find_primary(key)
         if source == target:
@@ -55,10 +55,18 @@ class MigratingCluster(ClusteredServers):
         slot = self._fetch_slot(key)
         if self._find_open_target(slot):
             raise ValueError(f"Slot {slot} is half migrated. Call finish_move() or undo_move() first.")
+        views = self._fetch_primary_views()
+        # A node with an open slot takes part in no atomic migration.
+        is_atomic = not any(view.migrating or view.importing for node, view in views.items() if node in (source, target))
+        if not is_atomic:
+            self._require_states("move a slot beside a half-migrated one", "up", "slow", "killed")
         self._record(f"move slot {slot} to", [target])
-        self._execute([source], ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id])
-        self._wait_until(lambda: self._find_slot_owner(slot) == target, "the slot has not moved")
-        self._wait_for_new_owners()
+        if is_atomic:
+            self._execute([source], ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id])
+            self._wait_until(lambda: self._find_slot_owner(slot) == target, "the slot has not moved")
+            self._wait_for_new_owners()
+        else:
+            self._move_key_by_key(slot, source, target)
         self.checkpoint()
 
     def start_move(self, key: Key, *more: Key, to: NodeName | None = None) -> NodeHandle:
@@ -128,8 +136,6 @@ class MigratingCluster(ClusteredServers):
 
     def _close_slot(self, key: Key, verb: str) -> NodeHandle:
         """Do the work of `finish_move`, and return the previous owner. `verb` names the caller's purpose."""
-        from hashslot.cluster.admin.moves import Move
-
         self._require_states(f"{verb} a move", "up", "slow", "killed")
         slot = self._fetch_slot(key)
         source, target = self._find_running_owner(slot), self._find_open_target(slot)
@@ -138,10 +144,16 @@ class MigratingCluster(ClusteredServers):
         if not target.pid:
             raise ValueError(f"The target of slot {slot}, node {target.number}, is killed. Call heal() first.")
         self._record(f"{verb} the move of slot {slot} to", [target])
-        with self._administer(source) as remote:
-            self._run_moves(remote, [Move(NodeId(source.id), NodeId(target.id), (slot,))], "classic")
+        self._move_key_by_key(slot, source, target)
         self.checkpoint()
         return source
+
+    def _move_key_by_key(self, slot: int, source: NodeHandle, target: NodeHandle) -> None:
+        """Move `slot`, which may be open already, with SETSLOT and MIGRATE."""
+        from hashslot.cluster.admin.moves import Move
+
+        with self._administer(source) as remote:
+            self._run_moves(remote, [Move(NodeId(source.id), NodeId(target.id), (slot,))], "classic")
 
     def _require_states(self, action: str, *allowed: str) -> None:
         """Raise ValueError, which names `action`, unless `describe_state` is one of `allowed` for every node."""

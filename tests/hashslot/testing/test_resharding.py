@@ -84,6 +84,20 @@ def test_undo_keeps_the_writes_and_reset_closes_an_open_slot(cluster):
     assert read_layout(cluster) == initial
 
 
+def test_slots_move_and_return_while_another_is_half_migrated(cluster):
+    first, _, third = owners = [cluster.node(key) for key in "bca"]
+    with cluster.get_client() as client:
+        client.mset_nonatomic(dict.fromkeys("abc", 1))
+        cluster.start_move("c", to=first)
+        cluster.start_move("b", to=third)
+        cluster.undo_move("b")  # The slot returns to a node that is importing.
+        cluster.move_slot("b", to=third)
+        cluster.undo_move("c")
+        assert [cluster.node(key) for key in "bca"] == [third, *owners[1:]]
+        assert [client.get(key) for key in "abc"] == [b"1"] * 3
+    read_layout(cluster)
+
+
 @pytest.mark.parametrize("side", ["source", "target"])
 def test_move_can_be_finished_after_a_failover(cluster, side):
     with cluster.get_client() as client:
