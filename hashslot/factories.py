@@ -281,7 +281,10 @@ def redis_node_proc(
             request.config, "redis_node", port=port, load=load, settings=settings, password=password, tls=tls
         )
         environment = ENVIRONMENTS.get(request.config) if request.fixturename == "redis_node_proc" else None
-        options |= {"unixsocket": unixsocket} | ({"port": environment.release_port()} if environment else {})
+        options |= {"unixsocket": unixsocket}
+        if environment:
+            options["port"] = environment.release_port(options.get("port", 0))
+            environment.warn_if_overwritten()
         for server in _run_servers(request, Server, follow_time, version, options | more):
             if environment:
                 environment.export(server.url, server.host, server.port)  # A factory may have added a password.

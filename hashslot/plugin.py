@@ -120,7 +120,9 @@ def _set_environment(config: pytest.Config, flags: argparse.Namespace) -> None:
         raise pytest.UsageError(f"hashslot_node_port: {port!r} is not a port")
     if str(read("hashslot_node_tls")).lower() in ("true", "yes", "1"):
         raise pytest.UsageError("--hashslot-env cannot name TLS files before they exist. Set the variable in a fixture.")
-    factories.ENVIRONMENTS[config] = ServerEnvironment(read("hashslot_env"), int(port), read("hashslot_node_password"))
+    # A variable that a flag had displaced from the ini file would leave the application on its default server.
+    assignments = [*config.getini("hashslot_env"), *read("hashslot_env")]
+    factories.ENVIRONMENTS[config] = ServerEnvironment(assignments, int(port), read("hashslot_node_password"))
     config.add_cleanup(factories.ENVIRONMENTS[config].close)
 
 

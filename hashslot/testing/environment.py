@@ -6,8 +6,10 @@ import gets an error, and reaches no other server.
 
 from __future__ import annotations
 
+import os
 import re
 import socket
+import warnings
 from collections.abc import Sequence
 from contextlib import suppress
 from random import SystemRandom
@@ -31,6 +33,7 @@ class ServerEnvironment:
         Raises: pytest.UsageError if an assignment is invalid, or the port is in use.
         """
         self._templates, self._patch = dict(map(_parse_assignment, assignments)), pytest.MonkeyPatch()
+        self._exported: dict[str, str] = {}
         with socket.socket() as probe:
             if port and probe.connect_ex((_HOST, port)) == 0:
                 raise pytest.UsageError(f"--hashslot-env: port {port} is in use. Stop that server, or choose another port.")
@@ -39,16 +42,35 @@ class ServerEnvironment:
         login = f":{quote(password, safe='')}@" if password else ""
         self.export(f"redis://{login}{_HOST}:{self._port}", _HOST, self._port)
 
-    def release_port(self) -> int:
-        """Return the port for the server, which is about to start."""
+    def release_port(self, wanted: int) -> int:
+        """Return the port for the server, which is about to start. Its fixture asks for `wanted`, or for any with 0.
+
+        Raises: pytest.UsageError if the variables name another port.
+        """
+        if wanted not in (0, self._port):
+            raise pytest.UsageError(
+                f"redis_node_proc asks for port {wanted}, but --hashslot-env has already announced port {self._port}. "
+                f"Pass --hashslot-node-port {wanted}."
+            )
         self._socket.close()
         return self._port
+
+    def warn_if_overwritten(self) -> None:
+        """Warn if a conftest.py or a plugin has changed a variable, because the tests may then miss the server."""
+        if names := [name for name, value in self._exported.items() if os.environ.get(name) != value]:
+            warnings.warn(
+                f"--hashslot-env: a conftest.py or a plugin has overwritten {', '.join(names)}, so modules that have "
+                "read it on import use another server. Remove that assignment, or use os.environ.setdefault.",
+                pytest.PytestConfigWarning,
+                stacklevel=1,
+            )
 
     def export(self, url: str, host: str, port: int) -> None:
         """Set the variables for a server with this address."""
         values = {"url": url, "host": host, "port": str(port)}
         for name, template in self._templates.items():
-            self._patch.setenv(name, _PLACEHOLDER.sub(lambda found: values[found[1]], template))
+            self._exported[name] = _PLACEHOLDER.sub(lambda found: values[found[1]], template)
+            self._patch.setenv(name, self._exported[name])
 
     def close(self) -> None:
         """Restore the variables."""

@@ -5,6 +5,7 @@ import shlex
 import pytest
 
 from hashslot.testing.exploration import runs
+from tests.support.processes.ports import free_port
 from tests.support.tools import require_library
 
 pytestmark = pytest.mark.real
@@ -278,6 +279,18 @@ def test_variables_name_the_server_before_conftest_is_imported(run):
     )
     options = "--hashslot-env=BROKER={url}/1", "--hashslot-env", "REDIS_URL", "--hashslot-node-password=p@ss"
     run.runpytest_subprocess("-n2", *options).assert_outcomes(passed=4)
+
+
+def test_variables_of_the_ini_file_stay_beside_a_flag_and_conflicts_are_reported(run):
+    run.makeconftest("import os\nEARLY = os.environ['REDIS_URL']\nos.environ['BROKER'] = 'elsewhere'")
+    run.makepyfile("from conftest import EARLY\ndef test_url(redis_node_proc): assert EARLY == redis_node_proc.url")
+    options = "-o", "hashslot_env=REDIS_URL", "--hashslot-env=BROKER", "-Wdefault::pytest.PytestConfigWarning"
+    result = run.runpytest_inprocess(*options)
+    result.assert_outcomes(passed=1, warnings=1)
+    result.stdout.fnmatch_lines(["*has overwritten BROKER, so*"])
+    port = free_port()
+    result = run.runpytest_inprocess(*options, f"--redis-node-port={port}")
+    result.stdout.fnmatch_lines([f"E *Pass --hashslot-node-port {port}."])
 
 
 SPINNING_TEST = """
