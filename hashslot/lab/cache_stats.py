@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Collection
 from typing import TYPE_CHECKING
@@ -12,11 +13,53 @@ if TYPE_CHECKING:
     from hashslot.lab.samples import NodeStats
 
 _WINDOW_S = 10.0
+_Z_95 = 1.96
+"""Half the width of a 95 % confidence interval, in standard errors."""
 
 
 def compute_hit_rate(hits: int, misses: int) -> float | None:
     """Return the fraction of reads that were hits, or None if there was no read."""
     return round(hits / (hits + misses), 4) if hits + misses else None
+
+
+class CacheMeasurement(Struct, frozen=True):
+    """The hits among a load's reads, and the keys that all primaries hold. `is_full` says that all of them evict keys."""
+
+    shards: int
+    hits: int
+    reads: int
+    keys: int
+    is_full: bool = True
+    is_overloaded: bool = False
+
+    @property
+    def hit_rate(self) -> float:
+        """The fraction of the reads that were hits."""
+        return self.hits / self.reads
+
+    @property
+    def variance(self) -> float:
+        """The sampling variance of `hit_rate`. As Agresti and Caffo propose, it adds a hit and a miss, so it is never 0."""
+        rate = (self.hits + 1) / (self.reads + 2)
+        return rate * (1 - rate) / (self.reads + 2)
+
+    def __str__(self) -> str:
+        """Return the hit rate and the number of shards, such as "61.5 % on 3 shards"."""
+        return f"{self.hit_rate * 100:.1f} % on {self.shards} shard{'s' * (self.shards > 1)}"
+
+
+def judge_new_shard(before: CacheMeasurement, after: CacheMeasurement) -> str:
+    """Return a sentence that says whether a new shard has raised the hit rate, or why the measurements cannot show that."""
+    gain, margin = 100 * (after.hit_rate - before.hit_rate), 100 * _Z_95 * math.sqrt(before.variance + after.variance)
+    change = f"{gain:+.1f} ± {margin:.1f} points"
+    # A measurement that is overloaded or not yet full understates its hit rate, so only the second one may be either.
+    if gain > margin and before.is_full and not before.is_overloaded:
+        return f"Yes: {change}." if after.is_full and not after.is_overloaded else f"Yes: {change}, or more."
+    if before.is_overloaded or after.is_overloaded:
+        return "Unclear: the machine was overloaded."
+    if not (before.is_full and after.is_full):
+        return "Unclear: not every primary was full."
+    return f"No: {change}." if gain < -margin else f"No measurable change: {change}."
 
 
 class _CacheCounts(Struct, frozen=True):

@@ -15,7 +15,7 @@ from msgspec.structs import asdict, replace
 
 from hashslot.lab.actions import LabActions
 from hashslot.lab.auto_balance import BalancerSwitch
-from hashslot.lab.cache_stats import compute_hit_rate
+from hashslot.lab.cache_stats import CacheMeasurement, judge_new_shard
 from hashslot.lab.load import HOT_RANGE_SLOTS, LoadGenerator
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
@@ -60,20 +60,6 @@ class ExperimentStatus(Struct):
     state: str = "running"
     text: str = ""
     command: str = ""
-
-
-class _CacheMeasurement(Struct, frozen=True):
-    """The load's hit rate, and the keys that all primaries hold. `caveat` says why they may mislead, or is ""."""
-
-    shards: int
-    hit_rate: float
-    keys: int
-    caveat: str
-
-    def __str__(self) -> str:
-        """Return the hit rate and its conditions, such as "61.5 % on 3 shards"."""
-        caveat = f" ({self.caveat})" if self.caveat else ""
-        return f"{self.hit_rate * 100:.1f} % on {self.shards} shard{'s' * (self.shards > 1)}{caveat}"
 
 
 class ExperimentRunner:
@@ -259,7 +245,7 @@ class ExperimentRunner:
         try:
             self._status.command = await self._nodes.set_memory_limit(_CACHE_MAXMEMORY, "allkeys-lru")
             await self._perform("load", load=str(_CACHE_LOAD))
-            return await self._compare_hit_rates(f"{_CACHE_MAXMEMORY >> 20} MiB per node")
+            return await self._compare_hit_rates(f"a sample load and {_CACHE_MAXMEMORY >> 20} MiB per node")
         finally:
             if self._task is not None and not self._task.cancelling():
                 await self._perform("load", load=str(load))
@@ -274,11 +260,11 @@ class ExperimentRunner:
         await self._wait_until_healthy()
         after = await self._measure_cache(f"The hit rate was {before}. ")
         return (
-            f"With {conditions}, the hit rate went from {before} to {after}, and the keys held from {before.keys:,} to "
-            f"{after.keys:,}. The new shard stays."
+            f"{judge_new_shard(before, after)} With {conditions}, the hit rate went from {before} to {after}, and the keys "
+            f"from {before.keys:,} to {after.keys:,}. The shard stays."
         )
 
-    async def _measure_cache(self, preface: str) -> _CacheMeasurement:
+    async def _measure_cache(self, preface: str) -> CacheMeasurement:
         """Wait until all primaries evict keys, and measure the hit rate. `preface` precedes the steps' descriptions.
 
         Raises: ActionError if the load reads nothing.
@@ -302,12 +288,12 @@ class ExperimentRunner:
             await self._sleep(1.0)
             is_behind |= bool(monitor.frame["client"].get("behind"))
         # Waiting requests take memory from the keys, and a key is missed again while its write waits.
-        caveat = "overloaded" if is_behind or generator.error_count > errors else "" if is_full else "not yet full"
-        hit_rate = compute_hit_rate(generator.hit_count - hits, generator.miss_count - misses)
-        if hit_rate is None:
+        is_overloaded = is_behind or generator.error_count > errors
+        hits, misses = generator.hit_count - hits, generator.miss_count - misses
+        if not hits + misses:
             raise ActionError("The load has read nothing, so it has no hit rate. Raise its read ratio.")
         keys = sum(node["keys"] for node in monitor.frame["nodes"] if node["slots"])
-        return _CacheMeasurement(len(monitor.sample.slot_counts), hit_rate, keys, caveat)
+        return CacheMeasurement(len(monitor.sample.slot_counts), hits, hits + misses, keys, is_full, is_overloaded)
 
     # Steps ------------------------------------------------------------------------------------------------------------
 

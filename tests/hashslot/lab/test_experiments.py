@@ -78,7 +78,7 @@ def test_another_shard_raises_the_hit_rate(browser: Any) -> None:
         page.locator("#lost .note", has_text="Not checked during evictions").wait_for()
         assert page.is_visible("#hit-rate") and page.is_checked("[name=fill]")
         check_first_screen(page)
-        _, before, shards_before, after, shards_after, keys_before, keys_after = read_result(page)
+        *_, before, shards_before, after, shards_after, keys_before, keys_after = read_result(page)
         assert (shards_before, shards_after) == (2, 3) and 20 < before < after < 80 and keys_before < keys_after
         page.locator("#hit-rate").wait_for(state="hidden")  # The load and the limit have been restored.
         page.locator("#lost .note", has_text="checked writes").wait_for()

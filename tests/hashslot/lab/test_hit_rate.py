@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
-from hashslot.lab.cache_stats import CacheTracker
+from hashslot.lab.cache_stats import CacheMeasurement, CacheTracker, judge_new_shard
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.samples import NodeStats
@@ -30,6 +30,29 @@ def test_only_recent_changes_of_the_counters_count() -> None:
     restarted = replace(LIMITED, requests=4, hits=1, misses=3, evictions=0)
     tracker.on_node_stats(11, "a", later, restarted)
     assert (tracker.hit_rate, tracker.eviction_count, tracker.evicting) == (0.25, 5, set())
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "answer"),
+    [
+        ({}, {}, "Yes: +4.6 ± 1.4 points."),
+        ({}, {"is_full": False}, "Yes: +4.6 ± 1.4 points, or more."),
+        ({}, {"hits": 5900}, "No measurable change: +0.7 ± 1.4 points."),
+        ({"hits": 58, "reads": 100}, {"hits": 63, "reads": 100}, "No measurable change: +5.0 ± 13.4 points."),
+        ({"hits": 0, "reads": 1}, {"hits": 1, "reads": 2}, "No measurable change"),
+        ({}, {"hits": 5000}, "No: -8.3 ± 1.4 points."),
+        ({}, {"hits": 5000, "is_full": False}, "Unclear: not every primary"),
+        ({"is_full": False}, {}, "Unclear: not every primary"),
+        ({"is_overloaded": True}, {}, "Unclear: the machine was overloaded"),
+        ({}, {"is_overloaded": True}, "Yes: +4.6 ± 1.4 points, or more."),
+        ({}, {"hits": 5900, "is_overloaded": True}, "Unclear: the machine was overloaded"),
+    ],
+)
+def test_new_shard_helps_only_if_neither_chance_nor_warming_up_explains_the_gain(
+    before: Any, after: Any, answer: str
+) -> None:
+    three, four = CacheMeasurement(3, 5830, 10_000, 4181), CacheMeasurement(4, 6290, 10_000, 5316)
+    assert judge_new_shard(replace(three, **before), replace(four, **after)).startswith(answer)
 
 
 @pytest.mark.parametrize(("fill", "commands", "hit_rate"), [(True, "GET SET GET GET GET", 0.75), (False, "GET " * 4, 0)])
