@@ -16,6 +16,7 @@ from hashslot.gossip.ids import NodeId
 from hashslot.local.messages import NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.testing.processes import Key, NodeName
+from hashslot.testing.state import DataLoader
 from hashslot.testing.topology import ClusteredServers
 
 if TYPE_CHECKING:
@@ -40,6 +41,16 @@ class _SilentProgress:
 class MigratingCluster(ClusteredServers):
     """A test cluster whose slots can move."""
 
+    _move_count = 0
+    """How often slots have moved or begun to move."""
+
+    def _run_loader(self, fill: DataLoader, client: object) -> None:
+        """Call `fill`. Raises: ValueError if it moves slots, because a reset would then lose their keys."""
+        count = self._move_count
+        super()._run_loader(fill, client)
+        if self._move_count != count:
+            raise ValueError("A load function cannot move slots or change the shards. Do that in the test.")
+
     def move_slot(self, key: Key, to: NodeName) -> None:
         """Migrate the hash slot of `key`, with all its keys, and wait until every node knows the new owner.
 
@@ -47,7 +58,8 @@ class MigratingCluster(ClusteredServers):
             key: Any key in the slot.
             to: The target primary, or a key that it serves. Nothing happens if it already owns the slot.
 
-        Raises: ValueError if the slot is half migrated, or if another one is and a node is paused, partitioned or lagging.
+        Raises: ValueError if the target is no reachable primary or the slot is half migrated; also if another slot of either
+            node is, while any node is paused, partitioned or lagging.
         """
         target, source = self.node(to), self._find_primary(key)
         if source == target:
@@ -55,7 +67,8 @@ class MigratingCluster(ClusteredServers):
         slot = self._fetch_slot(key)
         if self._find_open_target(slot):
             raise ValueError(f"Slot {slot} is half migrated. Call finish_move() or undo_move() first.")
-        views = self._fetch_primary_views()
+        if target not in (views := self._fetch_primary_views()):
+            raise ValueError(f"Node {target.number} is not a reachable primary. Pass a key to select its primary.")
         # A node with an open slot takes part in no atomic migration.
         is_atomic = not any(view.migrating or view.importing for node, view in views.items() if node in (source, target))
         if not is_atomic:
@@ -105,6 +118,7 @@ class MigratingCluster(ClusteredServers):
         if open_target not in (None, target):
             raise ValueError(f"Slot {slot} is already moving to another node. Call finish_move() or undo_move() first.")
         self._record(f"start to move slot {slot} to", [target])
+        self._move_count += 1
         # The target goes first, so that it accepts the clients that the source redirects.
         self._execute([target], ["CLUSTER", "SETSLOT", slot, "IMPORTING", source.id])
         self._execute([source], ["CLUSTER", "SETSLOT", slot, "MIGRATING", target.id])
@@ -216,5 +230,6 @@ class MigratingCluster(ClusteredServers):
 
     def _wait_for_new_owners(self) -> None:
         """Wait until the nodes agree after a move, which may have given a shard its first slot or taken its last."""
+        self._move_count += 1
         self._wait_for_agreement()
         self._shard_count = sum(bool(slots) for slots, _ in self._fetch_layout(self._reachable_nodes[0]).values())

@@ -186,7 +186,7 @@ class ResettableServers(ClockedServers):
         login = {"username": CONTROL_USER, "password": details.secret} if details.restricts_default_user else {}
         client = self._get_data_client(**login)
         try:
-            fill(client)
+            self._run_loader(fill, client)
         finally:
             close_client(client)
         replies = self._execute(self.nodes, ["REHEARSE", "CHANGES", "NOKEYS"])
@@ -203,6 +203,10 @@ class ResettableServers(ClockedServers):
             self._layers.append(layer)
         if layer.changes_state:
             self._execute(self.nodes, ["REHEARSE", "PIN"])
+
+    def _run_loader(self, fill: DataLoader, client: object) -> None:
+        """Let `fill` write its data through `client`."""
+        fill(client)
 
     def _get_data_client(self, **options: Any) -> Any:
         """Return a client that can read and write the data."""

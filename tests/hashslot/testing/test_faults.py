@@ -358,10 +358,13 @@ def test_checkpoint_of_a_full_cache_evicts_few_keys(server, size):
     "write", [["RPUSH"], ["SADD"], ["ZADD", 1], ["XADD", "*", "f"], ["SET"]], ids=lambda write: write[0]
 )
 def test_copy_of_a_full_cache_neither_counts_nor_keeps_evicted_elements_alive(server, copy, write):
+    def read_all():
+        return {(key, client.dump(key)) for key in client.keys("*")}
+
     def fill(prefix):
         for number in range(60):
             client.execute_command(write[0], f"{prefix}:{number}", *write[1:], b"%*d" % (40_000, number))
-        return {key: client.dump(key) for key in client.keys()}
+        return read_all()
 
     with server.get_client() as client:
         client.config_set("maxmemory", client.info("memory")["used_memory"] + 2**21, "maxmemory-policy", "allkeys-lru")
@@ -370,7 +373,7 @@ def test_copy_of_a_full_cache_neither_counts_nor_keeps_evicted_elements_alive(se
         try:
             assert 0.8 * len(saved) < len(fill("new")) < 1.2 * len(saved)
             server.reset() if layer else server.lose_writes()
-            assert len(saved.items() & {key: client.dump(key) for key in client.keys()}.items()) > 0.8 * len(saved)
+            assert len(saved & read_all()) > 0.8 * len(saved)
         finally:
             server.drop_changes(layer)
         server.reset()

@@ -123,8 +123,9 @@ def test_invalid_requests_are_refused_with_a_remedy(cluster):
     refuse("no move to undo", cluster.undo_move, "a")
     refuse("from 0 to 16384", cluster.add_shard, slots=16_385)
     refuse("from 0 to 16", cluster.add_shard, replicas=-1)
+    refuse("not a reachable primary", cluster.move_slot, "a", cluster.replicas_of("b")[0])
     assert not cluster.is_disturbed
-    cluster.start_move("a", to="b")
+    refuse("load function cannot move", cluster.load, lambda _: cluster.start_move("a", to="b"))
     refuse("already moving", cluster.start_move, "a", to="c")
     refuse("half migrated", cluster.move_slot, "a", "c")
     refuse("half migrated", cluster.add_shard)
