@@ -12,7 +12,7 @@ from collections import Counter
 from msgspec.structs import replace
 
 from hashslot.node.native.choice import NATIVE
-from tests.system.generated.plan import generate_overlapping_plan, generate_plan
+from tests.system.generated.plan import generate_fixture_plan, generate_overlapping_plan, generate_plan
 from tests.system.generated.runner import Runner, describe_failure, reduce_plan
 from tests.system.generated.safeguards import REMOVALS
 
@@ -23,6 +23,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, help="how many seeds to play")
     parser.add_argument("--minutes", type=float, default=5, help="how long to go on without --seeds")
     parser.add_argument("--overlapping", action="store_true", help="play plans whose faults overlap and include power loss")
+    parser.add_argument("--fixture", action="store_true", help="play plans that call the methods of hashslot.Cluster")
     parser.add_argument("--without", default="", choices=REMOVALS, help="take out a safeguard, so that seeds should fail")
     parser.add_argument("--processes", action="store_true", help="run the nodes as real processes")
     parser.add_argument("--upgrade-from", default="", metavar="DIR", help="start on this built checkout, as processes")
@@ -32,12 +33,18 @@ def main() -> int:
     processes, deadline_s = options.processes or bool(options.upgrade_from), time.monotonic() + options.minutes * 60
     if processes and (options.overlapping or options.without):
         parser.error("--overlapping and --without need simulated nodes. Leave out --processes and --upgrade-from.")
+    if options.fixture and (processes or options.overlapping or options.without):
+        parser.error(
+            "--fixture starts nodes of its own. Leave out --overlapping, --without, --processes and --upgrade-from."
+        )
     totals: Counter[str] = Counter()
     with Runner() as runner:
         for seed in itertools.islice(itertools.count(options.first), options.seeds):
             if options.seeds is None and time.monotonic() > deadline_s:
                 break
-            if options.overlapping:
+            if options.fixture:
+                plan = generate_fixture_plan(seed, native=NATIVE)
+            elif options.overlapping:
                 plan = generate_overlapping_plan(seed, native=NATIVE)
             else:
                 plan = generate_plan(seed, native=NATIVE, processes=processes, upgrade_from=options.upgrade_from)

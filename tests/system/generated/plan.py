@@ -66,6 +66,8 @@ class Plan(Struct, frozen=True):
     """Whether each operation starts without waiting for the last one to end and for the cluster to recover."""
     removed_safeguard: str = ""
     """The safeguard that the nodes lack (`safeguards.py`), if the plan checks the test itself."""
+    is_on_fixture: bool = False
+    """Whether the operations are methods of a `hashslot.Cluster` (`fixture_run.py`)."""
 
     def describe(self) -> str:
         """Return the plan as text, with only the features that differ from the defaults."""
@@ -114,6 +116,10 @@ INTERRUPTED_OPERATIONS = {
     "start_atomic_migration": 4, "start_key_migration": 3, "move_slot_back_and_forth": 4, "start_failover": 2,
     "start_full_sync": 1, "start_rewrite": 1, "bump_epoch": 5, "send_misleading_setslot": 1, "override_owner": 1,
     "forget_replica": 1, "abandon_key_migration": 2, "open_and_close_spare_slot": 1,
+}  # fmt: skip
+FIXTURE_METHODS = {
+    "start_move": 5, "finish_move": 2, "undo_move": 2, "add_shard": 3, "remove_shard": 3, "kill": 2, "failover": 1,
+    "restart": 2, "reset": 1,
 }  # fmt: skip
 _FOCUSED_SHARE = 0.7
 _ROUNDS = 6
@@ -203,6 +209,21 @@ def generate_overlapping_plan(seed: int, *, native: bool = True) -> Plan:
     clients = ["append_and_read"] * (1 if features.is_focused else 3) + ["append_and_wait_for_copies", "change_indexes"]
     clients += ["bump_restarted_primaries"] * (random.random() < 0.6)
     return Plan(seed, features, _create_steps(random, clients), _create_steps(random, names), is_overlapping=True)
+
+
+def generate_fixture_plan(seed: int, *, native: bool = True) -> Plan:
+    """Return the plan of `seed` that calls the fixtures' methods. `native` says whether the native engine is available."""
+    random = Random(f"fixture {seed}")
+    features = Features(
+        native=random.random() < 0.7 and native,
+        shards=random.choice((1, 2, 2, 3)),
+        replicas=random.choice((0, 1, 1)),
+        tls=random.random() < 0.25,
+        acl=random.random() < 0.3,
+        appendfsync=random.choice(("", "", "everysec", "always")),
+        sync=random.random() < 0.4,
+    )
+    return Plan(seed, features, (), _create_steps(random, _choose(random, FIXTURE_METHODS, 12)), is_on_fixture=True)
 
 
 def _choose_round(random: Random) -> list[str]:

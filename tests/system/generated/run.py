@@ -1,4 +1,4 @@
-"""Plays one plan of either kind in this process."""
+"""Plays one plan of any kind in this process."""
 
 from __future__ import annotations
 
@@ -19,6 +19,10 @@ from tests.system.generated.world import World
 
 def play(plan: Plan, directory: Path, certificates: CertificateSet) -> Result:
     """Play `plan` with its files in `directory`. This patches the process, which cannot play another."""
+    if plan.is_on_fixture:
+        from tests.system.generated.fixture_run import play_on_fixture  # Other plans need not import redis-py.
+
+        return play_on_fixture(plan)
     platform = ProcessPlatform(directory) if plan.features.processes else SimulatedPlatform(plan.seed)
     if plan.features.small_thresholds:
         shrink_thresholds(Random(plan.seed))

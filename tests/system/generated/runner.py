@@ -66,6 +66,7 @@ def reduce_plan(plan: Plan, result: Result, play: Callable[[Plan], Result]) -> t
 def describe_failure(plan: Plan, result: Result) -> str:
     """Return the report of a failing plan, with the command that replays it."""
     options = " --processes" * plan.features.processes + " --overlapping" * plan.is_overlapping
+    options += " --fixture" * plan.is_on_fixture
     options += f" --without {plan.removed_safeguard}" * bool(plan.removed_safeguard)
     options += f" --upgrade-from {plan.features.upgrade_from}" * bool(plan.features.upgrade_from)
     replay = f"python -m tests.system.generated --first {plan.seed} --seeds 1{options} --log"

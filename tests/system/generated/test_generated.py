@@ -24,6 +24,7 @@ from tests.system.generated.plan import (
     Plan,
     Result,
     Step,
+    generate_fixture_plan,
     generate_overlapping_plan,
     generate_plan,
 )
@@ -34,6 +35,7 @@ from tests.system.generated.searches import CATALOG_CHANGES
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127, 800037, 800076, 3000111, 5000086, 6000135, 6000167, 6400146)
 PROCESS_SEEDS = (7,)
 OVERLAPPING_SEEDS = (0, 3, 6, 52, 121)
+FIXTURE_SEEDS = (359,)
 
 _WITHOUT_TEMPLATE = {
     "clients._copy_through_dump": ("RESTORE", "BF.LOADCHUNK", "CF.LOADCHUNK"),
@@ -78,6 +80,14 @@ def test_operations_are_invisible_to_the_clients_of_real_processes(runner: Runne
 @pytest.mark.parametrize("seed", OVERLAPPING_SEEDS)
 def test_overlapping_faults_lose_only_what_the_manual_allows(runner: Runner, seed: int) -> None:
     require_success(runner, generate_overlapping_plan(seed, native=NATIVE))
+
+
+@pytest.mark.real
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", FIXTURE_SEEDS)
+def test_resharding_a_fixture_keeps_every_write(runner: Runner, seed: int) -> None:
+    counts = require_success(runner, generate_fixture_plan(seed, native=NATIVE)).counts
+    assert all(counts[name] for name in ("start_move", "finish_move", "undo_move", "add_shard", "remove_shard"))
 
 
 def test_plan_with_power_losses_replays_exactly(runner: Runner) -> None:
