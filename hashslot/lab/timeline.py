@@ -179,6 +179,8 @@ class OutageTracker:
         """The time of the previous sample."""
         self.longest_s = 0.0
         self.last_s = 0.0
+        """The duration of the last outage. Of outages that overlap, the longest counts."""
+        self._last_end_s = 0.0
 
     @property
     def unavailable_slot_count(self) -> int:
@@ -201,10 +203,11 @@ class OutageTracker:
                 recovered.setdefault(since_s, []).append(slot)
         events = []
         for since_s, slots in sorted(recovered.items(), reverse=True):
-            self.last_s = sample.at_s - since_s
-            self.longest_s = max(self.longest_s, self.last_s)
+            duration_s = sample.at_s - since_s
+            self.last_s = max(self.last_s, duration_s) if since_s < self._last_end_s else duration_s
+            self.longest_s, self._last_end_s = max(self.longest_s, duration_s), sample.at_s
             events.append(
-                LabEvent(round(sample.at_s, 2), "outage", f"{_format_slots(slots)} unavailable for {self.last_s:.2f} s")
+                LabEvent(round(sample.at_s, 2), "outage", f"{_format_slots(slots)} unavailable for {duration_s:.2f} s")
             )
         self._since = {slot: self._since.get(slot, previous_s) for slot in unavailable}
         return events

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import io
+from types import SimpleNamespace
 
 from rich.console import Console
 
@@ -19,7 +20,7 @@ from hashslot.lab.samples import (
     parse_slot_migrations,
 )
 from hashslot.lab.terminal import TerminalView
-from hashslot.lab.timeline import LabEvent, RedirectTracker, WaitTracker, detect_events, find_owner_changes
+from hashslot.lab.timeline import LabEvent, OutageTracker, RedirectTracker, WaitTracker, detect_events, find_owner_changes
 from tests.hashslot.lab.samples import FIRST, HEALTHY, OK, A, B, C, format_cluster_nodes, make_sample
 
 
@@ -118,6 +119,24 @@ def test_outage_spans_from_the_last_served_sample_to_the_next() -> None:
     assert format_events(metrics.on_sample(silent, back)) == ["outage: slots 0-9999 (10,000) unavailable for 3.00 s"]
     result = metrics.build_frame(back, [], False)["figures"]
     assert (result["slots_without_owner"], result["last_outage_s"], result["longest_outage_s"]) == (0, 3.0, 3.0)
+
+
+def test_last_outage_is_the_longest_of_those_that_overlap() -> None:
+    """After a failover, the other shards may report CLUSTERDOWN a moment longer."""
+    tracker, durations = OutageTracker(), []
+    for at_s, ranges in (
+        (1, []),
+        (2, [(0, 0)]),
+        (3, [(0, 0)]),
+        (4, [(0, 1)]),
+        (5, [(1, 1)]),
+        (6, []),
+        (7, [(0, 0)]),
+        (8, []),
+    ):
+        tracker.on_sample(SimpleNamespace(at_s=at_s, unserved_ranges=ranges))
+        durations.append(tracker.last_s)
+    assert durations[4:] == [4, 4, 4, 2]
 
 
 def test_outages_of_different_lengths_are_reported_separately() -> None:
