@@ -19,6 +19,7 @@ from hashslot.node.commands.common import build_save_options, check_may_propagat
 from hashslot.node.commands.server.rehearse_clock import set_clock
 from hashslot.node.keyspace.database import Database, Value
 from hashslot.node.keyspace.memory_accounts import IS_ESTIMATED, MemoryAccount
+from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
 from hashslot.node.persistence.payload import dump, dump_functions, restore
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args
@@ -30,6 +31,7 @@ from hashslot.node.settings.setting_types import AnySetting, to_bytes
 from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.node.types import copy_value
 from hashslot.node.types.hash import Hash
+from hashslot.node.types.string import STRING_TYPES
 
 if TYPE_CHECKING:
     from hashslot.node.assembly.node import Node
@@ -39,6 +41,8 @@ _FLUSH_THRESHOLD = 1000
 """With more surplus keys than this, RESET flushes the database instead of deleting them one by one."""
 _REPLICA_TIMEOUT_MS = 5000
 """How long RESET waits for replicas to reset too."""
+_LOSSLESS = SaveOptions(version=RDB_VERSION_FIELD_EXPIRY)
+"""The default options would drop the expiry times of hash fields."""
 
 
 def rehearse_keep(ctx: Context, args: Args) -> Reply:
@@ -259,14 +263,14 @@ def _copy_data(ctx: Context) -> BaselineData:
 
 def _copy_without_sharing(value: Value) -> Value | DumpedValue:
     """Return `value` in a form that keeps none of the native keyspace's memory alive. Reading a string has copied it."""
-    return value if type(value) in (bytes, int) else DumpedValue(dump(value))
+    return copy_value(value) if type(value) in STRING_TYPES else DumpedValue(dump(value, _LOSSLESS))
 
 
 def _is_unchanged(current: Value, saved: Value | DumpedValue) -> bool:
     """Return whether the `current` value of a key equals its `saved` one."""
     if isinstance(saved, DumpedValue):  # Restoring it may have changed the order of its elements.
-        return (payload := dump(current)) == saved.payload or payload == dump(restore(saved.payload))
-    return _are_values_equal([current], [saved]) or dump(current) == dump(saved)
+        return (payload := dump(current, _LOSSLESS)) == saved.payload or payload == dump(restore(saved.payload), _LOSSLESS)
+    return _are_values_equal([current], [saved]) or dump(current, _LOSSLESS) == dump(saved, _LOSSLESS)
 
 
 def _get_change_marker(ctx: Context) -> tuple[int, ...]:

@@ -378,3 +378,16 @@ def test_copy_of_a_full_cache_neither_counts_nor_keeps_evicted_elements_alive(se
             server.drop_changes(layer)
         server.reset()
         assert client.info("memory")["mem_not_counted_for_evict"] < 50_000
+
+
+@pytest.mark.parametrize("maxmemory", [0, "100mb"])
+def test_lost_writes_include_changes_to_the_ttls_of_hash_fields(server, maxmemory):
+    with server.get_client() as client:
+        client.config_set("maxmemory", maxmemory)
+        client.hset("h", mapping={"a": 1, "b": 2})
+        client.hexpire("h", 1000, "a")
+        server.checkpoint()
+        client.hexpire("h", 50, "a", "b")
+        server.lose_writes()
+        first, second = client.httl("h", "a", "b")
+        assert first > 900 and second == -1
