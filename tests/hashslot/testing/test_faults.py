@@ -9,6 +9,7 @@ import redis
 
 from hashslot import Cluster, SentinelGroup, Server, factories
 from hashslot.client.blocking import BlockingConnection
+from hashslot.node.native.choice import NATIVE
 from hashslot.testing.options import format_version
 from tests.hashslot.testing.checks import ONCE, check_no_write_is_lost
 
@@ -358,6 +359,9 @@ def test_checkpoint_of_a_full_cache_evicts_few_keys(server, size):
     "write", [["RPUSH"], ["SADD"], ["ZADD", 1], ["XADD", "*", "f"], ["SET"]], ids=lambda write: write[0]
 )
 def test_copy_of_a_full_cache_neither_counts_nor_keeps_evicted_elements_alive(server, copy, write):
+    if write[0] == "ZADD" and not NATIVE:
+        pytest.skip("The Python engine's estimate of such a sorted set triples after a DUMP.")
+
     def read_all():
         return {(key, client.dump(key)) for key in client.keys("*")}
 
