@@ -21,9 +21,14 @@ def _count_working_replicas(primary: Member) -> int:
 
 
 def _is_needed_in_sync(core: ClusterCore, primary: Member) -> bool:
-    """Return whether `primary` is synchronous and has no other replica in its in-sync set than this one."""
+    """Return whether this replica may have the last copy of the writes of `primary`, in synchronous mode.
+
+    That is so if the in-sync set has no other replica, or if the link is down, because the set may have failed since.
+    """
     members = in_sync_set.list_in_sync_replicas(core, primary)
-    return members is not None and all(node == core.myself.id for node in members)
+    if members is None:
+        return False
+    return set(members) <= {core.myself.id} or (core.myself.id in members and not core.replication_link.connected)
 
 
 def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:

@@ -96,7 +96,8 @@ SUPPORTED = {
         "Time limit of CLUSTER FAILOVER in milliseconds. Writes are paused for at most twice as long."
     ),
     "cluster-migration-barrier": (
-        "Number of healthy replicas that must remain with a primary for another one to migrate away."
+        "Number of healthy replicas that must remain with a primary for another one to migrate away. A member of an "
+        "in-sync set migrates only while it is connected to its primary, and another member remains."
     ),
     "cluster-node-timeout": (
         "Milliseconds without a response after which a node is considered failing. A failover takes slightly longer than "

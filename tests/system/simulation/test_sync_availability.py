@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError, DropSilentLink
-from hashslot.cluster.failover import elections, lease, voting
+from hashslot.cluster.failover import elections, lease, replica_migration, voting
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_waits
 from hashslot.gossip.members import Member
@@ -323,3 +323,22 @@ def test_replica_checks_its_link_when_its_primary_restarts_without_being_flagged
     shard.primary.start()
     shard.world.run_until(lambda: is_active(shard.primary), 3 * TIMEOUT_MS)
     assert len(checks) == 1
+
+
+@pytest.mark.parametrize("loses_its_primary", [False, True])
+def test_member_migrates_to_an_orphaned_primary_only_while_its_link_is_up(loses_its_primary: bool) -> None:
+    """Its primary and its sibling may have died just before the move, which would then erase the last copy."""
+    shard = Shard(replicas=2)
+    world, (orphans, *donors) = shard.world, shard.list_replicas()
+    migrant = min(donors[0] + donors[1], key=lambda host: host.id)
+    own_shard = migrant.cluster.shard_name
+    for host in orphans:
+        host.kill()
+    world.run_until(lambda: bool(migrant.cluster.orphaned_since_ms), 5 * TIMEOUT_MS)
+    world.run(replica_migration.DELAY_MS - 500)
+    if loses_its_primary:
+        for host in world.hosts:
+            if host is not migrant and host.cluster.shard_name == own_shard:
+                host.kill()
+    world.run(1000)
+    assert (migrant.cluster.shard_name == own_shard) == loses_its_primary
