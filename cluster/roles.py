@@ -31,7 +31,10 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
     if primary is not None and primary.in_handshake:  # Its ID is temporary.
         primary = None
     if not sender.is_replica:
-        _demote_member(core, sender, primary, header)
+        is_in_shard = primary is not None and primary.shard_id is not None and primary.shard_id == sender.shard_id
+        if is_in_shard and sender.slot_count and header.config_epoch < sender.config_epoch >= header.current_epoch:
+            return  # It sent this before its election, of which an UPDATE has brought the news. A successor needs an epoch.
+        _demote_member(core, sender, primary, header, same_shard=is_in_shard)
     if primary is not None and primary is not sender and sender.primary is not primary:
         changes_shard = _is_from_other_shard(sender, primary)
         core.gossip.members.set_primary(sender, primary)
@@ -100,13 +103,14 @@ def follow_new_primary(core: ClusterCore) -> None:
         replicate(core, successor)
 
 
-def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, header: BusHeader) -> None:
+def _demote_member(
+    core: ClusterCore, sender: Member, primary: Member | None, header: BusHeader, *, same_shard: bool
+) -> None:
     """Record that `sender`, so far known as a primary, has become a replica of `primary` (None if unknown).
 
     If both are in one shard, this was a failover, and the slots of `sender` pass to `primary`. If they are not, or if
     `header` has an outdated config epoch, the slots become unassigned.
     """
-    same_shard = primary is not None and primary.shard_id is not None and primary.shard_id == sender.shard_id
     if primary is not None and same_shard and primary is not core.myself:
         # A failover within the shard that the new primary has not announced yet.
         if sender.config_epoch > header.config_epoch:

@@ -8,7 +8,7 @@ and moves that involve a node without handover numbers. Only claims by primaries
 - A claim takes a slot from another shard only if its sender has this node's number for the slot (`handovers.py`). A
   sender without numbers is taken to have it, except in an UPDATE about a move between two shards that have them.
 - A newcomer takes no slots from a healthy owner (`transfers.get_protected_bits`), and a primary that is outside its
-  synchronous shard's in-sync set takes none at all. The owner outbids them, so that they stop claiming the slots.
+  synchronous shard's in-sync set takes none from any. The owner outbids them, so that they stop claiming the slots.
 - A successor likewise outbids a predecessor that returns with a higher epoch, which the voters had not heard of.
 - An UPDATE names a slot only under an epoch in which its owner has claimed it. All other slots are `unclaimed`.
 """
@@ -34,7 +34,7 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
     """
     if _differs_from_slot_map(core, sender, header) or _is_new_epoch(sender, header.config_epoch):
         claimed = int.from_bytes(header.slots, "little")
-        if sender.is_primary and epochs.is_plausible(core, header.config_epoch):
+        if header.primary is None and epochs.is_plausible(core, header.config_epoch):
             apply_claim(core, sender, header.config_epoch, claimed, current, now_ms)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if not sender.slot_count and header.slots == NO_SLOTS and sender.handovers is not None:
@@ -167,7 +167,7 @@ def apply_claim(
     is_deposed, header = sync_queries.is_deposed(core, claimant), claimant.verified_header
     if inherited and claimant.id == core.succession.predecessor and epochs.may_bump(core, now_ms):
         is_deposed, core.succession.predecessor = True, None  # Only once, in case it has the same belief about this node.
-    refused = ALL_SLOTS if is_deposed else transfers.get_protected_bits(core, claimant)
+    refused = sum(map(slotmap.bits, slotmap.owners())) if is_deposed else transfers.get_protected_bits(core, claimant)
     if (won | inherited) & refused:
         description = f"claim by {claimant.display_name}, which may not take slots, in epoch {epoch}"
         verification.log_rejection(core.gossip, description, claimant.link, now_ms)

@@ -183,6 +183,16 @@ def test_update_about_a_new_epoch_does_not_name_a_shard_in_a_record():
     assert fake.cluster.handovers.table.records == [record._replace(shard=B)]
 
 
+def test_ping_from_before_an_election_does_not_leave_the_winners_slots_unowned():
+    fake = FakeCluster()
+    fake[D].send_update(E, 9, SLOTS[B])
+    fake[E].answer()
+    assert fake.owner(THEIRS) == E and fake.cluster.members[E].is_primary
+    fake[B].claim(20)
+    fake[E].answer()
+    assert fake.owner(THEIRS) == B and fake.cluster.members[E].is_replica, "a later demotion counts"
+
+
 @BOTH_KINDS
 def test_unclaimed_mark_is_cleared_when_the_owner_claims_the_slot_again(redis):
     fake = FakeCluster(redis=redis)
