@@ -220,10 +220,7 @@ def merge_records(core: ClusterCore, sender: Member, status: HandoverStatus, now
     if status.digest and not status.records:
         return 0  # This node's numbers have changed since the sender last saw their digest.
     allowed = ~transfers.get_protected_bits(core, sender)
-    news = _select_news(core, set(status.records).difference(state.table.records), allowed)
-    _apply_records(core, news, now_ms)
-    # The sender may have missed an override. Until the named shard claims the slots, no UPDATE may say that it does.
-    core.slotmap.unclaimed |= records_to_bits(each for each in news if each.shard not in (NO_SHARD, core.shard_name))
+    _apply_records(core, _select_news(core, set(status.records).difference(state.table.records), allowed), now_ms)
     if status.digest == state.digest:
         return ALL_SLOTS
     own, other = set(state.table.records), set(status.records)
@@ -278,6 +275,8 @@ def _apply_records(core: ClusterCore, records: list[Record], now_ms: int) -> Non
             pacing.record_foreign_move(core, bits, owner, now_ms)
         else:
             transfers.transfer_slots(core, bits, owner)
+        if owner is not None and owner is not myself:  # This node may have missed an override, or a change of shard.
+            slotmap.unclaimed |= bits
         if gained:
             _on_slots_received(core, gained, now_ms)
 

@@ -174,6 +174,14 @@ def test_slots_that_a_presumed_successor_inherits_are_not_advertised_until_it_cl
     assert fake.cluster.slotmap.claimed_bits(E) == 1 << THEIRS
 
 
+def test_slots_of_a_record_are_not_advertised_for_the_own_primary_until_it_claims_them():
+    """A replica can be wrong about its shard if it has heard of its primary only by an UPDATE."""
+    fake = FakeCluster()
+    fake[C].send_update(D, 9, SLOTS[ME])
+    fake[B].learn(RECEIVED).answer()
+    assert fake.owner(THEIRS) == D and not fake.cluster.slotmap.claimed_bits(D) >> THEIRS & 1
+
+
 def test_update_about_a_new_epoch_does_not_name_a_shard_in_a_record():
     fake = FakeCluster()
     fake.spread(record := Record(OTHERS, OTHERS, 2, C))

@@ -12,6 +12,7 @@ before it is saved, and epochs never decrease. This module adds these invariants
 - Only one node at a time acknowledges writes to a slot: never while another serves it with a higher *rank* (handover
   number, then config epoch), and never with a lower rank than an earlier acknowledgement.
 - Only one shard ever owns a slot under one handover number, unless an operator overrides that.
+- An UPDATE about a third node names only slots that this node has owned in the stated epoch.
 - No epoch is ever adopted from a node that is not a member.
 """
 
@@ -31,7 +32,7 @@ from hashslot.cluster.synchronous.sync_queries import is_in_sync
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER
-from hashslot.gossip.messages import NodeFlag
+from hashslot.gossip.messages import Message, NodeFlag, Update
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
@@ -215,6 +216,19 @@ class FaultRun(CheckedWorld):
                 self.clock.call_later(self.network.draw_delay_ms(), other.on_primary_write)
 
     # Checks -------------------------------------------------------------------------------------------------------
+
+    def check_message(self, node: SimNode, link: int, message: Message) -> None:
+        super().check_message(node, link, message)
+        if isinstance(message, Update) and self.checks_owners and not self.lenient:
+            receiver = node.cluster.member_of_link(link)
+            for host in self.hosts:
+                if host.id == message.node and host is not node and (receiver is None or receiver.id != host.id):
+                    owned = self._owned.get(message.config_epoch, {}).get(host.name, 0)
+                    extra = int.from_bytes(message.slots, "little") & ~(owned | host.cluster.slotmap.bits(host.id))
+                    assert not extra, (
+                        f"{node.name} says that {host.name} owns slot {extra.bit_length() - 1} in epoch "
+                        f"{message.config_epoch}, {self}"
+                    )
 
     def check_disk(self, node: FaultRunNode, before: SavedState | None, after: SavedState) -> None:
         """Check that a new version of nodes.conf does not move any epoch or vote backwards."""
