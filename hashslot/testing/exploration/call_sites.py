@@ -6,36 +6,29 @@ they see the stack on which the coroutine is created, even if another task runs 
 
 from __future__ import annotations
 
-import asyncio
-import functools
-import inspect
 import os
 import sys
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from importlib import import_module
-from types import FrameType, FunctionType
+from types import FrameType
 from typing import Any
 
 from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.recent_requests import RecentRequests, shorten_request
 from hashslot.node.rehearse.trace import Arrived, CommandRan
+from hashslot.testing.exploration.client_patches import CLIENT_PACKAGES, Method, list_classes, wrap_methods
 from hashslot.testing.exploration.client_settings import read_retries, read_timeout_s
 from hashslot.testing.exploration.origins import CallOrigin, find_origin
 
 LIBRARY_SEPARATOR = ", through "
 """In `Call.site`, between the line of the application and that of a library."""
-CLIENT_PACKAGES = ("redis", "valkey")
 _TRANSPARENT_PACKAGES = frozenset((*CLIENT_PACKAGES, "hashslot", "opentelemetry", "wrapt"))
 """Their lines say nothing about the origin of a request."""
 _MODULES = ("client", "cluster", "asyncio.client", "asyncio.cluster")
 _METHOD = "execute_command"
 _RUNNER_PACKAGES = frozenset(("_pytest", "pluggy", "pytest_asyncio"))
-
-_Observer = Callable[[object, Sequence[object], Mapping[str, object]], None]
-"""Receives the instance, the arguments and the keyword arguments of a call."""
 
 
 @dataclass(slots=True)
@@ -78,10 +71,26 @@ class CallLog:
     @contextmanager
     def observe(self) -> Iterator[None]:
         """Log the calls inside the context."""
-        with ExitStack() as patches:
-            for owner in _list_client_classes():
-                patches.enter_context(_observe_method(owner, functools.partial(self._on_command, owner)))
-            yield
+        is_active = True
+
+        def wrap(owner: type, original: Method) -> Method:
+            """Return the replacement for `original`, the `execute_command` of `owner`."""
+
+            def log_and_call(client: object, /, *args: Any, **kwargs: Any) -> Any:
+                """Call the method. An object may keep this wrapper after the context has ended."""
+                if is_active:
+                    self._on_command(owner, client, args, kwargs)
+                return original(client, *args, **kwargs)
+
+            return log_and_call
+
+        # The strategies of a cluster's pipeline only receive the pipeline's calls.
+        owners = (owner for owner in list_classes(*_MODULES) if not owner.__name__.endswith("Strategy"))
+        try:
+            with wrap_methods(owners, _METHOD, wrap):
+                yield
+        finally:
+            is_active = False
 
     def _on_command(self, owner: type, client: object, args: Sequence[object], options: Mapping[str, object]) -> None:
         """Log a call of the `execute_command` that the class `owner` defines."""
@@ -93,70 +102,6 @@ class CallLog:
             return  # It passes on the call of a cluster client, which has the settings.
         settings = read_timeout_s(client, owner.__module__), read_retries(client, owner.__module__, options)
         calls.append(Call(ticks_ns(), *_describe_stack(sys._getframe()), *settings))
-
-
-@functools.cache
-def list_classes(module: str) -> set[type]:
-    """Return the classes that `module` defines, if it is installed."""
-    with suppress(ImportError):
-        members = vars(import_module(module)).values()
-        return {member for member in members if isinstance(member, type) and member.__module__ == module}
-    return set()
-
-
-@functools.cache
-def _list_client_classes() -> set[type]:
-    """Return the classes of the installed client libraries that receive commands, without the strategies of pipelines."""
-    modules = [f"{package}.{module}" for package in CLIENT_PACKAGES for module in _MODULES]
-    classes = [owner for module in modules for owner in list_classes(module)]
-    return {owner for owner in classes if _METHOD in vars(owner) and not owner.__name__.endswith("Strategy")}
-
-
-@contextmanager
-def _observe_method(owner: type, observer: _Observer) -> Iterator[None]:
-    """Pass each call of the `execute_command` of `owner` to `observer`, inside the context."""
-    holder, name, original = _find_function(owner)
-    is_active = True
-
-    @functools.wraps(original)
-    def observe_and_call(instance: object, /, *args: Any, **kwargs: Any) -> Any:
-        """Call the method. An object may keep this wrapper after the context has ended."""
-        if is_active:
-            observer(instance, args, kwargs)
-        return original(instance, *args, **kwargs)
-
-    if type(original) is FunctionType and not hasattr(original, "mock"):  # A test may have put a mock there.
-        if inspect.iscoroutinefunction(original):
-            _mark_coroutine_function(observe_and_call)
-        setattr(holder, name, observe_and_call)
-    try:
-        yield
-    finally:
-        is_active = False
-        holder, name, current = _find_function(owner)
-        if current is observe_and_call:
-            setattr(holder, name, original)
-
-
-def _find_function(owner: type) -> tuple[object, str, Any]:
-    """Return the object and the attribute that hold the `execute_command` of `owner`, and the function itself.
-
-    Instrumentation such as OpenTelemetry's puts wrapt's proxies around it. They must stay outermost, or they would lose
-    their instance, and could not be removed.
-    """
-    holder: object = owner
-    name, function = _METHOD, vars(owner).get(_METHOD)
-    while type(function) is not FunctionType and isinstance(function, FunctionType) and hasattr(function, "__wrapped__"):
-        holder, name, function = function, "__wrapped__", function.__wrapped__
-    return holder, name, function
-
-
-def _mark_coroutine_function(function: Any) -> None:
-    """Declare that `function` returns a coroutine, so that `unittest.mock` replaces it with an `AsyncMock`."""
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(function)
-    else:
-        function._is_coroutine = vars(asyncio.coroutines)["_is_coroutine"]
 
 
 def _encode_argument(arg: object) -> bytes:

@@ -7,22 +7,20 @@ closes the connection whose reply it withholds, and the client's read raises a t
 from __future__ import annotations
 
 import asyncio
-import functools
 import inspect
 import threading
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from importlib import import_module
-from types import FunctionType
 from typing import Any
 
-from hashslot.testing.exploration.call_sites import CLIENT_PACKAGES, list_classes
+from hashslot.testing.exploration.client_patches import Method, list_classes, wrap_methods
 
 
 @contextmanager
 def skip_backoff() -> Iterator[None]:
     """Make clients retry at once inside the context."""
-    with _wrap_methods(("backoff",), "compute", lambda package, original: lambda *args, **kwargs: 0):
+    with wrap_methods(list_classes("backoff"), "compute", lambda owner, original: lambda *args, **kwargs: 0):
         yield
 
 
@@ -39,7 +37,7 @@ class EarlyTimeout:
     @contextmanager
     def observe(self) -> Iterator[None]:
         """Watch the clients' reads inside the context."""
-        with _wrap_methods(("connection", "asyncio.connection"), "read_response", self._wrap):
+        with wrap_methods(list_classes("connection", "asyncio.connection"), "read_response", self._wrap):
             yield
 
     def arm(self) -> bool:
@@ -48,8 +46,9 @@ class EarlyTimeout:
         self._is_armed = bool(reads) and all(reads)
         return self._is_armed
 
-    def _wrap(self, package: str, original: Callable[..., Any]) -> Callable[..., Any]:
-        """Return the replacement for `original`, a `read_response` of `package`."""
+    def _wrap(self, owner: type, original: Method) -> Method:
+        """Return the replacement for `original`, the `read_response` of `owner`."""
+        package = owner.__module__.partition(".")[0]
 
         def read(connection: object, /, *args: Any, **kwargs: Any) -> Any:
             """Read a reply."""
@@ -94,27 +93,3 @@ def _has_timer_within(seconds: float) -> bool:
     loop = asyncio.get_running_loop()
     timers = getattr(loop, "_scheduled", None)
     return timers is None or any(not timer.cancelled() and timer.when() <= loop.time() + seconds for timer in timers)
-
-
-@contextmanager
-def _wrap_methods(
-    modules: tuple[str, ...], name: str, wrap: Callable[[str, Callable[..., Any]], Callable[..., Any]]
-) -> Iterator[None]:
-    """Replace the method `name` of all classes in the installed clients' `modules`, inside the context.
-
-    `wrap` receives the package's name and the method, and returns the replacement. Mocks are left alone.
-    """
-
-    def restore(owner: type, wrapper: object, original: object) -> None:
-        """Put `original` back, unless the test has replaced `wrapper`."""
-        if vars(owner).get(name) is wrapper:
-            setattr(owner, name, original)
-
-    with ExitStack() as patches:
-        for path in (f"{package}.{module}" for package in CLIENT_PACKAGES for module in modules):
-            for owner in list_classes(path):
-                if type(original := vars(owner).get(name)) is FunctionType and not hasattr(original, "mock"):
-                    wrapper = functools.wraps(original)(wrap(path.partition(".")[0], original))
-                    setattr(owner, name, wrapper)
-                    patches.callback(restore, owner, wrapper, original)
-        yield
