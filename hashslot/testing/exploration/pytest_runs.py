@@ -11,7 +11,7 @@ import copy
 import inspect
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from importlib import import_module
 from typing import Any, Literal
@@ -27,6 +27,7 @@ from hashslot.testing.exploration.report import format_report, list_entries
 from hashslot.testing.exploration.runs import ExplorationError, Run, describe_error, inject_in_background, show_progress
 from hashslot.testing.exploration.time_limit import choose_limit_s, limit_time
 from hashslot.testing.isolation import SessionServers
+from hashslot.testing.unittest_cases import surround_test_method
 
 _INTERRUPTS = (pytest.exit.Exception, KeyboardInterrupt, bdb.BdbQuit)
 
@@ -50,11 +51,17 @@ class ExploredTest:
         self.is_finishing = False
 
     def explore_whole_body(self, session: SessionServers) -> None:
-        """Begin a block on all running servers, unless a marker leaves the test out. Closing `run.whole_body` ends it."""
+        """Make the test's body a block. As with fixtures, the `setUp` and `tearDown` of a unittest case get no faults."""
+        if not surround_test_method(self._item, partial(self._begin_blocks, session)):
+            self._begin_blocks(session)
+
+    def _begin_blocks(self, session: SessionServers) -> ExitStack:
+        """Begin a block on all running servers, unless the test is left out. Return `run.whole_body`, which ends them."""
         for servers, fixture in session.running.items():
-            if self._options.body is not None:
+            if self._options.body is not None and not self.run.has_own_blocks:
                 block = self.run.create_block(servers.exploration_target, self._options.body, fixture)
                 self.run.whole_body.enter_context(inject_in_background(block))
+        return self.run.whole_body
 
     def record(self, call: pytest.CallInfo[None]) -> None:
         """Add the result of `call`, a phase of the test or a subtest, to the current run."""

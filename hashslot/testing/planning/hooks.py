@@ -9,6 +9,7 @@ import pytest
 
 from hashslot.plan.options import PlanError
 from hashslot.testing.planning.recording import SuiteRecorder
+from hashslot.testing.unittest_cases import surround_test_method
 
 _OUTPUT_NAME = "hashslot_plan"
 _ACCEPT_OPTION = "hashslot_plan_accept"
@@ -55,7 +56,8 @@ class SuitePlanner:
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Iterator[None]:
         """Record the body of `item`."""
-        with self.recorder.attribute_to(item.nodeid, is_body=True):
+        has_setup = surround_test_method(item, self.recorder.enter_body)
+        with self.recorder.attribute_to(item.nodeid, is_body=not has_setup):
             yield
 
     @pytest.hookimpl(optionalhook=True)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -75,9 +75,21 @@ class SuiteRecorder:
         """Count the commands inside the context for `test`. Outside its body, FLUSHALL is cleanup and is left out."""
         self._test, self._is_body = test, is_body
         yield
+        self._read_all()
+        self.calls.clear()
+
+    def enter_body(self) -> ExitStack:
+        """Count the commands for the current test's body, until the result is closed."""
+        self._read_all()
+        self._is_body, ending = True, ExitStack()
+        ending.callback(setattr, self, "_is_body", False)
+        ending.callback(self._read_all)
+        return ending
+
+    def _read_all(self) -> None:
+        """Read the new commands of all traces."""
         for trace in self._traces:
             self._read(trace)
-        self.calls.clear()
 
     def _read(self, trace: _FollowedTrace) -> None:
         """Add the new commands of `trace` to its batches."""

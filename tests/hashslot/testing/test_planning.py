@@ -127,3 +127,27 @@ def test_check_passes_with_broadcast_commands_and_accepted_problems(run):
     assert result.ret == 0
     refused = run.runpytest_inprocess("--hashslot-plan", "--hashslot-plan-accept=MGET")
     assert refused.ret == pytest.ExitCode.USAGE_ERROR and "The kinds are cross-slot" in refused.stderr.str()
+
+
+def test_flush_is_ignored_in_the_setup_and_teardown_of_a_unittest_case(run):
+    run.makepyfile(
+        """
+        import unittest, pytest
+
+        class TestCase(unittest.TestCase):
+            @pytest.fixture(autouse=True)
+            def connect(self, redis_node):
+                self.client = redis_node
+
+            def setUp(self):
+                self.client.flushdb()
+
+            tearDown = setUp
+
+            def test_flush(self):
+                self.client.set("a", 1)
+                self.client.flushall()
+        """
+    )
+    output = run.runpytest_inprocess("--hashslot-plan").stdout.str()
+    assert "1  FLUSHALL" in output and "FLUSHDB" not in output

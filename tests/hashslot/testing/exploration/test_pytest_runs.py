@@ -125,6 +125,32 @@ def test_flag_explores_whole_bodies(run):
     run.runpytest_inprocess(*replay.split()).stdout.fnmatch_lines(["E *assert 2 == 1"])
 
 
+def test_setup_and_teardown_of_unittest_cases_get_no_faults(run):
+    run.makepyfile(
+        test_old="""
+        import os, unittest, redis
+
+        class TestPlain(unittest.TestCase):
+            def setUp(self):
+                self.client = redis.Redis.from_url(os.environ["APP_URL"])
+                self.addCleanup(self.client.close)
+                self.client.incr("before")
+
+            def tearDown(self):
+                self.client.incr("after")
+
+            def test_get(self):
+                self.client.get("k")
+
+        class TestAsync(TestPlain, unittest.IsolatedAsyncioTestCase):
+            async def test_get(self):
+                self.client.get("k")
+        """
+    )
+    result = run.runpytest_inprocess("--hashslot-explore", "--hashslot-explore-faults=closed", "--hashslot-env=APP_URL")
+    result.stdout.fnmatch_lines(["Runs with faults in 2 tests: 0 passed, 0 failed, and 2 ended *"])
+
+
 def test_flag_takes_options_from_the_ini_file_the_command_line_and_markers(run):
     run.makeconftest(CONFTEST)
     run.makeini(
