@@ -76,7 +76,7 @@ class Explorer:
     """Plans the runs of one test."""
 
     def __init__(self, replayed: RunPlan | None = None) -> None:
-        """Explore the test, or run only the plan `replayed`."""
+        """Explore the test, or inject only the faults of `replayed`."""
         self.findings = Findings()
         self._runs = self._explore() if replayed is None else self._replay(replayed)
         self.plan: RunPlan | None = next(self._runs)
@@ -90,10 +90,16 @@ class Explorer:
             self.plan = None
 
     def _replay(self, plan: RunPlan) -> Runs:
-        """Run only `plan`."""
+        """Run `plan`. Unless it fails, a run without faults follows, because a warning needs that comparison."""
         result = yield plan
         self.findings.requests = len(plan.injections)
         _judge(self.findings, result, plan, is_poll=False)
+        if len(plan.injections) == 1 and result.has_fired and not self.findings.failures:
+            usual = yield RunPlan()
+            if usual.error is not None:
+                self.findings.failures[None] = [usual]
+            elif plan.block in usual.blocks:
+                _add_warnings(self.findings, Baseline(usual.blocks[plan.block]), result)
 
     def _explore(self) -> Runs:
         """Run the test twice without faults, and then explore each of its blocks."""
@@ -135,6 +141,15 @@ def _judge(findings: Findings, result: RunResult, place: Hashable, *, is_poll: b
         cause = "the client did not time out" if result.recording.waited_s else "its request was not sent"
         findings.gaps.append(f"The fault {result.plan} did not fire: {cause}.")
     return False
+
+
+def _add_warnings(findings: Findings, baseline: Baseline, result: RunResult) -> None:
+    """Add the damage in `result`, unless the assertion of an explicit block has failed, which says more."""
+    options = result.recording.options
+    if result.error is None or result.has_raised_injected_error or options.counts_errors:
+        for effect in baseline.compare(result):
+            findings.warnings.setdefault(f"{effect.kind} {effect.request.place}", []).append(effect)
+            findings.is_strict |= options.strict
 
 
 class _BlockExplorer:
@@ -220,19 +235,12 @@ class _BlockExplorer:
                     )
                     continue
                 has_passed = _judge(self._findings, result, (earlier_place, loop), is_poll=is_poll or follows_poll)
-                self._add_warnings(result)
+                _add_warnings(self._findings, self._baseline, result)
                 if fault in REPLY_FAULTS and request.has_effect and request.call and request.call.retries == 0:
                     self._note(_NO_RETRIES)
                 if has_passed and self._options.pairs and not earlier and fault not in LASTING_FAULTS:
                     self._survived.append((result, (earlier_place, loop), is_poll))
         self._findings.requests += 0 if earlier else len(tried)
-
-    def _add_warnings(self, result: RunResult) -> None:
-        """Add the damage in `result`, unless the assertion of an explicit block has failed, which says more."""
-        if result.error is None or result.has_raised_injected_error or self._options.counts_errors:
-            for effect in self._baseline.compare(result):
-                self._findings.warnings.setdefault(f"{effect.kind} {effect.request.place}", []).append(effect)
-                self._findings.is_strict |= self._options.strict
 
     def _run_fault(
         self, sequence: RequestSequence, earlier: tuple[Injection, ...], request: Request, fault: Fault

@@ -81,7 +81,10 @@ class ExploredTest:
         self.is_finishing = True
         report = self._item.ihook.pytest_runtest_makereport(item=self._item, call=call)  # Fixtures may read it.
         blocks = self.run.result.blocks.values()
-        if call.excinfo is not None or self.run.result.error is not None or _is_failed_by_plugin(report, call):
+        if self._replay and not self._item.config.getoption("usepdb", False):  # A debugger needs the state of this run.
+            self.record(call)
+        has_failed = call.excinfo is not None or self.run.result.error is not None or _is_failed_by_plugin(report, call)
+        if has_failed and not self.run.result.has_raised_injected_error:
             return None
         if not (self.run.has_own_blocks or self._replay):
             if any(block.has_own_faults for block in blocks):
@@ -90,10 +93,10 @@ class ExploredTest:
                 return None
         is_whole_body = not (self.run.has_own_blocks or self._replay)
         ending = pytest.CallInfo.from_call(partial(self._explore, session), "call", _INTERRUPTS)
-        call.excinfo, call.stop, call.duration = ending.excinfo, ending.stop, call.duration + ending.duration
-        if call.excinfo is not None and call.excinfo.errisinstance(ExplorationError):
-            return build_unexplored_outcome(str(call.excinfo.value).partition("\n")[0])
-        if call.excinfo is not None and not call.excinfo.errisinstance((pytest.fail.Exception, pytest.skip.Exception)):
+        call.excinfo, call.stop, call.duration = ending.excinfo or call.excinfo, ending.stop, call.duration + ending.duration
+        if ending.excinfo is not None and ending.excinfo.errisinstance(ExplorationError):
+            return build_unexplored_outcome(str(ending.excinfo.value).partition("\n")[0])
+        if ending.excinfo is not None and not ending.excinfo.errisinstance((pytest.fail.Exception, pytest.skip.Exception)):
             return None
         return build_outcome(self._explorer.findings, self._format_replay, is_whole_body=is_whole_body)
 
@@ -110,15 +113,12 @@ class ExploredTest:
         """Perform the remaining runs, and fail or skip unless all have passed."""
         if session is not None and not session.isolates:
             raise ExplorationError("An exploration must reset the servers. Run it without --hashslot-no-isolation.")
-        if not self._replay:
-            self._perform_runs()
-        elif self.run.result.has_fired:
-            self._explorer.add_result(self.run.result)
-        else:
+        if self._replay and not self.run.result.has_fired:
             raise ExplorationError(
                 f"The fault {self._replay} did not fire, so nothing was replayed. "
                 "Repeat the options of the exploration, or explore again if the test has changed."
             )
+        self._perform_runs()
         findings = self._explorer.findings
         if findings.has_failed:
             self._raise_expected_type()

@@ -49,6 +49,8 @@ class Run:
         """Whether the test has called `explore`."""
         self.whole_body = ExitStack()
         """The blocks around the whole test."""
+        self.deferred_error: Exception | None = None
+        """The injected error of a run that `raises`. It is raised once the run's warnings have been reported."""
 
     def __enter__(self) -> None:
         """Make this the run to which `explore` adds its blocks."""
@@ -60,14 +62,16 @@ class Run:
         """Record the test's failure, and return whether the loop goes on."""
         self._limit.close()
         RUN_GETTERS.pop()
-        if self._raises or not isinstance(error, Exception | RunTimeout) or isinstance(error, ExplorationError | SkipTest):
+        if not isinstance(error, Exception | RunTimeout) or isinstance(error, ExplorationError | SkipTest):
             if error is not None and self.result.plan.injections and not self._raises:
                 print(f"Stopped in the run {_format_replay(self.result.plan)}", file=sys.stderr)
                 for entry in list_entries(self._earlier, _format_replay) if self._earlier else ():
                     print(f"\n{entry.text}", file=sys.stderr)
             return False
         self.result.error = describe_error(error)
-        return True
+        if self._raises and self.result.has_raised_injected_error and isinstance(error, Exception):
+            self.deferred_error = error
+        return not self._raises or self.deferred_error is not None
 
     def discard_whole_body(self) -> None:
         """End and forget the blocks around the whole test, because it has a block or a loop of its own."""
@@ -168,7 +172,7 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
     """Yield the runs of an exploration, each after a `reset`. See `ExplorableServers.explore_runs`."""
     __tracebackhide__ = True
     explorer, number = Explorer(RunPlan.parse(replay) if replay else None), 0
-    usual, usual_s = RunResult(RunPlan()), 0.0
+    usual, usual_s, deferred_error = RunResult(RunPlan()), 0.0, None
     if RUN_GETTERS:
         RUN_GETTERS[-1]().discard_whole_body()
     while explorer.plan is not None:
@@ -178,6 +182,7 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
         limit_s = choose_limit_s(explorer.plan, usual, usual_s) if explorer.plan.injections and not replay else 0
         run, began_ns = Run(explorer.plan, raises=number == 1, limit_s=limit_s, earlier=explorer.findings), ticks_ns()
         yield run
+        deferred_error = deferred_error or run.deferred_error
         if not explorer.plan.injections:
             usual, usual_s = run.result, (ticks_ns() - began_ns) / 1e9
         if number == 1 and not run.has_own_blocks:
@@ -192,6 +197,8 @@ def iterate_runs(reset: Callable[[], None], replay: str) -> Iterator[Run]:
     if explorer.findings.gaps:
         raise SkipTest(report)
     print(report, file=sys.stderr)
+    if deferred_error is not None:
+        raise deferred_error
 
 
 def _format_replay(plan: RunPlan) -> str:

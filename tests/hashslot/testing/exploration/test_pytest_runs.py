@@ -3,6 +3,7 @@
 import shlex
 
 import pytest
+import redis
 
 from hashslot.testing.exploration import runs
 from tests.support.processes.ports import free_port
@@ -246,6 +247,29 @@ def test_reply_of_a_repeated_delete_is_a_note_and_a_warning_replaces_its_failure
     replay = "lost-reply/incrby/n/1w@redis_node_proc"
     result = run.runpytest_inprocess(*options, f"--hashslot-replay={replay}", "-k", "test_count")
     result.stdout.fnmatch_lines([f"Replay of {replay}."])
+
+
+def test_replay_shows_its_warning(run):
+    run.makeconftest(CONFTEST)
+    run.makepyfile(test_old="def test_count(client):\n    client.incr('n') and client.expire('n', 60)")
+    doubled, without_ttl = (
+        ("--hashslot-explore", f"--hashslot-replay={fault}@redis_node_proc")
+        for fault in ("lost-reply/incrby/n/1w", "downtime/expire/n/1")
+    )
+    result = run.runpytest_inprocess(*doubled)
+    result.stdout.fnmatch_lines(["Warning: A write took effect twice*", "*1 passed*"])
+    run.runpytest_inprocess(*doubled, "--hashslot-explore-strict").assert_outcomes(failed=1)
+    result = run.runpytest_inprocess(*without_ttl, "--tb=line")
+    result.stdout.fnmatch_lines(["*ConnectionError*", "Warning: The key n was left without the TTL*", "*1 failed*"])
+
+
+def test_replay_of_a_loop_shows_its_warning_and_raises_the_injected_error(server, capsys):
+    with pytest.raises(redis.ConnectionError):
+        for run in server.explore_runs(replay="downtime/expire/n/1"):
+            with run, server.get_client() as client, server.explore():
+                client.incr("n")
+                client.expire("n", 60)
+    assert "Warning: The key n was left without the TTL" in capsys.readouterr().err
 
 
 def test_whole_test_is_left_after_two_hangs(run):
