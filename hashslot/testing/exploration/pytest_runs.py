@@ -25,6 +25,7 @@ from hashslot.testing.exploration.pytest_summary import ExplorationOutcome, buil
 from hashslot.testing.exploration.recording import RunError
 from hashslot.testing.exploration.report import format_report, list_entries
 from hashslot.testing.exploration.runs import ExplorationError, Run, describe_error, inject_in_background, show_progress
+from hashslot.testing.exploration.termination import interrupt_on_sigterm
 from hashslot.testing.exploration.time_limit import choose_limit_s, limit_time
 from hashslot.testing.isolation import SessionServers
 from hashslot.testing.unittest_cases import surround_test_method
@@ -49,6 +50,9 @@ class ExploredTest:
         """The exception of each failed run, if the test expects to fail with a certain type."""
         self._expected = tuple(mark.kwargs["raises"] for mark in item.iter_markers("xfail") if mark.kwargs.get("raises"))
         self.is_finishing = False
+        until_exit = ExitStack()  # The findings of this test are printed at the end of the session.
+        until_exit.enter_context(interrupt_on_sigterm())
+        item.config.add_cleanup(until_exit.close)
 
     def explore_whole_body(self, session: SessionServers) -> None:
         """Make the test's body a block. As with fixtures, the `setUp` and `tearDown` of a unittest case get no faults."""

@@ -23,6 +23,7 @@ from hashslot.testing.exploration.faults import ExploreOptions, Fault, RunPlan
 from hashslot.testing.exploration.injection import POLL_INTERVAL_S, Target, TracedBlock
 from hashslot.testing.exploration.recording import RunError, RunResult
 from hashslot.testing.exploration.report import format_report, list_entries
+from hashslot.testing.exploration.termination import interrupt_on_sigterm
 from hashslot.testing.exploration.time_limit import RunTimeout, choose_limit_s, limit_time
 
 AllowedErrors = type[BaseException] | tuple[type[BaseException], ...]
@@ -44,7 +45,7 @@ class Run:
     def __init__(self, plan: RunPlan, *, raises: bool = False, limit_s: float = 0, earlier: Findings | None = None) -> None:
         """Prepare a run with the faults of `plan`. A context lasts at most `limit_s`, and prints `earlier` if it stops."""
         self.result, self._raises, self._limit_s, self._earlier = RunResult(plan), raises, limit_s, earlier
-        self._limit = ExitStack()
+        self._signals = ExitStack()
         self.has_own_blocks = False
         """Whether the test has called `explore`."""
         self.whole_body = ExitStack()
@@ -55,12 +56,13 @@ class Run:
     def __enter__(self) -> None:
         """Make this the run to which `explore` adds its blocks."""
         RUN_GETTERS.append(lambda: self)
+        self._signals.enter_context(interrupt_on_sigterm())
         if self._limit_s:
-            self._limit.enter_context(limit_time(self._limit_s))
+            self._signals.enter_context(limit_time(self._limit_s))
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
         """Record the test's failure, and return whether the loop goes on."""
-        self._limit.close()
+        self._signals.close()
         RUN_GETTERS.pop()
         if not isinstance(error, Exception | RunTimeout) or isinstance(error, ExplorationError | SkipTest):
             if error is not None and self.result.plan.injections and not self._raises:

@@ -1,12 +1,16 @@
 """Explorations under the pytest plugin: fixtures, asyncio, unittest, xdist, mocked time and whole bodies."""
 
+import multiprocessing
+import os
 import shlex
+import signal
 
 import pytest
 import redis
 
 from hashslot.testing.exploration import runs
 from tests.support.processes.ports import free_port
+from hashslot.testing.exploration.termination import interrupt_on_sigterm
 from tests.support.tools import require_library
 
 pytestmark = pytest.mark.real
@@ -374,12 +378,23 @@ def test_loop_of_runs_ends_a_run_that_hangs(server, monkeypatch):
                     client.blpop("never", 0)
 
 
-def test_interrupt_prints_the_current_run_and_the_findings_so_far(run):
+@pytest.mark.parametrize("interrupt", ["raise KeyboardInterrupt", "signal.raise_signal(signal.SIGTERM)"])
+def test_interrupt_prints_the_current_run_and_the_findings_so_far(run, interrupt):
     run.makeconftest(CONFTEST)
-    run.makepyfile(test_spin=SPINNING_TEST.format("raise KeyboardInterrupt"))
+    run.makepyfile(test_spin=SPINNING_TEST.format(interrupt))
     result = run.runpytest_subprocess()
     assert result.ret == pytest.ExitCode.INTERRUPTED
     result.stdout.fnmatch_lines(["*Stopped in the run lost-reply/set/lock/1w: interrupted", "Error: *assert 2 == 1*"])
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_sigterm_still_ends_a_child_of_an_explored_test():
+    with interrupt_on_sigterm():
+        child = multiprocessing.get_context("fork").Process(target=signal.raise_signal, args=[signal.SIGTERM])
+        child.start()
+        child.join()
+    assert child.exitcode == -signal.SIGTERM
 
 
 def test_other_plugins_and_kinds_of_test_keep_their_meaning(run, monkeypatch):
