@@ -333,6 +333,9 @@ def pytest_terminal_summary(terminalreporter: Any) -> Iterator[None]:
         if report.failed and report.hashslot_exploration["is_whole_body"] and report.hashslot_exploration["entries"]:
             # Other reporters, such as JUnit's, have received the full text. Here the findings follow, grouped.
             report.longrepr, report.sections = report.hashslot_exploration["summary"], []
+        elif report.failed and report.hashslot_exploration["entries"] and hasattr(report.longrepr, "reprcrash"):
+            # In CI and with -vv, the short summary repeats the whole message.
+            report.longrepr.reprcrash.message = report.longrepr.reprcrash.message.partition("\n")[0]
     yield
     lines: list[str] = []
     if reports:

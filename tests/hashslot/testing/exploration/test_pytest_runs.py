@@ -222,6 +222,24 @@ def test_finding_of_several_tests_is_shown_once_and_junit_has_each(run):
     assert (run.path / "out.xml").read_text().count("Replay: ") >= 4
 
 
+def test_short_summary_does_not_repeat_the_findings_in_ci(run, monkeypatch):
+    monkeypatch.setenv("CI", "true")
+    run.makeconftest(CONFTEST)
+    run.makepyfile(
+        test_old="""
+        def test_whole(client):
+            assert client.incr("n") == 1
+
+        def test_block(client, redis_node_proc):
+            with redis_node_proc.explore(faults="lost-reply"):
+                assert client.incr("n") == 1
+        """
+    )
+    result = run.runpytest_inprocess("--hashslot-explore", "--hashslot-explore-faults=lost-reply")
+    result.assert_outcomes(failed=2)
+    assert result.stdout.str().count("Replay: ") == 2
+
+
 def test_reply_of_a_repeated_delete_is_a_note_and_a_warning_replaces_its_failure(run):
     run.makeconftest(CONFTEST)
     run.makepyfile(
