@@ -138,15 +138,21 @@ def format_command(operation: LoggedOperation) -> str:
 
 def describe_operation(operation: LoggedOperation) -> str:
     """Return the commands and keys of `operation`. Its other arguments are left out, because they may be secrets."""
+    database = next((each.request.database for each in operation.flatten() if each.request.database), 0)
+    return _describe_commands(operation) + (f" (database {database})" if database else "")
+
+
+def _describe_commands(operation: LoggedOperation) -> str:
+    """Return `describe_operation` without the database."""
     keys = [format_key(key) for key in operation.keys]
     text = " ".join([format_command(operation), *_shorten(keys, _MAX_EXAMPLE_KEYS)])
     if operation.name == "multi":
-        commands = _shorten([describe_operation(part) for part in operation.parts or ()], _MAX_EXAMPLE_COMMANDS)
+        commands = _shorten([_describe_commands(part) for part in operation.parts or ()], _MAX_EXAMPLE_COMMANDS)
         watched = [" ".join(["WATCH", *_shorten(list(map(format_key, operation.watched)), _MAX_EXAMPLE_KEYS)])]
         return "; ".join([*(watched if operation.watched else ()), "MULTI", *commands, "EXEC"])
     if undeclared := [call for call in operation.parts or () if not set(call.keys) <= set(operation.keys)]:
-        return f"{text}, which runs {describe_operation(undeclared[0])}"
-    return f"{text} (database {operation.request.database})" if operation.request.database else text
+        return f"{text}, which runs {_describe_commands(undeclared[0])}"
+    return text
 
 
 def _shorten(items: list[str], limit: int) -> list[str]:

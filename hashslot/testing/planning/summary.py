@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -9,12 +10,13 @@ from dataclasses import dataclass, field
 
 from hashslot.plan import wording
 from hashslot.plan.analysis import build_report
+from hashslot.plan.candidates import PREFIX_ALL_KEYS
 from hashslot.plan.groups import describe_operation, format_command
 from hashslot.plan.operations import LoggedOperation
 from hashslot.plan.options import DEFAULT_SHARDS
 from hashslot.plan.problems import BROADCAST, DATABASE, KINDS, find_database
 from hashslot.plan.records import SCRIPT_CLIENT, LoggedRequest
-from hashslot.plan.report import PlanReport
+from hashslot.plan.report import PlanReport, TagProposal
 from hashslot.plan.tags import TagRules
 from hashslot.plan.text_report import format_doubts, format_proposals, format_title
 from hashslot.plan.workload import WorkloadTotals
@@ -24,7 +26,7 @@ from hashslot.testing.planning.recording import read_batches
 _MAX_CAUSES = 10
 _MAX_TESTS = 3
 _MAX_TAGS = 3
-"""A proposal with more tags is likely to fit the names that the tests have chosen, and not those of the application."""
+_SEPARATOR = re.compile(r"[:/|#.]")
 _UNKNOWN_SITE = "an unknown line: a handshake, another process, or a client other than redis-py and valkey-py"
 
 
@@ -116,10 +118,17 @@ def _identify_cause(kind: str, culprit: LoggedOperation, site: str) -> tuple[str
 def _format_fixes(report: PlanReport, *, is_verbose: bool) -> Iterator[str]:
     """Yield the changes to the code, and then the tags. Those come last, because tests often choose their own keys."""
     yield from (f"  {change}" for change in wording.list_code_changes(report))
-    proposals = [each for each in report.proposals if is_verbose or len(each.tags) <= _MAX_TAGS]
+    proposals = [each for each in report.proposals if is_verbose or not _fits_only_tests(each)]
     if proposals:
         yield "  If the application chooses these keys, and not the tests, it can rename them:"
         yield from format_proposals(report, proposals, lambda tags: f"hash tags {' '.join(tags)}")
     if hidden := len(report.proposals) - len(proposals):
-        yield f"  -v lists {wording.format_count(hidden, 'proposal')} with more than {_MAX_TAGS} hash tags."
+        yield f"  -v lists {wording.format_count(hidden, 'proposal')} whose hash tags may fit only the tests' own keys."
     yield "  To accept a known problem, pass --hashslot-plan-accept KIND[:COMMAND[:KEYS]]."
+
+
+def _fits_only_tests(proposal: TagProposal) -> bool:
+    """Return whether `proposal` may fit only the tests' keys: it has many tags, one per key, or one for a bare name."""
+    renamed = [matches for matches in proposal.matches if matches.tag != PREFIX_ALL_KEYS]
+    has_bare_name = any(not _SEPARATOR.search(matches.before) for matches in renamed)
+    return len(proposal.tags) > _MAX_TAGS or has_bare_name or {matches.keys for matches in renamed} == {1}

@@ -151,3 +151,17 @@ def test_flush_is_ignored_in_the_setup_and_teardown_of_a_unittest_case(run):
     )
     output = run.runpytest_inprocess("--hashslot-plan").stdout.str()
     assert "1  FLUSHALL" in output and "FLUSHDB" not in output
+
+
+@pytest.mark.parametrize(("first", "second", "tag"), [("k1", "k2", "{k}*"), (":1:a", ":1:b", ":{*}:a")])
+def test_database_is_named_once_and_tags_for_the_tests_keys_need_the_verbose_flag(run, first, second, tag):
+    run.makepyfile(
+        f"""
+        def test_both(redis_node_proc):
+            with redis_node_proc.get_client(db=15) as client:
+                client.pipeline().set("{first}", 1).set("{second}", 2).execute()
+        """
+    )
+    result = run.runpytest_inprocess("--hashslot-plan")
+    result.stdout.fnmatch_lines([f"* MULTI; SET {first}; SET {second}; EXEC (database 15)", "  -v lists 1 proposal whose *"])
+    assert tag not in result.stdout.str() and tag in run.runpytest_inprocess("--hashslot-plan", "-v").stdout.str()
