@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from importlib import import_module
 from typing import Any
 
 import pytest
@@ -31,9 +32,12 @@ class SuitePlanner:
         Raises: pytest.UsageError if one is invalid, so that no test runs in vain.
         """
         self._accept = [*config.getini(_ACCEPT_OPTION), *(config.getoption(_ACCEPT_OPTION) or ())]
-        if self._accept and not hasattr(config, "workerinput"):
+        if not hasattr(config, "workerinput"):
             from hashslot.plan.acceptance import AcceptedProblems
 
+            # pytest parses each module of a plugin. In some releases of Python 3.11 and 3.12, the parser raises SystemError
+            # if a destructor fails meanwhile, as one that uses Redis does once the servers have stopped.
+            import_module("hashslot.testing.planning.summary")
             try:
                 AcceptedProblems(self._accept)
             except PlanError as error:
