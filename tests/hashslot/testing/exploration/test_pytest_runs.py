@@ -415,6 +415,23 @@ def test_sigterm_still_ends_a_child_of_an_explored_test():
     assert child.exitcode == -signal.SIGTERM
 
 
+def test_report_shows_the_error_inside_a_flaky_failure_of_hypothesis(run):
+    run.makepyfile(
+        """
+        from hypothesis import given, settings, strategies
+
+        @settings(deadline=None, database=None)
+        @given(strategies.just(1))
+        def test_given(redis_node_proc, value):
+            with redis_node_proc.get_client() as client:
+                client.delete("k")
+                assert client.set("k", value, nx=True)
+        """
+    )
+    result = run.runpytest_subprocess("--hashslot-explore", "--hashslot-explore-faults=lost-reply")
+    result.stdout.fnmatch_lines(["Error: *AssertionError: assert None"])
+
+
 def test_other_plugins_and_kinds_of_test_keep_their_meaning(run, monkeypatch):
     monkeypatch.delenv("PYTEST_ADDOPTS")
     run.makeconftest(
