@@ -87,8 +87,8 @@ def list_entries(findings: Findings, format_replay: Callable[[RunPlan], str]) ->
         explained.update(effect.run.plan for effect in failed)
         text = _format_block(_describe_warning((failed or effects)[0], format_replay))
         entries.append(Entry("warning", key, text, len({effect.run.plan for effect in effects})))
-    for runs in findings.failures.values():
-        if all(run.plan in explained for run in runs):
+    for group in findings.failures.values():
+        if not (runs := [run for run in group if run.plan not in explained]):
             continue
         error = runs[0].error
         assert error is not None

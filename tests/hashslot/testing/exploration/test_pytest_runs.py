@@ -271,6 +271,19 @@ def test_reply_of_a_repeated_delete_is_a_note_and_a_warning_replaces_its_failure
     result.stdout.fnmatch_lines([f"Replay of {replay}."])
 
 
+def test_failure_beside_a_warning_shows_a_run_that_the_warning_does_not_explain(run):
+    run.makeconftest(CONFTEST)
+    run.makepyfile(
+        """
+        def test_drain(client):
+            client.rpush("q", "a", "b")
+            assert list(iter(lambda: client.lpop("q"), None)) == [b"a", b"b"]
+        """
+    )
+    result = run.runpytest_inprocess("--hashslot-explore", "--hashslot-explore-faults=lost-reply")
+    result.stdout.fnmatch_lines(["Failure in *", "Fault: *", 'Request: LPOP q -> "b"'], consecutive=True)
+
+
 def test_replay_shows_its_warning(run):
     run.makeconftest(CONFTEST)
     run.makepyfile(test_old="def test_count(client):\n    client.incr('n') and client.expire('n', 60)")
