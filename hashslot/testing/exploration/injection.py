@@ -294,6 +294,8 @@ class TracedBlock:
             if may_skip and self._early_timeout.arm():
                 self._send(stop.node, "CLIENT", "KILL", "ID", stop.client_id)
                 break
+            if may_skip and call is not None and call.timeout_s is not None:
+                self._early_timeout.expire_callers_timeout(call.timeout_s)
             if ticks_ns() > deadline_ns:
                 self.recording.waited_s = limit_s if stated_s is None else 0
                 return stated_s is not None

@@ -460,6 +460,26 @@ def test_timeout_outside_an_asyncio_client_is_found(server, explore, socket_time
     )
 
 
+async def call_in_timeout(coroutine, seconds):
+    async with asyncio.timeout(seconds):
+        return await coroutine
+
+
+@pytest.mark.parametrize("limit", [asyncio.wait_for, call_in_timeout])
+def test_late_reply_expires_the_callers_timeout_early_but_after_other_timers(server, explore, limit):
+    async def count():
+        async with redis.asyncio.Redis.from_url(server.url, socket_timeout=3600) as client:
+            await client.ping()
+            other = asyncio.create_task(asyncio.sleep(0.2))
+            try:
+                await limit(client.incr("n"), 1800)
+            except TimeoutError:
+                await client.incrby("n", 10 if other.done() else 1)
+
+    report = explore(server, lambda _: asyncio.run(count()), is_counted_once, faults="late-reply")
+    assert "Then:    INCRBY n 10 -> 11" in report
+
+
 @given(st.binary(), st.lists(st.binary(), max_size=3))
 def test_pattern_matches_its_key_and_survives_the_id(key, others):
     for known in (others, [key]):
