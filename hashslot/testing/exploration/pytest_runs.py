@@ -20,6 +20,7 @@ import pytest
 
 from hashslot.testing.exploration.explorer import Explorer
 from hashslot.testing.exploration.faults import RunPlan
+from hashslot.testing.exploration.leftovers import collect_garbage, contain_runs
 from hashslot.testing.exploration.pytest_options import format_replay, read_options
 from hashslot.testing.exploration.pytest_summary import ExplorationOutcome, build_outcome, build_unexplored_outcome
 from hashslot.testing.exploration.recording import RunError
@@ -122,7 +123,8 @@ class ExploredTest:
                 f"The fault {self._replay} did not fire, so nothing was replayed. "
                 "Repeat the options of the exploration, or explore again if the test has changed."
             )
-        self._perform_runs()
+        with contain_runs():
+            self._perform_runs()
         findings = self._explorer.findings
         if findings.has_failed:
             self._raise_expected_type()
@@ -158,6 +160,7 @@ class ExploredTest:
                 self._explorer.add_result(self.run.result)
                 self.run, number = Run(self._explorer.plan or RunPlan()), number + 1
                 self._renew_item()
+                collect_garbage(is_first=number == 2)
                 show_progress(sys.stdout, number)
                 if self._run_phase("setup"):
                     self._run_phase("call")

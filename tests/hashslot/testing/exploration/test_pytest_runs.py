@@ -284,6 +284,31 @@ def test_failure_beside_a_warning_shows_a_run_that_the_warning_does_not_explain(
     result.stdout.fnmatch_lines(["Failure in *", "Fault: *", 'Request: LPOP q -> "b"'], consecutive=True)
 
 
+def test_garbage_and_warnings_of_a_run_reach_neither_later_runs_nor_the_report(run):
+    run.makeconftest(CONFTEST)
+    run.makepyfile(
+        """
+        import gc, warnings
+
+        class Temporary:
+            def __init__(self, client):
+                self.client, self.cycle = client, self
+
+            def __del__(self):
+                self.client.delete("k")
+
+        def test_set(client):
+            warnings.warn("deprecated")
+            client.set("k", 1)
+            gc.collect()
+            kept = Temporary(client)
+            assert client.get("k")
+        """
+    )
+    result = run.runpytest_subprocess("--hashslot-explore", "--hashslot-explore-faults=downtime")
+    result.assert_outcomes(passed=1, warnings=1)
+
+
 def test_replay_shows_its_warning(run):
     run.makeconftest(CONFTEST)
     run.makepyfile(test_old="def test_count(client):\n    client.incr('n') and client.expire('n', 60)")
