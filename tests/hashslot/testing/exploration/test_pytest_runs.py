@@ -9,8 +9,8 @@ import pytest
 import redis
 
 from hashslot.testing.exploration import runs
-from tests.support.processes.ports import free_port
 from hashslot.testing.exploration.termination import interrupt_on_sigterm
+from tests.support.processes.ports import free_port
 from tests.support.tools import require_library
 
 pytestmark = pytest.mark.real
