@@ -69,7 +69,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             _add_ini(parser, dest, name, help_text)
     group = parser.getgroup(*_GROUP)
     group.addoption("--hashslot-explore", action="store_true", help="Run each test again with each fault at each request.")
-    group.addoption("--hashslot-replay", metavar="ID", type=_check_run_id, help="Perform only this run of an exploration.")
+    group.addoption("--hashslot-replay", metavar="ID", type=_check_run_id, help="Inject only the faults of this run.")
     for name, help_text in _EXPLORE_OPTIONS.items():
         action = "append" if name == "ignore" else "store_true" if name in _EXPLORE_SWITCHES else "store"
         group.addoption(_format_flag(f"hashslot_explore_{name}"), action=action, default=None, help=help_text)

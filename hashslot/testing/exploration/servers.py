@@ -72,7 +72,7 @@ class ExplorableServers(ResettableServers):
         """Yield the runs of an exploration, for unittest and scripts. These servers are reset before each.
 
         Args:
-            replay: The ID of the only run to perform, from a report. The default is the variable HASHSLOT_REPLAY.
+            replay: The ID of the only run with faults, from a report. The default is the variable HASHSLOT_REPLAY.
 
         Raises: At the end, AssertionError with the report if a run has failed, or unittest.SkipTest if runs are missing.
 

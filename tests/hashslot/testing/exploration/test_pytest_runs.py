@@ -305,7 +305,7 @@ def test_garbage_and_warnings_of_a_run_reach_neither_later_runs_nor_the_report(r
             assert client.get("k")
         """
     )
-    result = run.runpytest_subprocess("--hashslot-explore", "--hashslot-explore-faults=downtime")
+    result = run.runpytest_subprocess("--hashslot-explore", "--hashslot-explore-faults=downtime", "-Walways::UserWarning")
     result.assert_outcomes(passed=1, warnings=1)
 
 
