@@ -335,13 +335,15 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
         return
     if primary is None or primary.id != election.primary or not _are_votes_in_time(core, now_ms):
         return
-    election.voters.add(voter.id)
+    # A voter that has been replaced no longer counts, or its shard would vote twice.
+    election.voters = (election.voters | {voter.id}).intersection(core.slotmap.owners())
     if len(election.voters) < quorum(core.slotmap.owner_count):
         return
     core.outbox.log(Level.NOTICE, "Failover election won: I'm the new master.")
     if core.myself.config_epoch < election.epoch:
         core.raise_config_epoch(core.myself, election.epoch)
         core.outbox.log(Level.NOTICE, f"configEpoch set to {election.epoch} after successful failover")
+    core.last_vote_epoch = max(core.last_vote_epoch, election.epoch)  # Its shard has already voted in that epoch.
     core.rejoining = False  # A majority has just accepted this node, so no rejoin delay is needed.
     core.last_minority_ms = None
     # The lease starts at the request, from which no other replica can be elected. The votes may have been read much

@@ -548,6 +548,21 @@ def test_votes_count_once_per_voter_and_only_in_the_election_epoch() -> None:
     vote(B, ELECTED)
     assert cluster.myself.is_primary and cluster.myself.config_epoch == ELECTED
     assert cluster.slotmap.bits(B) == 0 and cluster.myself.slot_count
+    assert cluster.saved_state().last_vote_epoch == ELECTED, "a winner elects no other node in its own epoch"
+
+
+def test_voter_and_its_successor_count_as_one_vote() -> None:
+    cluster = make_candidate()
+    mark_failed(cluster, B)
+    mark_failed(cluster, D)
+    assert vote_requests(advance_election(cluster, NOW))
+    elections.on_vote(cluster, cluster.members[C], header(C, 3, current_epoch=ELECTED), NOW)
+    roles.set_primary_role(cluster, cluster.members[D])
+    cluster.assign_slots(cluster.slotmap.bits(C), cluster.members[D])
+    elections.on_vote(cluster, cluster.members[D], header(D, 4, current_epoch=ELECTED), NOW)
+    assert cluster.myself.is_replica
+    elections.on_vote(cluster, cluster.members[B], header(B, 2, current_epoch=ELECTED), NOW)
+    assert cluster.myself.is_primary
 
 
 @pytest.mark.parametrize(("late_ms", "wins"), [(DELAY_MS + JITTER_MS, True), (T + 1, False)], ids=["late", "asleep"])
