@@ -34,7 +34,7 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
         is_in_shard = primary is not None and primary.shard_id is not None and primary.shard_id == sender.shard_id
         if is_in_shard and sender.slot_count and header.config_epoch < sender.config_epoch >= header.current_epoch:
             return  # It sent this before its election, of which an UPDATE has brought the news. A successor needs an epoch.
-        _demote_member(core, sender, primary, header, same_shard=is_in_shard)
+        _demote_member(core, sender, primary, header, is_in_shard)
     if primary is not None and primary is not sender and sender.primary is not primary:
         changes_shard = _is_from_other_shard(sender, primary)
         core.gossip.members.set_primary(sender, primary)
@@ -103,9 +103,7 @@ def follow_new_primary(core: ClusterCore) -> None:
         replicate(core, successor)
 
 
-def _demote_member(
-    core: ClusterCore, sender: Member, primary: Member | None, header: BusHeader, *, same_shard: bool
-) -> None:
+def _demote_member(core: ClusterCore, sender: Member, primary: Member | None, header: BusHeader, same_shard: bool) -> None:
     """Record that `sender`, so far known as a primary, has become a replica of `primary` (None if unknown).
 
     If both are in one shard, this was a failover, and the slots of `sender` pass to `primary`. If they are not, or if

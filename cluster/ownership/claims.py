@@ -34,7 +34,8 @@ def on_verified_ping(core: ClusterCore, sender: Member, header: BusHeader, curre
     """
     if _differs_from_slot_map(core, sender, header) or _is_new_epoch(sender, header.config_epoch):
         claimed = int.from_bytes(header.slots, "little")
-        if header.primary is None and epochs.is_plausible(core, header.config_epoch):
+        is_overtaken = max(header.current_epoch, header.config_epoch) < sender.config_epoch  # By an UPDATE, for example.
+        if header.primary is None and not is_overtaken and epochs.is_plausible(core, header.config_epoch):
             apply_claim(core, sender, header.config_epoch, claimed, current, now_ms)
         _send_updates(core, sender, header.config_epoch, claimed, sender.link)
     if not sender.slot_count and header.slots == NO_SLOTS and sender.handovers is not None:

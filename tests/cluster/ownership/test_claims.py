@@ -165,6 +165,14 @@ def test_update_does_not_repeat_old_slots_under_an_epoch_from_another_update(red
     assert fake.cluster.slotmap.claimed_bits(B) == 1 << OTHERS
 
 
+def test_ping_that_an_update_has_overtaken_claims_nothing_in_the_new_epoch():
+    fake = FakeCluster()
+    older = fake[B].build_ping()
+    fake[D].send_update(B, 9, [OTHERS])
+    fake[B].send(older)
+    assert fake.cluster.slotmap.claimed_bits(B) == 1 << OTHERS
+
+
 def test_slots_that_a_presumed_successor_inherits_are_not_advertised_until_it_claims_them():
     """E has moved to a shard that has received a slot from B, and has been elected there. This node has missed all that."""
     fake = FakeCluster()
