@@ -5,7 +5,6 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
-from hashslot.cluster.views import EndpointType
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.ids import ClientAddress
 
@@ -38,7 +37,6 @@ class MachineSettings(Struct, frozen=True):
     announce_client_ipv6: str = ""
     announce_client_port: int = 0
     announce_client_tls_port: int = 0
-    preferred_endpoint_type: EndpointType = EndpointType.IP
     require_full_coverage: bool = True
     allow_reads_when_down: bool = False
     allow_pubsubshard_when_down: bool = True

@@ -17,7 +17,7 @@ from hashslot.cluster.failover.lease import SUSPEND_THRESHOLD_MS
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.settings import MachineSettings
-from hashslot.cluster.views import EndpointType, LinkView
+from hashslot.cluster.views import LinkView
 from hashslot.gossip.codec import (
     HEADER_BYTES,
     LinkDecoder,
@@ -79,7 +79,6 @@ def build_cluster_settings(config: Config) -> MachineSettings:
         announce_client_ipv6=config.cluster_announce_client_ipv6,
         announce_client_port=config.cluster_announce_client_port,
         announce_client_tls_port=config.cluster_announce_client_tls_port,
-        preferred_endpoint_type=EndpointType(config.cluster_preferred_endpoint_type),
         require_full_coverage=config.cluster_require_full_coverage,
         allow_reads_when_down=config.cluster_allow_reads_when_down,
         allow_pubsubshard_when_down=config.cluster_allow_pubsubshard_when_down,
