@@ -335,8 +335,7 @@ def on_vote(core: ClusterCore, voter: Member, header: BusHeader, now_ms: int) ->
         return
     if primary is None or primary.id != election.primary or not _are_votes_in_time(core, now_ms):
         return
-    # A voter that has been replaced no longer counts, or its shard would vote twice.
-    election.voters = (election.voters | {voter.id}).intersection(core.slotmap.owners())
+    election.voters = {voter.id, *election.voters} & set(core.slotmap.owners())  # A replaced voter's vote lapses.
     if len(election.voters) < quorum(core.slotmap.owner_count):
         return
     core.outbox.log(Level.NOTICE, "Failover election won: I'm the new master.")
