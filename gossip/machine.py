@@ -297,7 +297,7 @@ class Gossip(GossipCore):
             self._on_pong(sender, link, now_ms)
         if message.extensions.sync is not None:
             self.cluster.on_verified_sync_status(sender, header, message.extensions.sync, now_ms)
-        if header.primary is None and sender.shard_id is None:  # The handover records may name its shard.
+        if header.primary is None:  # Its shard decides whether its claim is a failover, and handover records may name it.
             gossip_section.update_shard_id(self, sender, message.extensions.shard_id)
         self.cluster.on_verified_ping(sender, header, message.extensions.handovers, now_ms)
         sender.has_gossiped |= bool(message.gossip)

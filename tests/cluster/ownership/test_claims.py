@@ -173,6 +173,19 @@ def test_ping_that_an_update_has_overtaken_claims_nothing_in_the_new_epoch():
     assert fake.cluster.slotmap.claimed_bits(B) == 1 << OTHERS
 
 
+@pytest.mark.parametrize("way", ["claim", "update"])
+def test_late_news_of_an_election_in_the_source_is_no_failover_of_the_target(way):
+    """E was elected just as its shard handed its last slots to ME, and so its shard's nodes become replicas of ME."""
+    fake = FakeCluster()
+    fake[B].learn(Record(SLOTS[B][0], SLOTS[B][-1], 2, ME)).answer()
+    follower = fake[B] if way == "claim" else fake[E]
+    fake.cluster.current_epoch = 9
+    follower.primary, follower.shard, follower.epoch, follower.bits = ME, ME, 1, fake.cluster.slotmap.bits(ME)
+    follower.answer()
+    fake[E].claim(9) if way == "claim" else fake[C].send_update(E, 9, SLOTS[B])
+    assert fake.owner(MINE) == fake.owner(THEIRS) == ME
+
+
 def test_slots_that_a_presumed_successor_inherits_are_not_advertised_until_it_claims_them():
     """E has moved to a shard that has received a slot from B, and has been elected there. This node has missed all that."""
     fake = FakeCluster()
