@@ -25,10 +25,8 @@ def _is_needed_in_sync(core: ClusterCore, primary: Member) -> bool:
 
     That is so if the in-sync set has no other replica, or if the link is down, because the set may have failed since.
     """
-    members = in_sync_set.list_in_sync_replicas(core, primary)
-    if members is None:
-        return False
-    return set(members) <= {core.myself.id} or (core.myself.id in members and not core.replication_link.connected)
+    members, own = in_sync_set.list_in_sync_replicas(core, primary), core.myself.id
+    return members is not None and (set(members) <= {own} or (own in members and not core.replication_link.connected))
 
 
 def migrate_if_needed(core: ClusterCore, now_ms: int) -> None:
