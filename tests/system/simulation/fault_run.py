@@ -12,7 +12,7 @@ before it is saved, and epochs never decrease. This module adds these invariants
 - Only one node at a time acknowledges writes to a slot: never while another serves it with a higher *rank* (handover
   number, then config epoch), and never with a lower rank than an earlier acknowledgement.
 - Only one shard ever owns a slot under one handover number, unless an operator overrides that.
-- An UPDATE about a third node names only slots that this node has owned in the stated epoch.
+- An UPDATE from a node with handover numbers names only slots that its subject has owned in the stated epoch.
 - No epoch is ever adopted from a node that is not a member.
 """
 
@@ -219,7 +219,7 @@ class FaultRun(CheckedWorld):
 
     def check_message(self, node: SimNode, link: int, message: Message) -> None:
         super().check_message(node, link, message)
-        if isinstance(message, Update) and self.checks_owners and not self.lenient:
+        if isinstance(message, Update) and node.has_numbers and self.checks_owners and not self.lenient:
             receiver = node.cluster.member_of_link(link)
             for host in self.hosts:
                 if host.id == message.node and host is not node and (receiver is None or receiver.id != host.id):
