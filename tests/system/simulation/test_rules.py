@@ -12,7 +12,7 @@ from unittest.mock import patch
 import pytest
 
 from hashslot.cluster import epochs, roles
-from hashslot.cluster.failover import elections, lease, restarts, voting, write_confirmation
+from hashslot.cluster.failover import elections, lease, replica_migration, restarts, voting, write_confirmation
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.operations import ClusterOperations
 from hashslot.cluster.ownership import claims, handovers
@@ -193,6 +193,9 @@ DISABLED = {
     ],
     "test_update_does_not_repeat_old_slots_under_an_epoch_from_another_update": [
         without(claims, "on_update", "core.slotmap.bits(member.id) & ~claimed", "0")
+    ],
+    "test_member_migrates_to_an_orphaned_primary_only_while_its_link_is_up": [
+        returning(replica_migration, "_is_needed_in_sync", False)
     ],
     "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [returning(restarts, "on_election_won", None)],
 }
