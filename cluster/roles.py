@@ -39,9 +39,7 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
         changes_shard = _is_from_other_shard(sender, primary)
         core.gossip.members.set_primary(sender, primary)
         if changes_shard:
-            sender.foreign_offset, sender.offset = header.offset, 0
-            # A late UPDATE about an election in its previous shard must not count as a failover of this one.
-            core.raise_config_epoch(sender, max(sender.config_epoch, min(header.current_epoch, core.current_epoch)))
+            sender.foreign_offset, sender.offset, sender.joined_epoch = header.offset, 0, header.current_epoch
             if sender is core.myself.primary:  # Its own replicas will follow it there, and hold the same foreign data.
                 core.history.set_origin(DataOrigin.FOREIGN)
                 sync_epochs.on_role_changed(core, changes_shard=True)

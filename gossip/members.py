@@ -148,6 +148,8 @@ class Member(Struct, eq=False):
     offset_updated_ms: int = 0
     foreign_offset: int | None = None
     """The offset it had in another shard when it joined this one. None once it advertises a different offset."""
+    joined_epoch: int = 0
+    """Its current epoch when this node first saw it in its present shard, if it came from another."""
     has_answered: bool = False
     """It has sent a PONG since this process started."""
     was_promoted: bool = False

@@ -89,6 +89,9 @@ def on_update(core: ClusterCore, sender: Member, update: Update, link: BusLink, 
     if member is core.myself:
         _adopt_slots(core, sender, claimed & _find_disowned_bits(core, sender, link))
         return
+    has_other_numbers = not sender.lacks_numbers and (link.peer_digest or 0) != core.handovers.digest
+    if has_other_numbers and member.is_replica and epoch <= member.joined_epoch:
+        return  # It may have been elected in its previous shard, just as that handed its last slots to this one.
     if member.config_epoch < epoch:
         roles.set_primary_role(core, member)
         core.raise_config_epoch(member, epoch)

@@ -186,6 +186,15 @@ def test_late_news_of_an_election_in_the_source_is_no_failover_of_the_target(way
     assert fake.owner(MINE) == fake.owner(THEIRS) == ME
 
 
+def test_primary_yields_to_a_successor_whose_move_to_its_shard_it_first_saw_during_the_election():
+    fake = FakeCluster()
+    fake.cluster.current_epoch = 9
+    fake[E].primary, fake[E].shard, fake[E].epoch, fake[E].bits = ME, ME, 1, fake.cluster.slotmap.bits(ME)
+    fake[E].answer()
+    fake[C].send_update(E, 9, SLOTS[ME])
+    assert fake.owner(MINE) == E
+
+
 def test_slots_that_a_presumed_successor_inherits_are_not_advertised_until_it_claims_them():
     """E has moved to a shard that has received a slot from B, and has been elected there. This node has missed all that."""
     fake = FakeCluster()
