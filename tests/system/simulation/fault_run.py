@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from hashslot.cluster.failover.failover_state import DataOrigin
+from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.failover.voting import grace_period_ms
 from hashslot.cluster.ownership.numbers import HandoverTable
@@ -311,6 +311,8 @@ class FaultRun(CheckedWorld):
         willing = not myself.flags & NOFAILOVER and rival.link_heard_ms is not None and not rival.reports_stale_data
         willing = willing and rival.data_shard == rival.cluster.shard_name
         willing = willing and rival.cluster.history.origin is DataOrigin.LIVE and is_in_sync(rival.cluster, myself)
+        if myself.primary is not None and not myself.primary.is_failed:  # It may have given up on a restarted primary.
+            willing = willing and rival.cluster.challenge.stage is not ChallengeStage.ABANDONED
         return is_replica and willing and self.now_ms - rival.born_ms >= CALM_MS
 
     # The end of the run -----------------------------------------------------------------------------------------------
