@@ -381,7 +381,7 @@ class FaultRun(CheckedWorld):
         gone = {former for _, former in self.replaced}
         newcomers = [host for host in dict.fromkeys(host for host, _ in self.replaced) if host.id not in gone]
         old = [host for host in self.hosts if host not in newcomers] or newcomers[:1]
-        for host in self.hosts:
+        for host in 2 * self.hosts:  # One FORGET can let a node hand its last slots to the other lost node, and follow it.
             mine = host.cluster.myself.primary
             if mine is not None and mine.id in gone:  # It has no data to take over with, or no voters are left.
                 heads = {peer.id for peer in host.cluster.members.values() if peer.is_primary and peer.slot_count} - gone
