@@ -32,7 +32,7 @@ from hashslot.cluster.synchronous.sync_queries import is_in_sync
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER
-from hashslot.gossip.messages import Message, NodeFlag, Update
+from hashslot.gossip.messages import Message, NodeFlag, Ping, Update
 from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
@@ -84,6 +84,8 @@ class FaultRun(CheckedWorld):
         self._ack_ranks: dict[int, tuple[int, int]] = {}
         self._shards: dict[tuple[int, int], str] = {}
         """(slot, handover number) -> the shard that has owned the slot under that number."""
+        self._advertised: dict[tuple[str, int], set[bytes]] = {}
+        """(host, config epoch) -> the slots of its pings. A winner can claim a slot and hand it over in one step."""
         self._versions: dict[str, tuple[int, int]] = {}
         self._clients = new_random(seed, "clients")
         self._written = 0
@@ -219,12 +221,16 @@ class FaultRun(CheckedWorld):
 
     def check_message(self, node: SimNode, link: int, message: Message) -> None:
         super().check_message(node, link, message)
+        if isinstance(message, Ping) and message.header.primary is None:
+            self._advertised.setdefault((node.name, message.header.config_epoch), set()).add(message.header.slots)
         if isinstance(message, Update) and node.has_numbers and self.checks_owners and not self.lenient:
             receiver = node.cluster.member_of_link(link)
             for host in self.hosts:
                 if host.id == message.node and host is not node and (receiver is None or receiver.id != host.id):
                     owned = self._owned.get(message.config_epoch, {}).get(host.name, 0)
                     extra = int.from_bytes(message.slots, "little") & ~(owned | host.cluster.slotmap.bits(host.id))
+                    for slots in self._advertised.get((host.name, message.config_epoch), set()):
+                        extra &= ~int.from_bytes(slots, "little")
                     assert not extra, (
                         f"{node.name} says that {host.name} owns slot {extra.bit_length() - 1} in epoch "
                         f"{message.config_epoch}, {self}"
