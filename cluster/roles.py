@@ -33,7 +33,7 @@ def update_role(core: ClusterCore, sender: Member, header: BusHeader) -> None:
     if not sender.is_replica:
         is_in_shard = primary is not None and primary.shard_id is not None and primary.shard_id == sender.shard_id
         if is_in_shard and sender.slot_count and header.config_epoch < sender.config_epoch >= header.current_epoch:
-            return  # It sent this before its election, of which an UPDATE has brought the news. A successor needs an epoch.
+            return  # It sent this before its election. After a later failover, its current epoch would be higher.
         _demote_member(core, sender, primary, header, is_in_shard)
     if primary is not None and primary is not sender and sender.primary is not primary:
         changes_shard = _is_from_other_shard(sender, primary)

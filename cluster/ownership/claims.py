@@ -8,7 +8,7 @@ and moves that involve a node without handover numbers. Only claims by primaries
 - A claim takes a slot from another shard only if its sender has this node's number for the slot (`handovers.py`). A
   sender without numbers is taken to have it, except in an UPDATE about a move between two shards that have them.
 - A newcomer takes no slots from a healthy owner (`transfers.get_protected_bits`), and a primary that is outside its
-  synchronous shard's in-sync set takes none from any. The owner outbids them, so that they stop claiming the slots.
+  synchronous shard's in-sync set takes no owned slot. The owner outbids them, so that they stop claiming the slots.
 - A successor likewise outbids a predecessor that returns with a higher epoch, which the voters had not heard of.
 - An UPDATE names a slot only under an epoch in which its owner has claimed it. All other slots are `unclaimed`.
 """
@@ -154,7 +154,7 @@ def apply_claim(
     """
     slotmap, own_bits = core.slotmap, core.slotmap.bits(core.shard_primary(core.myself).id)
     held, shard = slotmap.bits(claimant.id), core.get_shard_name(claimant)
-    outdated = ALL_SLOTS * _is_new_epoch(claimant, epoch)
+    outdated = ALL_SLOTS if _is_new_epoch(claimant, epoch) else 0  # What this node knows of them predates the epoch.
     if is_complete:  # SETSLOT NODE or an UPDATE may have named it first.
         handovers.record_override(core, held & claimed & current & (outdated | slotmap.unclaimed), claimant)
         slotmap.unclaimed = slotmap.unclaimed & ~(held & current) | (held & ~claimed & (outdated | current))

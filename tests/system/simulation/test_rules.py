@@ -194,6 +194,7 @@ DISABLED = {
     "test_update_does_not_repeat_old_slots_under_an_epoch_from_another_update": [
         without(claims, "on_update", "core.slotmap.bits(member.id) & ~claimed", "0")
     ],
+    "test_voter_and_its_successor_count_as_one_vote": [without(elections, "on_vote", " & set(core.slotmap.owners())", "")],
     "test_member_migrates_to_an_orphaned_primary_only_while_its_link_is_up": [
         returning(replica_migration, "_is_needed_in_sync", False)
     ],

@@ -11,6 +11,7 @@ from hashslot.cluster.events import ClusterError
 from hashslot.cluster.failover import restarts
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.nodes_conf import format_nodes_conf, parse_nodes_conf
+from hashslot.cluster.ownership import claims
 from hashslot.cluster.ownership.setslot import SlotAction
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
 from hashslot.cluster.synchronous.sync_state import RoundPhase
@@ -188,6 +189,17 @@ def test_deposed_primary_wins_no_slot_back(shard: Shard) -> None:
     shard.world.network.heal()
     shard.world.run(LONG_MS)
     assert serves(shard.replica) and shard.replica.role_changes == role_changes
+
+
+def test_deposed_primary_is_assigned_only_slots_that_have_no_owner(shard: Shard) -> None:
+    """Otherwise a replica that replaces it would be elected without them."""
+    shard.isolate(shard.primary)
+    shard.world.run_until(lambda: shard.write(shard.replica), 2 * TIMEOUT_MS)
+    voter = shard.voters[0]
+    cluster, deposed = voter.cluster, voter.cluster.members[shard.primary.id]
+    cluster.assign_slots(0b01, None)
+    claims.apply_claim(cluster, deposed, cluster.current_epoch + 1, 0b11, 0b11, voter.now_ms)
+    assert [cluster.slotmap.owner_of(slot) for slot in (0, 1)] == [shard.primary.id, shard.replica.id]
 
 
 def test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set(shard: Shard) -> None:
