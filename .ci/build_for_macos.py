@@ -23,7 +23,6 @@ from deploy.build_native import (
     WARNINGS,
     count_usable_cpus,
     cythonize,
-    list_cython_modules,
     write_generated_headers,
 )
 
@@ -50,11 +49,7 @@ def build(python: Path, directory: Path) -> int:
         return result
 
     with ThreadPoolExecutor(count_usable_cpus()) as pool:
-        objects = list(
-            pool.map(
-                compile_file, [*[cythonize(path, OBJECTS) for path in list_cython_modules()], *sorted(SOURCES.glob("*/*.c"))]
-            )
-        )
+        objects = list(pool.map(compile_file, [*cythonize(OBJECTS), *sorted(SOURCES.glob("*/*.c"))]))
     subprocess.run(
         [*COMPILER, "-shared", "-fno-sanitize=all", *objects, library, "-o", directory / "core.dylib"], check=True
     )

@@ -14,7 +14,9 @@ from __future__ import annotations
 import argparse
 import ast
 import hashlib
+import json
 import os
+import re
 import runpy
 import shlex
 import shutil
@@ -25,6 +27,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from fnmatch import fnmatch
 from importlib import metadata
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -45,16 +48,38 @@ NOT_BUILT = "not_built.txt"
 """Written instead of the module if it cannot be built. It holds the reason, which node/native/choice.py reports."""
 CYTHON = "cython>=3.1,<3.3"
 """In code from Cython 3.3.2, a list comprehension that runs out of memory frees its last element twice."""
-RUN_CYTHON = "import gc, runpy; gc.disable(); runpy.run_module('cython', run_name='__main__', alter_sys=True)"
-"""Like `python -m cython`, but without the garbage collector, which would take a third of the time."""
-PYTHON_DIRECTIVES = ("-X", "annotation_typing=False,auto_pickle=False,binding=False")
-"""How Cython compiles a Python module. To Cython, the annotation `bytes` would exclude subclasses."""
+RUN_CYTHON = """
+import gc, json, sys
+gc.disable()
+from Cython.Compiler.Main import main
+for sys.argv[1:] in json.loads(sys.argv[1]):
+    gc.freeze()
+    main(command_line=True)
+    gc.collect()
+"""
+"""Runs Cython for each of several command lines. Starting it takes as long as a translation, and so would automatic
+garbage collection."""
+DIRECTIVES = {
+    ".pyx": "auto_pickle=False,binding=False,boundscheck=False,wraparound=False,cdivision=True,initializedcheck=False",
+    ".py": "auto_pickle=False,binding=False,annotation_typing=False",  # The annotation `bytes` would exclude subclasses.
+}
+"""Cython's directives for each kind of source."""
 
 FLAGS = (
-    *("-O2", "-DNDEBUG", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-fwrapv"),
+    *("-DNDEBUG", "-DPY_SSIZE_T_CLEAN", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-fwrapv", "-pipe"),
     "-ffp-contract=off",  # On ARM, compilers fuse multiplications and additions, which rounds differently than Python.
 )
 WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
+TRANSLATED_FLAGS = ("-w", '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))')
+"""Options for Cython's output. The macro marks the functions that run once, on import."""
+OPTIMIZATION_LEVELS = (
+    ("-O1", ("native/dispatcher", "native/service", "native/sockets", "native/transactions")),  # Cython on the fast path.
+    ("-Og", ("native/*",)),  # Cython's other output, which mostly calls Python or our C code.
+    ("-O2", ("commands/*_value", "commands/bitmaps", "commands/doubles", "commands/handler", "commands/strings")),
+    ("-O1", ("commands/*", "lua/*")),  # Mostly parses arguments and builds replies. The loops over data are elsewhere.
+    ("-O2", ("*",)),
+)
+"""How much each file is optimized; the first pattern that matches counts. Each level doubles the compilation time."""
 SANITIZE = (
     *("-Og", "-g1"),  # Compiles three times as fast as -O1 -g. Reports still name each file and line.
     *("-UNDEBUG", "-fno-omit-frame-pointer", "-fsanitize=address,undefined", "-fno-sanitize-recover"),
@@ -65,7 +90,9 @@ SKIP_REASONS = {
     "portable": "the pure Python wheel was installed (on Linux and macOS, pip's --no-binary hashslot compiles the engine)",
 }
 """The values of HASHSLOT_NATIVE that skip the compilation, each with the reason that a node reports."""
-COMPILING_NOTICE = "hashslot: compiling the native engine, which takes a minute or two. HASHSLOT_NATIVE=0 skips this."
+COMPILING_NOTICE = (
+    "hashslot: compiling the native engine, which takes up to a minute on two cores. HASHSLOT_NATIVE=0 skips this."
+)
 
 
 class NativeBuildError(Exception):
@@ -92,11 +119,11 @@ def find_compiler() -> list[str]:
     return argv
 
 
-def choose_compile_flags(environ: Mapping[str, str], platform: str) -> list[str]:
-    """Return the compiler's options on `platform`. Those from `environ` come last, so that they override ours."""
+def choose_compile_flags(environ: Mapping[str, str], platform: str, own: Sequence[str] = ()) -> list[str]:
+    """Return the compiler's options on `platform`, with a file's `own`. Those from `environ` override all others."""
     # Only Apple's compiler knows -arch, and shell profiles that are shared between systems often set ARCHFLAGS.
     names = ["CPPFLAGS", "CFLAGS", *(["ARCHFLAGS"] if platform == "darwin" else [])]
-    return [*FLAGS, *(flag for name in names for flag in shlex.split(environ.get(name, "")))]
+    return [*FLAGS, *own, *(flag for name in names for flag in shlex.split(environ.get(name, "")))]
 
 
 def choose_link_flags(environ: Mapping[str, str], platform: str) -> list[str]:
@@ -109,6 +136,11 @@ def choose_link_flags(environ: Mapping[str, str], platform: str) -> list[str]:
     return [*choose_compile_flags(environ, platform), *kind, *shlex.split(environ.get("LDFLAGS", "")), *libraries]
 
 
+def choose_optimization(name: str) -> str:
+    """Return the optimization option for the C file `name`, such as `store/table`. Cython's output is in `native/`."""
+    return next(level for level, patterns in OPTIMIZATION_LEVELS if any(fnmatch(name, pattern) for pattern in patterns))
+
+
 def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
     """Compile the engine into the file `target` and return the number of files that had to be compiled.
 
@@ -116,33 +148,41 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
 
     Raises: NativeBuildError if there is no compiler or compilation fails.
     """
-    flags = [*choose_compile_flags(os.environ, sys.platform), *extra]
-    command = [*find_compiler(), *flags, "-I", sysconfig.get_path("include"), "-I", str(SOURCES)]
-    build_dir = objects / hashlib.sha256("\0".join([MODULE, *command]).encode()).hexdigest()[:16]
-    build_dir.mkdir(parents=True, exist_ok=True)
-    command += ["-I", str(write_generated_headers(build_dir))]
-    headers = [*SOURCES.rglob("*.h"), *build_dir.glob("generated/*.h")]
-    precompiled = precompile_python_header(command, build_dir)
 
-    def compile_file(source: Path, warnings: Sequence[str] = WARNINGS) -> tuple[Path, bool]:
-        """Compile the C file `source` with the `warnings` flags, unless its object file is up to date.
+    def choose_command(own: Sequence[str]) -> list[str]:
+        """Return the compiler and its options for a file that has the options `own`."""
+        return [*find_compiler(), *choose_compile_flags(os.environ, sys.platform, own), *extra]
+
+    variant = [MODULE, sysconfig.get_path("include"), *choose_command(TRANSLATED_FLAGS), repr(OPTIMIZATION_LEVELS)]
+    build_dir = objects / hashlib.sha256("\0".join(variant).encode()).hexdigest()[:16]
+    build_dir.mkdir(parents=True, exist_ok=True)
+    includes = ["-I", sysconfig.get_path("include"), "-I", str(SOURCES), "-I", str(write_generated_headers(build_dir))]
+
+    def precompile(level: str) -> list[str]:
+        """Return the options that select the optimization `level`, and Python.h as precompiled for it."""
+        return [level, *precompile_python_header([*choose_command([level]), *includes], build_dir / f"python{level}.h")]
+
+    def compile_file(source: Path, name: str, own: Sequence[str]) -> tuple[Path, bool]:
+        """Compile the C file `source`, known as `name`, with the options `own`, unless its object file is up to date.
 
         Returns the path of the object file and whether it was rebuilt.
         """
-        result = build_dir / f"{source.parent.name}-{source.stem}.o"
-        changed = needs_rebuild(result, [source, *headers])
+        result = build_dir / f"{name.replace('/', '-')}.o"
+        rule = result.with_suffix(".d")
+        changed = not rule.exists() or needs_rebuild(result, read_prerequisites(rule.read_text(encoding="utf-8")))
         if changed:
-            configures_python = b"#define" in source.read_bytes().partition(b"#include")[0]
-            _run([*command, *warnings, *([] if configures_python else precompiled), "-c", str(source), "-o", str(result)])
+            command = choose_command([*level_options[choose_optimization(name)].result(), *own, *includes])
+            result.unlink(missing_ok=True)
+            _run([*command, "-MMD", "-MF", str(rule), "-MT", "object", "-c", str(source), "-o", str(result)])
         return result, changed
 
-    def compile_translated(source: Path) -> tuple[Path, bool]:
-        """Translate `source` to C with Cython and compile it. Return the object file and whether it was rebuilt."""
-        return compile_file(cythonize(source, objects), ["-w"])  # Warnings about generated code are not useful.
-
     with ThreadPoolExecutor(count_usable_cpus()) as pool:
-        futures = [pool.submit(compile_translated, path) for path in list_cython_modules()]
-        futures += [pool.submit(compile_file, path) for path in sorted(SOURCES.glob("*/*.c"))]
+        translations = pool.submit(cythonize, objects)
+        level_options = {level: pool.submit(precompile, level) for level in dict(OPTIMIZATION_LEVELS)}
+        own_files = sorted(SOURCES.glob("*/*.c"))
+        futures = [pool.submit(compile_file, path, f"{path.parent.name}/{path.stem}", WARNINGS) for path in own_files]
+        for path in translations.result():
+            futures.append(pool.submit(compile_file, path, f"native/{path.stem}", TRANSLATED_FLAGS))
         results = [future.result() for future in futures]
     names = [str(path) for path, _ in results]
     linked = build_dir / MODULE
@@ -153,16 +193,23 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
     return sum(changed for _, changed in results)
 
 
-def precompile_python_header(command: Sequence[str], directory: Path) -> list[str]:
-    """Precompile Python.h in `directory` with the compiler `command`, and return the options that use the result.
+def read_prerequisites(rule: str) -> list[Path]:
+    """Return the files that an object file was compiled from, given the `rule` for make that the compiler has written."""
+    names = re.findall(r"(?:\\[ #]|\S)+", rule.replace("\\\n", " ").partition(":")[2])
+    return [ROOT / re.sub(r"\\(?=[ #])", "", name).replace("$$", "$") for name in names]
+
+
+def precompile_python_header(command: Sequence[str], header: Path) -> list[str]:
+    """Precompile Python.h as `header` with the compiler `command`, and return the options that use the result.
 
     Parsing it is most of the work for a small file. Returns no options unless the compiler is GCC, which falls back to
     the header's text if it cannot use the result.
     """
-    header, result = directory / "precompiled.h", directory / "precompiled.h.gch"
-    header.write_text("#include <Python.h>\n", encoding="utf-8")
+    result = header.with_suffix(".h.gch")
     with suppress(OSError, subprocess.CalledProcessError):
-        subprocess.run([*command, "-c", str(header), "-o", str(result)], cwd=ROOT, capture_output=True, check=True)
+        if needs_rebuild(result, [header, Path(sysconfig.get_path("include"), "Python.h")]):
+            header.write_text("#include <Python.h>\n", encoding="utf-8")
+            subprocess.run([*command, "-c", str(header), "-o", str(result)], cwd=ROOT, capture_output=True, check=True)
         with result.open("rb") as file:
             if file.read(4) == b"gpch":
                 return ["-include", str(header)]
@@ -170,7 +217,7 @@ def precompile_python_header(command: Sequence[str], directory: Path) -> list[st
 
 
 def write_generated_headers(directory: Path) -> Path:
-    """Write `generated/layouts.h` and `generated/constants.h` below `directory` if they have changed, and return it."""
+    """Write those of the generated headers that have changed to `directory`/generated, and return `directory`."""
     (directory / "generated").mkdir(exist_ok=True)
     for name, text in generate_headers().items():
         path = directory / "generated" / name
@@ -193,10 +240,13 @@ def generate_headers() -> dict[str, str]:
                     prefix, slots = map(ast.literal_eval, arguments)
                     layouts += _declare_layout(prefix, module, class_name, slots.split())
                     definitions.append(" ".join([f"{prefix}_CLASS={module}", class_name, *slots.split()]))
-    layouts.append('#define BOUNDARY_DEFINITIONS "' + "\\n".join(definitions) + '"')
-    layouts.append('#define COMPILED_MODULE_NAMES "' + " ".join(map(_name_module, list_compiled_modules())) + '"')
+    names = [
+        '#define BOUNDARY_DEFINITIONS "' + "\\n".join(definitions) + '"',
+        '#define COMPILED_MODULE_NAMES "' + " ".join(map(_name_module, list_compiled_modules())) + '"',
+    ]
     head = "/* Generated by deploy/build_native.py. See node/native/boundary.py. */\n#pragma once\n"
-    return {"layouts.h": head + "\n".join(layouts) + "\n", "constants.h": head + "\n".join(constants) + "\n"}
+    headers = {"layouts.h": layouts, "constants.h": constants, "names.h": names}
+    return {name: head + "\n".join(lines) + "\n" for name, lines in headers.items()}
 
 
 def _parse_marked_modules() -> Iterator[tuple[str, ast.Module]]:
@@ -217,8 +267,22 @@ def list_compiled_modules() -> list[Path]:
 
 
 def list_cython_modules() -> list[Path]:
-    """Return the sources that Cython translates, with the slowest first."""
-    return [SOURCES / "core.pyx", *list_compiled_modules()]
+    """Return the sources that Cython translates, with the largest first."""
+    sources = [*SOURCES.rglob("*.pyx"), *list_compiled_modules()]
+    return sorted(sources, key=lambda source: -sum(path.stat().st_size for path in list_cython_inputs(source)))
+
+
+def list_cython_inputs(source: Path) -> set[Path]:
+    """Return `source` and our other files that Cython reads for it: its own .pxd file, and what is included or cimported."""
+    found, pending = set(), [source, source.with_suffix(".pxd")]
+    while pending:
+        if (path := pending.pop()) not in found and path.exists():
+            found.add(path)
+            text = path.read_text(encoding="utf-8")
+            pending += [SOURCES / name for name in re.findall(r'(?m)^include "(.+)"', text)]
+            for dot, name in re.findall(r"(?m)^from (\.?)(\w+) cimport", text):
+                pending.append(SOURCES / ("units" if dot else "bridge") / f"{name}.pxd")
+    return found
 
 
 def _declare_layout(prefix: str, module: str, class_name: str, slots: Sequence[str]) -> list[str]:
@@ -238,27 +302,40 @@ def count_usable_cpus() -> int:
     return count
 
 
-def cythonize(source: Path, objects: Path) -> Path:
-    """Translate `source`, one of `list_cython_modules`, to C in the directory `objects` and return the C file.
+def cythonize(objects: Path) -> list[Path]:
+    """Translate those of `list_cython_modules` that have changed to C in the directory `objects`. Return all C files.
 
-    An sdist includes that file, so installing from one does not need Cython.
+    An sdist includes these files, so installing from one does not need Cython.
     """
-    if (bundled := SOURCES / f"{source.stem}.c").exists():
-        return bundled
-    objects.mkdir(parents=True, exist_ok=True)
-    result = objects / bundled.name
-    if source.suffix == ".pyx":
-        inputs = [path for path in SOURCES.rglob("*") if path.suffix in (".pyx", ".pxi", ".pxd")]
-        options = ["-I", str((SOURCES / "bridge").relative_to(ROOT))]
-    else:
-        inputs, options = [source, source.with_suffix(".pxd")], [*PYTHON_DIRECTIVES, "-I", str(objects)]
-        package = objects / "hashslot" / source.parent.relative_to(ROOT)  # Cython looks for the types by the module's name.
+    sources = list_cython_modules()
+    if (SOURCES / "core.c").exists():
+        return [SOURCES / f"{source.stem}.c" for source in sources]
+    results = {source: objects / f"{source.stem}.c" for source in sources}
+    changed = [source for source in sources if needs_rebuild(results[source], [*list_cython_inputs(source), Path(__file__)])]
+    if changed:
+        objects.mkdir(parents=True, exist_ok=True)
+        with TemporaryDirectory(dir=objects) as temporary:
+            _translate(changed, Path(temporary))
+            for source in changed:  # A failed or interrupted translation must not look up to date.
+                Path(temporary, results[source].name).replace(results[source])
+    return list(results.values())
+
+
+def _translate(sources: Sequence[Path], directory: Path) -> None:
+    """Run Cython on `sources`, and write the C files to the empty `directory`."""
+    for path in (ROOT / "node").rglob("*.pxd"):  # Cython looks for a module's declarations under its full name.
+        package = directory / "hashslot" / path.parent.relative_to(ROOT)
         package.mkdir(parents=True, exist_ok=True)
-        shutil.copy(source.with_suffix(".pxd"), package)
-    if needs_rebuild(result, inputs):
-        options += ["--module-name", _name_module(source), "-o", str(result)]
-        _run([sys.executable, "-c", RUN_CYTHON, "-3", *options, str(source.relative_to(ROOT))])
-    return result
+        shutil.copy(path, package)
+    common = ["-3", "-I", str(directory), "-I", "node/native", "-I", "node/native/bridge"]
+    command_lines = [
+        [
+            *(*common, "-X", DIRECTIVES[source.suffix], "--module-name", _name_module(source)),
+            *("-o", str(directory / f"{source.stem}.c"), str(source.relative_to(ROOT))),
+        ]
+        for source in sources
+    ]
+    _run([sys.executable, "-c", RUN_CYTHON, json.dumps(command_lines)])
 
 
 def reuse_translation(source: Path, objects: Path) -> None:
@@ -275,8 +352,12 @@ def reuse_translation(source: Path, objects: Path) -> None:
 
 
 def needs_rebuild(result: Path, sources: Iterable[Path]) -> bool:
-    """Return whether `result` is missing or older than any of `sources`."""
-    return not result.exists() or any(source.stat().st_mtime_ns > result.stat().st_mtime_ns for source in sources)
+    """Return whether `result` is missing or older than any of `sources`, or one of those is missing."""
+    try:
+        written_ns = result.stat().st_mtime_ns
+        return any(source.stat().st_mtime_ns > written_ns for source in sources)
+    except FileNotFoundError:
+        return True
 
 
 def is_outdated() -> bool:
@@ -328,7 +409,8 @@ class NativeBuildHook(BuildHookInterface):  # type: ignore[misc]
         if self.target_name == "sdist":
             for source in list_cython_modules():
                 reuse_translation(source, directory)
-                build_data["force_include"][str(cythonize(source, directory))] = f"node/native/{source.stem}.c"
+            for path in cythonize(directory):
+                build_data["force_include"][str(path)] = f"node/native/{path.name}"
         elif version == "editable":
             _build_or_record_reason(SOURCES, OBJECTS)
         else:

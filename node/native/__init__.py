@@ -7,8 +7,9 @@
 - algorithms/: HyperLogLog, MurmurHash, vectors and the HNSW graph
 - lua/: scripts and their libraries
 - search/: the tables of search indexes
+- units/: the Cython modules, which include the .pxi files of the other directories
 - bridge/: direct access from C to Python objects, and Cython declarations of the C headers
 
 boundary.py declares the attributes and constants that C shares with Python.
-core.pyx includes the Cython parts, core.pyi declares what Python uses, and deploy/build_native.py compiles it all.
+core.pyx imports the units, core.pyi declares what Python uses, and deploy/build_native.py compiles it all.
 """

@@ -1,4 +1,4 @@
-"""Type stubs for the native engine. The files that core.pyx includes define these names and document them in full."""
+"""Type stubs for the native engine. The files that units/*.pyx include define these names and document them in full."""
 
 import asyncio
 import socket

@@ -68,8 +68,8 @@ def test_an_sdist_becomes_a_native_wheel_without_git_and_cython(tmp_path: Path) 
     assert build_native.COMPILING_NOTICE in ran.stderr
     assert f"cp3{sys.version_info.minor}-linux" in wheel.name or sys.platform != "linux"
     names = {name for name in zipfile.ZipFile(wheel).namelist() if name.startswith(NATIVE)}
-    expected = "__init__.py", "boundary.py", "choice.py", "compiled_modules.py", "core.pyi", build_native.MODULE
-    assert names == {NATIVE + name for name in expected}
+    expected = "__init__.py", "boundary.py", "choice.py", "compiled_modules.py", "core.pyi", "units/__init__.py"
+    assert names == {NATIVE + name for name in (*expected, build_native.MODULE)}
     assert version_of(wheel, tmp_path / "installed").endswith("engine=native")
 
 
@@ -110,6 +110,33 @@ def test_flags_from_the_environment_reach_the_compiler_and_the_linker() -> None:
     assert build_native.choose_compile_flags(environ, "darwin") == for_macos
     bundle = ["-bundle", "-undefined", "dynamic_lookup"]
     assert build_native.choose_link_flags(environ, "darwin") == [*for_macos, *bundle, "-L/lib", "-lm"]
+
+
+def test_an_edit_of_a_cython_file_rebuilds_only_the_units_that_read_it() -> None:
+    inputs = {source.stem: build_native.list_cython_inputs(source) for source in build_native.list_cython_modules()}
+
+    def find_readers(name: str) -> set[str]:
+        return {unit for unit, paths in inputs.items() if build_native.SOURCES / name in paths}
+
+    for part in build_native.SOURCES.rglob("*.pxi"):
+        assert len(find_readers(str(part))) == 1, part
+    assert find_readers("units/service.pxd") == {"service", "dispatcher", "sockets"}
+    assert find_readers("bridge/c_graph.pxd") == {"algorithms", "search"}
+    assert "sockets" in find_readers("units/dispatcher.pxd")  # Through service.pxd: sockets.pyx does not name it.
+
+
+@pytest.mark.skipif(shutil.which("cc") is None, reason="apt-get install gcc libc6-dev")
+def test_prerequisites_are_read_as_the_compiler_writes_them(tmp_path: Path) -> None:
+    directory = tmp_path / "a b#c$d:é"
+    directory.mkdir()
+    source, header, rule = directory / "one.c", directory / "one.h", tmp_path / "one.d"
+    source.write_text('#include "one.h"\n')
+    header.write_text("int one;\n")
+    subprocess.run(["cc", "-MMD", "-MF", rule, "-MT", "object", "-c", source, "-o", tmp_path / "one.o"], check=True)
+    assert build_native.read_prerequisites(rule.read_text()) == [source, header]
+    assert not build_native.needs_rebuild(tmp_path / "one.o", [source, header])
+    header.unlink()
+    assert build_native.needs_rebuild(tmp_path / "one.o", [source, header])
 
 
 def test_free_threaded_python_does_not_compile_the_engine(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,5 @@
 # Native versions of the hot functions of the probabilistic types.
 
-from libc.stdint cimport uint8_t
-
 cdef extern from "algorithms/murmur.h":
     uint64_t c_murmur64 "murmur64"(const char *text, size_t size, uint64_t seed)
     uint32_t c_murmur32 "murmur32"(const char *text, size_t size, uint32_t seed)

@@ -1,5 +1,4 @@
 /* Chunks, aggregates and replies of time series. algorithms/samples.h documents the public functions. */
-#define PY_SSIZE_T_CLEAN
 #include "algorithms/samples.h"
 #include "bridge/pyarray.h"
 #include <math.h>

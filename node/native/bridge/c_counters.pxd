@@ -14,8 +14,6 @@ cdef extern from "bridge/counters.h":
     int CLIENT_RESP, CLIENT_SENT
     int GUARD_LEASE_END_NS, GUARD_REPLY_UNTIL_NS, GUARD_REPORT_WRITES_AT_NS
     int CONTEXT_NOW_MS
-    const char *BOUNDARY_DEFINITIONS
-    const char *COMPILED_MODULE_NAMES
     bint resolve_counter_classes() except 0
     bint attr_set_int(object owner, const ClassLayout *layout, int attr, int64_t number) except 0
     bint attr_add_int(object owner, const ClassLayout *layout, int attr, int64_t amount) except 0

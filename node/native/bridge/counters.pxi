@@ -9,15 +9,9 @@ cdef uint64_t *histogram_buckets(histogram) except NULL:
     return <uint64_t *><size_t>histogram.counts.buffer_info()[0]
 
 
+@cython.final
 cdef class NativeCounters:
     """The counts since the last flush. `pending` is indexed like the shared slots of `Stats`."""
-
-    cdef object node, stats
-    cdef object on_change  # called once, when the next change of the data is flushed; may be None
-    cdef int64_t[16] pending
-    cdef int64_t start_ns
-    cdef uint64_t start_ticks
-    cdef double ns_per_tick  # the unit of `ticks_now`
 
     def __cinit__(self, node):
         resolve_counter_classes()

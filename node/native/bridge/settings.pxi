@@ -21,14 +21,9 @@ cdef int load_limits(Limits *limits, config) except -1:
     return 0
 
 
+@cython.final
 cdef class NativeSettings:
     """The settings of the fast path, reloaded whenever one of them changes."""
-
-    cdef Limits limits
-    cdef size_t query_max  # client-query-buffer-limit: the maximum size of an incomplete request
-    cdef long gather_ns  # how long to wait for more requests (net/read_batcher.pxi)
-    cdef bint import_mode
-    cdef object config
 
     def __cinit__(self, config):
         from hashslot.node.settings.modules import FILTER_SETTINGS

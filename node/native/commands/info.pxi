@@ -1,7 +1,5 @@
 # The passes over all commands, clients and histogram buckets that INFO makes, and the encoding of cached replies.
 
-from cpython.tuple cimport PyTuple_GET_ITEM
-
 cdef extern from "bridge/counters.h":
     PyObject *get_attribute "attr_get"(object owner, const ClassLayout *layout, int attr)
     bint has_layout "is_instance_of"(ClassLayout *layout, object value)

@@ -7,11 +7,6 @@ cdef int64_t WAIT_TIMEOUT_MAX_MS = 1LL << 48  # Python checks longer timeouts fo
 cdef class NativeAcknowledgements:
     """Blocks clients in WAIT, and wakes them when replicas acknowledge their writes."""
 
-    cdef NativeService service
-    cdef object gate, replication, waits, online_phase
-    cdef dict replicas  # `PrimarySide.replicas`
-    cdef Command *replconf
-
     def __cinit__(self, NativeService service, node):
         from hashslot.node.replication.connected_replica import ReplicaPhase
         self.service, self.gate, self.replication, self.waits = service, node.reply_gate, node.replication, node.replication.waits

@@ -1,13 +1,11 @@
 # Converts a user's permissions to the C structure of net/acl.h.
 
+@cython.final
 cdef class FastPathAcl:
     """The permissions that the fast path can check.
 
     `needs` and `patterns` are the fields of `GrantSpec` in node/access/native_grants.py.
     """
-
-    cdef AclRules rules
-    cdef object pattern_owner  # keeps the bytes of the patterns alive
 
     def __cinit__(self, dict needs, patterns):
         cdef PyObject *python

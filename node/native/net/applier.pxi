@@ -116,38 +116,3 @@ cdef class ReplicationApplier:
         """Return whether `r` is REPLCONF GETACK as primaries send it, and that command has not been renamed."""
         cdef size_t size = strlen(GETACK)
         return r.end - r.start == size and not memcmp(chunk + r.start, GETACK, size) and r.command.python != NULL
-
-
-def split_request(bytes data, Py_ssize_t start):
-    """The fast path of `StreamParser`: parse the RESP array at offset `start` of `data`.
-
-    Return its arguments and its end; None and the size that `data` needs next; or None and 0 if Python must parse it.
-    """
-    cdef const char *text = PyBytes_AS_STRING(data)
-    cdef Py_ssize_t size = len(data), position = start, length
-    cdef Py_ssize_t count = read_length(text, size, &position, b"*")
-    cdef list args = []
-    length = count
-    while length >= 0 and len(args) < count:
-        length = read_length(text, size, &position, b"$")
-        if length >= 0:
-            if position + length + 2 > size:
-                return None, position + length + 2
-            args.append(text[position : position + length])
-            position += length + 2
-    return (args, position) if length >= 0 else (None, size + 1 if length == -1 else 0)
-
-
-cdef Py_ssize_t read_length(const char *text, Py_ssize_t size, Py_ssize_t *position, char kind) noexcept:
-    """Read a line of `kind` and up to nine digits, and move past it. Return -1 if it is cut off, or -2 for any other line."""
-    cdef Py_ssize_t first = position[0] + 1, end = first, length = 0
-    if first > size or text[first - 1] != kind:
-        return -1 if first > size else -2
-    while end < min(size, first + 9) and b"0" <= text[end] <= b"9":
-        length, end = length * 10 + text[end] - 48, end + 1
-    if end == size or (end + 1 == size and text[end] == b"\r"):
-        return -1
-    if end == first or memcmp(text + end, b"\r\n", 2):
-        return -2
-    position[0] = end + 2
-    return length

@@ -9,13 +9,6 @@ cdef enum:
 cdef class NativeBlocking:
     """Passes blocking requests to `BlockedClients`, and retries them with the native handlers."""
 
-    cdef Dispatcher dispatcher
-    cdef object registry, null_array
-    cdef tuple value_types  # indexed by WaitKind
-    cdef dict waiters  # `BlockedClients.observed_keys`
-    cdef object ready_keys
-    cdef bint is_serving  # whether the changes being reported are those of woken clients
-
     def __cinit__(self, Dispatcher dispatcher, node):
         from hashslot.node.clients.blocking import AWAITED_TYPES
         from hashslot.node.protocol.resp import NULL_ARRAY

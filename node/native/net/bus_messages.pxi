@@ -18,12 +18,6 @@ cdef inline void store_big_endian(char *to, size_t number) noexcept:
 cdef class NativeBus:
     """Encodes, sends, decodes and delivers the messages of PUBLISH and SPUBLISH."""
 
-    cdef NativeService service
-    cdef object cluster, broadcaster, outbox, find_transports
-    cdef tuple kinds, empty_frames  # these two and `transports` are indexed by whether the messages are sharded
-    cdef list transports
-    cdef object step_count  # that of the cluster when `transports` were found
-
     def __cinit__(self, NativeService service, find_transports):
         """Attach to `service`. `find_transports(sharded)` returns where messages go, or None if Python must send them."""
         from hashslot.gossip.codec import encode_light_messages

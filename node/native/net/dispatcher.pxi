@@ -12,25 +12,6 @@ cdef extern from "generated/constants.h":
 cdef class Dispatcher:
     """Implements `EngineHooks`, and finishes the requests after which `execute_batch` has returned early."""
 
-    cdef NativeService service
-    cdef Engine *engine
-    cdef object node, context, observers, transactions
-    cdef readonly object expiry  # commands/hash_expiry.c reads it
-    cdef dict watchers  # `TransactionManager.observed_keys`
-    cdef object indexer, changed_keys  # the node's `Indexer` and its changed keys; None unless it observes keys
-    cdef tuple indexed_prefixes
-    cdef NativeBlocking blocking
-    cdef NativeAcknowledgements acknowledgements
-    cdef NativePubSub pubsub
-    cdef NativeTracking tracking
-    cdef NativeRedirects redirects
-    cdef tuple endpoint_types  # those of CLIENT MAINT_NOTIFICATIONS
-    cdef dict hello_replies  # by protocol version and node state: the reply to HELLO before and after the client's ID
-    cdef object atomic  # the ExitStack that holds `Propagator.group_writes` open, or None
-    cdef tuple python_objects  # owns the references in `Engine.python`
-    cdef bytes reply_so_far  # the start of the reply to a suspended EXEC
-    cdef list postponed  # its remaining requests, as (Command, arguments)
-
     def __cinit__(self, NativeService service, node):
         from hashslot.node.clients.maint_notifications import ENDPOINT_TYPES
         cdef EngineHooks *hooks = &service.engine.hooks
@@ -51,6 +32,7 @@ cdef class Dispatcher:
         hooks.queue_request, hooks.end_transaction = queue_request, end_transaction
         hooks.before_direct_call, hooks.after_direct_call, hooks.publish_event = before_direct_call, after_direct_call, publish_event
         self.share_python_objects(node)
+        self.scripting = ScriptFastPath(service, node)
 
     cdef int share_python_objects(self, node) except -1:
         """Give the engine the objects that it needs to call Python handlers directly."""

@@ -20,12 +20,9 @@ cdef class HeldLinks:
                 link.handle_internal_error()
 
 
+@cython.final
 cdef class ReplySender:
     """Sends or holds the output of links."""
-
-    cdef NativeService service
-    cdef object replication, queue, tracker
-    cdef object proceed_verdict, wait_verdict, disk_policy
 
     def __cinit__(self, NativeService service, replication):
         from hashslot.node.replies.gate import GuardVerdict

@@ -1,43 +1,12 @@
 # The native side of a client connection. For the client's Connection in Python it acts as the asyncio transport.
 
 cdef enum:
-    HIGH_WATER = 1 << 16
     LOGIN_BYTES_MAX = 1 << 12  # these two are within the limits for a client that has not authenticated
     LOGIN_ARGS_MAX = 10
 
 
 cdef class NativeTransport:
     """Base of `SocketTransport` and `TransportAdapter`. `out` holds the replies; its first `sent` bytes have been sent."""
-
-    cdef NativeService service
-    cdef readonly object connection  # executes slow-path requests; None once another protocol has taken over
-    cdef object protocol  # receives the asyncio protocol callbacks
-    cdef object client  # the node's Client object
-    cdef object database  # this and `resp` are copied from the client after each slow-path request
-    cdef int resp
-    cdef int64_t flags  # the client's SlowPathFlags
-    cdef bint has_transaction  # whether the client is in MULTI or watches keys
-    cdef object blocked_on  # the Deferred of a request that was blocked natively, until anything else happens to the client
-    cdef FastPathAcl acl  # the user's permissions; None if unrestricted
-    cdef Command *last_command  # the command recorded as the client's last; NULL if Python recorded it
-    cdef size_t stream_end  # where this client's writes end in the pending replication stream; 0 if there are none
-    cdef bint fast_path_allowed  # whether the client's state allows the fast path and no reply is pending in Python
-    cdef bint closing, ended, reading
-    cdef bint is_queued  # whether it is in the service's `pending_links`
-    cdef bint has_new_replies  # whether it has replies that have yet to pass the guard
-    cdef bint needs_confirmation  # whether those replies depend on writes that had not been sent to replicas
-    cdef bint writing_paused  # whether `pause_writing` has been called on the protocol
-    cdef bint is_held  # its output up to `held_end` waits in the queue of held replies, and its input waits too
-    cdef bint unbuffered  # writes are sent at once instead of at the end of the iteration
-    cdef size_t sent, released_end, held_end  # invariant: `sent` <= `released_end`, the end of what may be sent
-    cdef size_t high_water
-    cdef int64_t total_received, total_sent, total_requests  # bytes, bytes and fast-path requests
-    cdef Buffer out
-    cdef Buffer labels  # an array of OutputLabel for the output after `released_end`
-    cdef Buffer input  # received bytes that have not been executed yet
-    cdef object long_input  # the bytearray behind `input` while a long argument arrives; it may become the value
-    cdef bint has_long_input
-    cdef size_t missing  # the minimum number of bytes that must arrive before parsing can continue
 
     def __cinit__(self, NativeService service, connection, *_):
         self.service = service
@@ -155,6 +124,14 @@ cdef class NativeTransport:
     cdef int serve_after_wake(self) except -1:
         """Schedule the requests that a client has sent while it was blocked."""
         return self.serve_later()
+
+    cdef bint can_take_stream(self) noexcept:
+        """Return whether this is a replica's socket to which `take_stream` can write at once."""
+        return False
+
+    cdef bint take_stream(self, const char *data, size_t size, bint checks_transmission) except -1:
+        """Send part of the replication stream. If `checks_transmission`, return whether it has left this machine."""
+        raise NotImplementedError
 
     cdef inline int record_command(self, Command *command) except -1:
         """Record `command` as the client's last, for CLIENT LIST."""

@@ -1,9 +1,6 @@
 # Fast paths for publishing, subscribing, unsubscribing and keyspace notifications. node/clients/pubsub.py and
 # node/clients/notifications.py define the behaviour and keep the state.
 
-cdef enum:
-    CACHED_EVENTS = 61
-
 cdef extern from "generated/constants.h":
     enum: NATIVE_PATTERN_MAX  # `glob_match` can take quadratic time, so Python matches longer patterns
 
@@ -11,22 +8,6 @@ cdef extern from "generated/constants.h":
 @cython.final
 cdef class NativePubSub:
     """Encodes and delivers messages to the subscribers that `PubSub` lists."""
-
-    cdef Dispatcher dispatcher
-    cdef object registry, notifier
-    cdef dict kinds  # each SubscriptionKind, by its prefix
-    cdef dict channels, patterns, shard_channels, event_classes
-    cdef str module_class
-    cdef const char *cached_events[CACHED_EVENTS]  # by a hash of their address
-    cdef list cached_classes  # the class of each of those
-    cdef list cluster_nodes  # None outside cluster mode
-    cdef list outgoing  # the (channel, message) pairs that have yet to be sent to the other nodes
-    cdef bint is_outgoing_sharded
-    cdef NativeBus bus  # None if Python sends them
-    cdef Buffer message  # the encoded message that is being delivered
-    cdef Buffer channel  # the channel of the notification that is being published
-    cdef object buffering_client  # the client whose own messages `end_buffering` will send, or None
-    cdef list buffered  # those messages
 
     def __cinit__(self, Dispatcher dispatcher, node):
         from hashslot.node.clients.notifications import EVENT_CLASSES, MODULE_CLASS

@@ -6,17 +6,6 @@
 cdef class NativeRedirects:
     """Replies from a table of endpoints, which Python fills on demand and which is valid until the cluster's next step."""
 
-    cdef object core, config, cluster, stats, find_endpoint
-    cdef dict endpoints  # (node ID, the client's IP, whether it uses TLS) -> b" host:port\r\n"
-    cdef object step_count, endpoint_type, internal_networks  # what `endpoints` was filled for
-    cdef object my_id, owners
-    cdef dict migrating, importing
-    cdef bint is_primary
-    cdef frozenset shard_channel_commands
-    cdef bytes cross_slot_reply
-    cdef object last_command, last_code
-    cdef Py_ssize_t uncounted  # the errors with `last_code` for `last_command` that INFO does not count yet
-
     def __cinit__(self, node):
         from hashslot.cluster.routing import CROSS_SLOT
         from hashslot.node.state.redirection import find_endpoint

@@ -3,15 +3,9 @@
 cdef const char *GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 
 
+@cython.final
 cdef class ReplicationFeed:
     """The native end of the replication stream."""
-
-    cdef object replication, primary_side, held_replies
-    cdef object database  # the database of the pending commands
-    cdef list writers  # the links that wrote them
-    cdef bint propagates  # whether writes are propagated, as of the last refresh
-    cdef bint is_synchronous  # whether the shard is, as of the last refresh
-    cdef bint has_unsent  # whether part of the stream is unsent, so that replies must be sent after it
 
     def __cinit__(self, replication):
         self.replication, self.held_replies = replication, replication.held_replies
@@ -84,7 +78,7 @@ cdef class ReplicationFeed:
         the stream.
         """
         cdef Buffer *pending = &service.engine.stream
-        cdef SocketTransport link
+        cdef NativeTransport link
         cdef int64_t start_offset
         cdef bint transmitted = True
         guard, replication = service.guard, self.replication
@@ -101,7 +95,7 @@ cdef class ReplicationFeed:
         ):
             return False
         for candidate in replica_links:
-            if not isinstance(candidate, SocketTransport) or not (<SocketTransport>candidate).is_drained():
+            if not isinstance(candidate, NativeTransport) or not (<NativeTransport>candidate).can_take_stream():
                 return False
         if requests_acks:
             if not buffer_append(pending, GETACK, strlen(GETACK)):
@@ -117,39 +111,9 @@ cdef class ReplicationFeed:
             service.counters.pending[STATS_NET_REPL_OUTPUT_BYTES] += pending.size * len(replica_links)
         for link in replica_links:
             attr_add_int(link.client, &CLIENT_CLASS, CLIENT_SENT, pending.size)
-            try:
-                link.send_stream(pending.data, pending.size)
-            except Exception:
-                link.handle_internal_error()
-            transmitted = transmitted and (link.ended or (link.is_drained() and is_send_queue_empty(link.fd)))
+            transmitted = link.take_stream(pending.data, pending.size, transmitted)
         pending.size = 0
         if guard is not None and (not transmitted or self.held_replies.unsent_since_ns):
             self.held_replies.set_stream_sent(sent=transmitted)
         self.has_unsent = False
         return True
-
-
-cpdef bytes encode_request(args):
-    """The fast path of `resp.encode_request`."""
-    cdef list parts = [arg if isinstance(arg, bytes) else b"%b" % (arg,) for arg in args]
-    cdef char[24] scratch
-    cdef Py_ssize_t size, total = write_length(scratch, b"*", len(parts))
-    for part in parts:
-        total += write_length(scratch, b"$", PyBytes_GET_SIZE(part)) + PyBytes_GET_SIZE(part) + 2
-    cdef bytes encoded = PyBytes_FromStringAndSize(NULL, total)
-    cdef char *to = PyBytes_AS_STRING(encoded)
-    to += write_length(to, b"*", len(parts))
-    for part in parts:
-        size = PyBytes_GET_SIZE(part)
-        to += write_length(to, b"$", size)
-        memcpy(to, PyBytes_AS_STRING(part), size)
-        memcpy(to + size, b"\r\n", 2)
-        to += size + 2
-    return encoded
-
-
-cdef inline int write_length(char *to, char kind, int64_t length) noexcept:
-    """Write the header line of an array or a bulk string, and return its size."""
-    cdef int digits = format_int64(to + 1, length)
-    to[0], to[digits + 1], to[digits + 2] = kind, b"\r", b"\n"
-    return digits + 3

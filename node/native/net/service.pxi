@@ -1,7 +1,6 @@
 # Drives the fast path: executes common requests natively and passes all others to the client's Connection in Python.
 
 cdef enum:
-    SPARE_BUFFERS_MAX = 64  # reply buffers retained for reuse
     SPARE_BYTES_MAX = 1 << 22  # their total size. A new large buffer costs more in page faults than filling it
     BLOCKED_INPUT_MAX = 1 << 16  # Python queues more input of a blocked client, and enforces the query buffer limit
     EARLY_SEND_BYTES = 1 << 17  # this much output is sent before the next client is served
@@ -13,61 +12,13 @@ cdef int64_t SLICE_MIN_NS = 100000
 cdef int64_t LEASE_MAX_NS = 1 << 40
 
 
+@cython.final
 cdef class NativeService:
     """Serves the requests of all clients of a node. Each client is a `NativeTransport`.
 
     Two rules keep native and Python state consistent: call `flush_to_python` before any Python code runs, and `refresh`
     after.
     """
-
-    cdef Engine *engine
-    cdef NativeCounters counters
-    cdef ReplicationFeed feed
-    cdef NativeSettings settings
-    cdef Dispatcher dispatcher
-    cdef ScriptFastPath scripting
-    cdef object node, context, flags, expiry, observers, recent_requests, loop, guard, send_stream
-    cdef object add_label  # the function of node/protocol/output_labels.py
-    cdef object database  # the database that `engine` points to; None if it must be selected again
-    cdef object database_index  # the index of `database`, as a Python int
-    cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
-    cdef public size_t client_bytes_max  # maxmemory-clients, which Python enforces on a longer request
-    cdef public int64_t check_after_bytes  # bytes that clients may send and receive before memory usage is checked again
-    cdef public int64_t fixed_guard_ns  # the time of the guard's clock, set by a test; 0 uses the system clock
-    cdef public int64_t epoch_ns  # the offset from the guard's clock to `NodeIO.monotonic_ms`
-    cdef public int64_t time_slice_factor  # multiplies each client's time slice: 1, except in tests (0 gives the minimum)
-    cdef public int64_t counters_lag_ms  # how long statistics may stay unflushed between iterations
-    cdef int64_t counters_flushed_ms
-    cdef int clock  # ID of the system clock that the guard uses
-    cdef bint fast_path_allowed  # whether the node's state allows the fast path at all
-    cdef int64_t readonly_flag, asking_flag, queueing_flag, subscribed_flag, tracked_flag  # members of SlowPathFlags
-    cdef int64_t ignored_flags  # SlowPathFlags.RECORDING_ACCESS: native handlers record key accesses themselves
-    cdef bint writes_allowed  # whether write commands may take the fast path
-    cdef int64_t read_only_flags  # SlowPathFlags.REPLICA and OUT_OF_MEMORY: reads still take the fast path
-    cdef int64_t out_of_memory_flag  # SlowPathFlags.OUT_OF_MEMORY
-    cdef int64_t measured_flag  # SlowPathFlags.MEASURED
-    cdef int64_t exporting_flag  # SlowPathFlags.EXPORTING
-    cdef object slot_counters  # the CLUSTER SLOT-STATS arrays that the engine adds to
-    cdef uint64_t *slot_ns  # the first of them
-    cdef int64_t only_database  # the only database with keys, where native eviction is allowed; -1 if there are several
-    cdef int evict_policy
-    cdef bint is_primary_selected  # the engine is still as `select_primary` has left it, so clients need a refresh
-    cdef bint is_batch_in_use  # a client's requests are running, so code that they call must not parse others
-    cdef bint is_recording  # whether requests are added to `recent_requests`
-    cdef bint in_iteration, send_scheduled
-    cdef bint needs_event_loop  # whether Python code has run or been scheduled in this iteration
-    cdef bint out_of_time  # whether `serve` stopped because the client used up its time slice
-    cdef int64_t lease_end_ns  # copied from the guard
-    cdef uint64_t lease_end_ticks  # `lease_end_ns` in ticks
-    cdef uint64_t start_ticks  # when this iteration began
-    cdef uint64_t slice_ticks  # how long one client may be served in an iteration
-    cdef list pending_links  # links with output to send at the end of the iteration
-    cdef ReplySender sender
-    cdef Buffer[SPARE_BUFFERS_MAX] spare_buffers
-    cdef int spare_count
-    cdef size_t spare_bytes
-    cdef size_t new_output_bytes  # the size of the native replies since `begin_iteration`
-    cdef int adapter_count  # the number of clients whose sockets the event loop owns
 
     def __cinit__(self, node, loop, guard, send_stream, served, readable, int clock):
         """Attach the native engine to `node`.
@@ -91,7 +42,6 @@ cdef class NativeService:
         self.settings = NativeSettings(node.config)
         self.engine.call.limits = &self.settings.limits
         self.dispatcher = Dispatcher(self, node)
-        self.scripting = ScriptFastPath(self, node)
         from hashslot.node.state.client import SlowPathFlags
         from hashslot.node.protocol.output_labels import add_label
         self.add_label = add_label

@@ -113,6 +113,16 @@ cdef class SocketTransport(NativeTransport):
             self.check_water_marks()
         return 0
 
+    cdef bint can_take_stream(self) noexcept:
+        return self.is_drained()
+
+    cdef bint take_stream(self, const char *data, size_t size, bint checks_transmission) except -1:
+        try:
+            self.send_stream(data, size)
+        except Exception:
+            self.handle_internal_error()
+        return checks_transmission and (self.ended or (self.is_drained() and is_send_queue_empty(self.fd)))
+
     cdef int write_now(self, data) except -1:
         if type(data) is bytes and len(data) > HIGH_WATER and not self.out.size and self.is_drained():
             return self.send_stream(data, len(data))  # what the socket takes is not copied

@@ -6,11 +6,6 @@
 cdef class NativeTracking:
     """Passes reads and changes to the table of `ClientTracking`, and sends the simplest invalidations."""
 
-    cdef Dispatcher dispatcher
-    cdef object registry, table, readers, config
-    cdef dict clients
-    cdef bint is_clustered
-
     def __cinit__(self, Dispatcher dispatcher, node):
         node.tracking.attach_native(dispatcher.service)
         self.dispatcher, self.registry, self.config = dispatcher, node.tracking, node.config

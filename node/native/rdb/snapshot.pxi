@@ -4,6 +4,9 @@
 # the end all keys are visited, so the next snapshot with this bit begins by inverting its meaning. No other state is needed,
 # and a write costs one test of a bucket that it has loaded anyway.
 
+cdef enum:
+    SNAPSHOT_BUCKETS_MAX = 1 << 15
+
 
 cdef class KeyspaceSnapshot:
     """One incremental snapshot of a keyspace. Up to three can run at a time."""

@@ -10,8 +10,6 @@ cdef class FieldTable(KeyTables):
     It may be modified during iteration. Every field that exists throughout is returned.
     """
 
-    cdef uint64_t dirty_bits  # bits of aborted snapshots, which differ between buckets
-
     def __cinit__(self):
         if not slots_init(&self.slots, 1):
             raise MemoryError
@@ -119,7 +117,7 @@ cdef class FieldTable(KeyTables):
         return self.free_some(count)
 
 
-cdef inline Slice slice_from_bytes(bytes value) noexcept:
+cdef Slice slice_from_bytes(bytes value) noexcept:
     """Return a slice that borrows the contents of `value`."""
     cdef Slice text
     text.data, text.size = PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value)

@@ -1,13 +1,6 @@
 # The keyspace as Python handlers see it: the native tables of one database, with the same interface as
 # node/keyspace/dict_keyspace.py.
 
-from libc.stdlib cimport calloc, free, realloc
-from libc.string cimport memcpy
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.long cimport PyLong_AsLongLongAndOverflow
-from cpython.ref cimport Py_INCREF, Py_DECREF
-from cython cimport freelist, no_gc_clear
-
 cdef extern from *:
     """
     #include <time.h>
@@ -57,7 +50,7 @@ cdef inline object entry_to_object(const Entry *e):
     return <object>reference
 
 
-cdef inline object entry_to_value(const Entry *e):
+cdef object entry_to_value(const Entry *e):
     """Return the value of an entry. A packed collection is returned as a copy, so changes to it are not stored."""
     cdef int64_t number
     cdef unsigned kind = entry_kind(e)
@@ -71,7 +64,7 @@ cdef inline object entry_to_value(const Entry *e):
     return unpackers[kind](PyBytes_FromStringAndSize(entry_value(e), entry_value_size(e)))
 
 
-cdef inline bytes entry_to_key(const Entry *e):
+cdef bytes entry_to_key(const Entry *e):
     """Return the key of an entry."""
     return PyBytes_FromStringAndSize(entry_key(e), entry_key_size(e))
 
@@ -143,9 +136,6 @@ cdef enum:
 
 cdef class KeyTables:
     """Base of a database and a large collection: keys in tables that can be scanned, sampled and freed incrementally."""
-
-    cdef SlotTables slots
-    cdef TableIterator free_iterator  # progress of incremental freeing
 
     def __dealloc__(self):
         if self.slots.key_count:
@@ -243,7 +233,6 @@ cdef class KeyTables:
 
 cdef enum:
     UNPACKED_MAX = 64  # this many small collections may stay unpacked as Python objects
-    SNAPSHOT_BUCKETS_MAX = 1 << 15
     EXPIRE_BUCKETS_MAX = 1 << 15  # buckets examined per active expiry call: a few tenths of a millisecond
 
 
@@ -267,14 +256,6 @@ cdef class Keyspace(KeyTables):
     oldest are packed again unless they are still referenced. A caller may therefore modify an object for as long as it
     holds it.
     """
-
-    cdef PyObject **ring  # keys (owned references) whose values may be packed again
-    cdef uint32_t ring_capacity, ring_start, ring_count
-    cdef uint32_t expire_slot  # where active expiry resumes, together with `expire_hash`
-    cdef uint64_t expire_hash
-    cdef readonly object limits
-    cdef int unmarked_snapshots, marked_snapshots  # running snapshots without and with a bucket bit
-    cdef uint64_t dirty_bits  # bits of aborted snapshots, which differ between buckets
 
     def __cinit__(self, uint32_t count=16384, limits=None, Keyspace before=None):
         """Create `count` empty slots.

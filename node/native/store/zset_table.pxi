@@ -1,34 +1,5 @@
 # The Python type for the tables of store/zset_table.h. node/types/tables/native_tables.py builds on it.
 
-cdef extern from "store/zset_table.h":
-    ctypedef struct ZsetTree:
-        size_t bytes
-    ctypedef struct TreeCursor:
-        pass
-    ctypedef struct ZsetTableStruct "ZsetTable":
-        ZsetTree tree
-    ctypedef struct ZsetSnapshot:
-        pass
-    int ZSET_SNAPSHOT_END, ZSET_SNAPSHOT_FAILED
-    bint journal_end(bint keep)
-    double entry_score(const Entry *e)
-    Slice entry_payload(const Entry *e)
-    int64_t tree_find(const ZsetTree *tree, const Entry *e, TreeCursor *cursor)
-    int64_t tree_count_below(const ZsetTree *tree, double score, const Slice *member, bint or_equal)
-    void tree_seek(const ZsetTree *tree, int64_t rank, TreeCursor *cursor)
-    Entry *tree_entry(const TreeCursor *cursor)
-    bint tree_step(TreeCursor *cursor, int step)
-    bint tree_free_leaves(ZsetTree *tree, int64_t count)
-    void zset_table_init(ZsetTableStruct *t, SlotTables *members, PyObject *owner)
-    Entry *zset_table_find(const ZsetTableStruct *t, const Slice *member)
-    Entry *zset_table_stage_put(ZsetTableStruct *t, const Slice *member, double score, size_t payload_size)
-    void zset_table_remove(ZsetTableStruct *t, Entry *e)
-    void zset_table_remove_ranks(ZsetTableStruct *t, int64_t rank, int64_t count)
-    int64_t zset_table_count_below_member(const ZsetTableStruct *t, const Slice *member, bint or_equal)
-    void zset_snapshot_begin(ZsetSnapshot *snapshot, ZsetTableStruct *t, int step)
-    int zset_snapshot_read(ZsetSnapshot *snapshot, const Entry **found, int count)
-    void zset_snapshot_end(ZsetSnapshot *snapshot)
-
 cdef enum:
     ZSET_SNAPSHOT_BATCH = 512
     ZSET_SIZE_SAMPLES = 16
@@ -42,8 +13,6 @@ cdef inline bytes payload_to_bytes(const Entry *e):
 
 cdef class ZsetTable(KeyTables):
     """Members with scores and optional payloads, ordered by score and then bytewise. Ranks start at 0."""
-
-    cdef ZsetTableStruct table
 
     def __cinit__(self):
         if not slots_init(&self.slots, 1):

@@ -1,0 +1,14 @@
+"""The Python interface of the algorithms for probabilistic types, vector sets and time series."""
+
+from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_GET_SIZE, PyByteArray_Resize
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.mem cimport PyMem_RawFree
+from libc.stdint cimport uint8_t
+from libc.stdlib cimport free
+
+from c_engine cimport *
+from c_graph cimport *
+
+include "algorithms/probabilistic.pxi"
+include "algorithms/vectors.pxi"
+include "algorithms/samples.pxi"
