@@ -1,18 +1,18 @@
 """Options and error handling shared by all `hashslot cluster` commands.
 
-Only click and the option types are imported at module level, so that `hashslot --help` stays fast.
+Only click, the defaults and the option types are imported at module level, so that `hashslot --help` stays fast.
 """
 
 from __future__ import annotations
 
 import functools
-import os
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from hashslot.client.defaults import AUTH_VARIABLES, get_default_port
 from hashslot.formats.option_types import ADDRESS, TIMEOUT
 
 if TYPE_CHECKING:
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
-AUTH_VARIABLES = ["HASHSLOT_AUTH", "REDISCLI_AUTH"]
 INTERRUPTED_STATUS = 130
 
 
@@ -30,10 +29,8 @@ CLUSTER_ARGUMENT = click.argument("entry", metavar="CLUSTER", type=ADDRESS)
 
 
 def get_default_address() -> str:
-    """Return the address of the local node: on the port HASHSLOT_PORT in a container, else the first of `hashslot up`."""
-    port = os.environ.get("HASHSLOT_PORT", "")
-    # Kubernetes sets this variable to a URL in every pod beside a Service called hashslot.
-    return f"127.0.0.1:{port if port.isdecimal() else 7000}"
+    """Return the address of the local node."""
+    return f"127.0.0.1:{get_default_port()}"
 
 
 OPTIONAL_CLUSTER_ARGUMENT = click.argument("entry", metavar="[CLUSTER]", default=get_default_address, type=ADDRESS)

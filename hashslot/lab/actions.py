@@ -14,8 +14,9 @@ from contextlib import contextmanager
 from functools import partial
 from statistics import mode
 
-from hashslot.admin.options import AUTH_VARIABLES, to_command_line_args
+from hashslot.admin.options import to_command_line_args
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.admin.zones import choose_zones_for_shard

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from pathlib import Path
 
-from hashslot.admin.options import AUTH_VARIABLES
+from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.aof_files import list_aof_files
 from hashslot.formats.input_file import STANDARD_INPUT

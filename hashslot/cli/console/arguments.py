@@ -1,0 +1,275 @@
+"""The client's options, which are a subset of redis-cli's and those that all our commands share. No I/O.
+
+click cannot parse them: it would take `-pass` for `-p ass`, and importing it takes longer than all the rest of a command.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+
+
+class ConsoleError(Exception):
+    """The client cannot continue. It prints the message to standard error, and exits with status 1."""
+
+
+class ConsoleOptions:
+    """The parsed command line. `OPTIONS` describes the attributes."""
+
+    host = socket_path = url = directory = user = name = sni = cacert = cacertdir = cert = key = ""
+    password: str | None = None
+    port: int | None = None
+    database = protocol = 0
+    connect_timeout_s = timeout_s = interval_s = 0.0
+    askpass = tls = insecure = no_auth_warning = follows_redirects = one_node = False
+    repeat = 1
+    reads_last_argument = quoted_input = fails_on_error = scan = pipe = help = version = False
+    stdin_tag = output = script = rdb = ""
+    element_delimiter = reply_delimiter = "\n"
+    shows_pushes: bool | None = None
+    pattern = "*"
+    count = 10
+    pipe_timeout_s = 30.0
+    is_local_tls = False
+    """Whether the TLS files are those of the local server, whose certificate need not name a loopback address."""
+    is_at_terminal = False
+    """Whether standard output is a terminal."""
+    cluster = ""
+    cluster_replicas = 0
+    cluster_yes = cluster_search_multiple_owners = False
+
+    def __init__(self, is_redis_cli: bool) -> None:
+        """Start with the defaults of `redis-cli`, or else with those of `hashslot cli`."""
+        self.is_redis_cli = is_redis_cli
+        self.command: list[str] = []
+
+    @property
+    def covers_cluster(self) -> bool:
+        """Whether MONITOR and --scan cover all nodes of a cluster."""
+        return not self.is_redis_cli and not self.one_node
+
+
+def _parse_seconds(text: str) -> float:
+    """Parse a duration such as 0.5 or 500ms. Raises: ValueError if it is invalid."""
+    from hashslot.formats.units import parse_duration
+
+    return min(parse_duration(text, "s"), 10**9)  # A socket refuses a much longer one.
+
+
+def _parse_integer(text: str, minimum: int = 0, maximum: int = 2**63) -> int:
+    """Parse a whole number. Raises: ValueError if it is invalid or out of range."""
+    if not text.removeprefix("-").isdecimal():
+        raise ValueError(f"{text!r} is not a whole number")
+    if not minimum <= int(text) <= maximum:
+        raise ValueError(f"{text} is out of range")
+    return int(text)
+
+
+def _parse_port(text: str) -> int:
+    """Parse a TCP port. Raises: ValueError if it is invalid."""
+    return _parse_integer(text, 1, 65_535)
+
+
+def _parse_repeat(text: str) -> int:
+    """Parse the number of times to send a command, which is negative for no limit. Raises: ValueError if it is invalid."""
+    return _parse_integer(text, -(2**63))
+
+
+def _parse_yes_no(text: str) -> bool:
+    """Parse "yes" or "no", of which the first letter is enough. Raises: ValueError for anything else."""
+    if text[:1].lower() not in ("y", "n"):
+        raise ValueError(f"{text!r} is neither yes nor no")
+    return text[0].lower() == "y"
+
+
+OptionRow = tuple[str, str, Callable[[str], object] | str | int, str]
+"""An option's names with any placeholder, its attribute, the parser of its value or else a constant, and its help."""
+
+OPTIONS: dict[str, list[OptionRow]] = {
+    "Connection": [
+        ("-h, --host HOST", "host", str, "Host name or IP address."),
+        ("-p, --port PORT", "port", _parse_port, "Port."),
+        ("-s SOCKET", "socket_path", str, "Unix socket, instead of a host and port."),
+        ("-u URL", "url", str, "redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]"),
+        ("--dir PATH", "directory", str, "Choose the local cluster or server that has this directory."),
+        ("-a, --pass, --password PASSWORD", "password", str, "Password. REDISCLI_AUTH may hold it instead."),
+        ("--user NAME", "user", str, "ACL user name."),
+        ("--askpass", "askpass", True, "Prompt for the password."),
+        ("--no-auth-warning", "no_auth_warning", True, "Do not warn about a password on the command line."),
+        ("-n NUMBER", "database", _parse_integer, "Database."),
+        ("--name NAME", "name", str, "Name of the connection."),
+        ("-2", "protocol", 2, "Use RESP2, which is the default except with JSON output."),
+        ("-3", "protocol", 3, "Use RESP3."),
+        ("-c", "follows_redirects", True, "Follow MOVED and ASK redirects."),
+        ("--one-node", "one_node", True, "Follow no redirects, and monitor or scan only this node."),
+        ("-t TIME", "connect_timeout_s", _parse_seconds, "Connection timeout."),
+        ("--timeout TIME", "timeout_s", _parse_seconds, "Connection and reply timeout. By default there is none."),
+        ("--tls", "tls", True, "Connect with TLS."),
+        ("--cacert FILE", "cacert", str, "File with the trusted CA certificates."),
+        ("--cacertdir PATH", "cacertdir", str, "Directory with the trusted CA certificates."),
+        ("--cert FILE", "cert", str, "Client certificate."),
+        ("--key FILE", "key", str, "Private key of the client certificate."),
+        ("--sni HOST", "sni", str, "Server name for TLS."),
+        ("--insecure", "insecure", True, "Do not verify server certificates."),
+    ],
+    "Input": [
+        ("-r COUNT", "repeat", _parse_repeat, "Send the command this many times, or without end for -1."),
+        ("-i TIME", "interval_s", _parse_seconds, "Wait after each command of -r or --scan."),
+        ("-x", "reads_last_argument", True, "Read the last argument from standard input."),
+        ("-X TAG", "stdin_tag", str, "Replace the argument TAG by standard input."),
+        ("--quoted-input", "quoted_input", True, "Unquote each argument, as the prompt does."),
+    ],
+    "Output": [
+        ("--raw", "output", "raw", "Print values as they are, which is the default outside a terminal."),
+        ("--no-raw", "output", "terminal", "Print types, quotes and numbering, as in a terminal."),
+        ("--csv", "output", "csv", "Print CSV."),
+        ("--json", "output", "json", "Print JSON."),
+        ("--quoted-json", "output", "quoted-json", "Print JSON in which bytes outside ASCII are escaped."),
+        ("-d TEXT", "element_delimiter", str, "Delimiter between the elements of raw output."),
+        ("-D TEXT", "reply_delimiter", str, "Delimiter after each reply of raw output."),
+        ("--show-pushes yes|no", "shows_pushes", _parse_yes_no, "Print RESP3 pushes, which is the default in a terminal."),
+        ("-e", "fails_on_error", True, "Exit with status 1 at an error reply."),
+    ],
+    "Instead of a command": [
+        ("--scan", "scan", True, "List the keys with SCAN."),
+        ("--pattern PATTERN", "pattern", str, "With --scan: list only the keys that match."),
+        ("--count COUNT", "count", _parse_integer, "With --scan: the COUNT of each call."),
+        ("--eval FILE", "script", str, "Run a Lua script. The arguments are KEY... , ARGUMENT..."),
+        ("--pipe", "pipe", True, "Send standard input, which is RESP or inline commands, as one pipeline to one node."),
+        ("--pipe-timeout TIME", "pipe_timeout_s", _parse_seconds, "With --pipe: the reply timeout, 30 s by default."),
+        ("--rdb FILE", "rdb", str, "Save an RDB file of one node. - is standard output."),
+        ("--cluster create|check|info", "cluster", str, "Create or check the cluster of the HOST:PORT arguments."),
+        ("--cluster-replicas COUNT", "cluster_replicas", _parse_integer, "With create: replicas per primary."),
+        ("--cluster-yes", "cluster_yes", True, "With create: do not ask for confirmation."),
+        ("--cluster-search-multiple-owners", "cluster_search_multiple_owners", True, "With check: find stray keys."),
+        ("-v, --version", "version", True, "Show the version and exit."),
+        ("--help", "help", True, "Show this message and exit."),
+    ],
+}
+"""The options, by section of the help."""
+
+_ROWS = {
+    name.rstrip(","): row for rows in OPTIONS.values() for row in rows for name in row[0].split() if name.startswith("-")
+}
+_NEEDS = {"--pattern": "scan", "--count": "scan", "--pipe-timeout": "pipe"} | {
+    name: "cluster" for name in _ROWS if name.startswith("--cluster-")
+}
+_EXCLUSIVE = (("-2", "-3"), ("-x", "-X"), ("-c", "--one-node"), ("--scan", "--pipe", "--rdb", "--eval", "--cluster"))
+_UNSUPPORTED = {
+    "--bigkeys --memkeys --memkeys-samples --keystats --keystats-samples --hotkeys --cursor --top": (
+        "`hashslot plan HOST:PORT` finds large and hot keys."
+    ),
+    "--stat": "`hashslot lab` shows a cluster's activity, and `-r -1 -i 1 INFO` repeats INFO.",
+    "--latency --latency-history --latency-dist --intrinsic-latency --lru-test --replica --slave --functions-rdb --ldb "
+    "--ldb-sync-mode --vset-recall --vset-recall-count --vset-recall-ef --vset-recall-ele --quoted-pattern --verbose "
+    "--tls-ciphers --tls-ciphersuites -4 -6": "Use Redis's own redis-cli for it.",
+}
+"""The other options of redis-cli, with what to use instead."""
+SUPPORTED_CLUSTER_COMMANDS = ("create", "check", "info")
+
+
+def parse_arguments(arguments: Sequence[str], is_redis_cli: bool) -> ConsoleOptions:
+    """Parse the command line of `redis-cli`, or else of `hashslot cli`, which may also have an address before the command.
+
+    Everything from the command's name on belongs to the command, except with --cluster.
+
+    Raises: ConsoleError if an option is unknown, unsupported, invalid or has no effect.
+    """
+    options, given, remaining = ConsoleOptions(is_redis_cli), set(), list(reversed(arguments))
+    if remaining == ["-h"]:
+        remaining = ["--help"]
+    while remaining:
+        argument = remaining.pop()
+        if argument.startswith("-"):
+            given.add(_apply_option(options, argument, remaining))
+            if options.cluster and options.cluster not in SUPPORTED_CLUSTER_COMMANDS:
+                return options  # Its options are unknown, and the error will name the command to use.
+        elif options.cluster:
+            options.command.append(argument)
+        elif not is_redis_cli and "address" not in given and (":" in argument or argument.isdecimal()):
+            given.add("address")
+            _apply_address(options, argument)
+        else:
+            options.command = [argument, *reversed(remaining)]
+            break
+    _check_combination(options, given)
+    options.follows_redirects |= options.covers_cluster
+    return options
+
+
+def _apply_option(options: ConsoleOptions, argument: str, remaining: list[str]) -> str:
+    """Store the option `argument` in `options`, and return its name. Any value is popped from `remaining`.
+
+    Raises: ConsoleError if it is unknown, unsupported or invalid.
+    """
+    name, equals, value = argument.partition("=") if argument.startswith("--") else (argument, "", "")
+    for names, advice in _UNSUPPORTED.items():
+        if name in names.split():
+            raise ConsoleError(f"hashslot's client does not support {name}. {advice}")
+    row = _ROWS.get(name)
+    if row is None or (not (equals or remaining) if callable(row[2]) else equals):
+        raise ConsoleError(f"Unrecognized option or bad number of args for: '{name}'")
+    _, attribute, parse, _ = row
+    try:
+        setattr(options, attribute, parse(value if equals else remaining.pop()) if callable(parse) else parse)
+    except ValueError as error:
+        raise ConsoleError(f"Invalid value for {name}: {error}.") from None
+    if name == "-u":
+        _apply_address(options, options.url)
+    return name
+
+
+def _apply_address(options: ConsoleOptions, text: str) -> None:
+    """Store the parts of the HOST:PORT or URL `text` in `options`. Raises: ConsoleError if it is invalid."""
+    from urllib.parse import urlsplit
+
+    from hashslot.formats.addresses import parse_address
+
+    try:
+        address = parse_address(text)
+        options.host, options.port = "" if text.isdecimal() else address.host, address.port
+        if "://" not in text:
+            return
+        url = urlsplit(text)
+        if database := url.path.strip("/"):
+            options.database = _parse_integer(database)
+    except ValueError as error:
+        raise ConsoleError(f"Invalid address: {error}.") from None
+    options.tls |= address.tls
+    if url.password is not None:
+        options.user, options.password = address.user or options.user, address.password
+    elif address.user and (options.is_redis_cli or text == options.url):  # redis-cli takes a lone name for the password.
+        options.password = address.user
+    else:
+        options.user = address.user or options.user
+
+
+def _check_combination(options: ConsoleOptions, given: set[str]) -> None:
+    """Check that the `given` options go together. Raises: ConsoleError if they conflict, or one would have no effect."""
+    for group in _EXCLUSIVE:
+        if len(both := [name for name in group if name in given]) > 1:
+            raise ConsoleError(f"Options {both[0]} and {both[1]} are mutually exclusive.")
+    if options.is_redis_cli:  # Scripts pass the same options to all its calls.
+        return
+    for name, mode in _NEEDS.items():
+        if name in given and not getattr(options, mode):
+            raise ConsoleError(f"{name} needs --{mode}.")
+    if options.command and (options.scan or options.pipe or options.rdb):
+        raise ConsoleError(f"--scan, --pipe and --rdb take no command, but {options.command[0]!r} was given.")
+    if not (options.command or options.script) and (unused := given & {"-r", "-x", "-X", "--quoted-input"}):
+        raise ConsoleError(f"{min(unused)} needs a command.")
+    if not options.tls and (unused := given & {"--cacert", "--cacertdir", "--cert", "--key", "--sni", "--insecure"}):
+        raise ConsoleError(f"{min(unused)} needs --tls or a rediss:// URL.")
+
+
+def format_options_help() -> str:
+    """Return the sections of the help that list the options."""
+    lines = []
+    for section, rows in OPTIONS.items():
+        lines += ["", f"{section}:", *(f"  {names:33} {text}" for names, _, _, text in rows)]
+    return "\n".join(lines)
+
+
+def encode_arguments(arguments: Sequence[str]) -> list[bytes]:
+    """Return the bytes that the shell has passed as `arguments`. On Windows, which passes text, that is UTF-8."""
+    return [os.fsencode(argument) for argument in arguments]

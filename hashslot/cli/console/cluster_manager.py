@@ -1,0 +1,182 @@
+"""`--cluster create`, `check` and `info`, with redis-cli's lines and exit statuses. Performs I/O: sockets and the output.
+
+The work is done by the code of `hashslot cluster`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import closing
+
+from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable, parse_host_port
+from hashslot.admin.create import ClusterCreator
+from hashslot.admin.remote_cluster import RemoteCluster, query_node
+from hashslot.cli.console.arguments import SUPPORTED_CLUSTER_COMMANDS, ConsoleError, ConsoleOptions
+from hashslot.cli.console.connection import build_tls_options
+from hashslot.cli.console.streams import print_line, write_output
+from hashslot.client.options import ConnectOptions
+from hashslot.cluster.admin.checks import Problem, Severity, find_problems
+from hashslot.cluster.admin.observed import HostPort, ObservedCluster, ObservedNode
+from hashslot.cluster.slots import SlotRange, expand_ranges, format_range
+from hashslot.gossip.messages import SLOT_COUNT
+
+_EQUIVALENTS = {
+    "fix": "fix HOST:PORT",
+    "reshard": "reshard HOST:PORT --to NODE --slots COUNT",
+    "rebalance": "rebalance HOST:PORT",
+    "add-node": "add-node NEW_HOST:PORT HOST:PORT",
+    "del-node": "del-node HOST:PORT NODE",
+    "call": "call HOST:PORT COMMAND",
+    "set-timeout": "set-timeout HOST:PORT MILLISECONDS",
+}
+"""The arguments of `hashslot cluster` for the other subcommands of redis-cli."""
+_MIN_PRIMARIES = 3
+_REPORTED_KINDS = ("disagreement", "two-owners", "open", "uncovered", "stray-keys")
+"""The kinds of problem for which redis-cli has lines of its own."""
+
+
+def run_cluster_command(options: ConsoleOptions) -> int:
+    """Run the subcommand of --cluster, and return the exit status.
+
+    Raises: ConsoleError if it is unsupported, or its arguments are invalid.
+    """
+    name, arguments = options.cluster, options.command
+    if name == "help":
+        print_line("create HOST:PORT... [--cluster-replicas COUNT] [--cluster-yes]")
+        print_line("check HOST:PORT [--cluster-search-multiple-owners]\ninfo HOST:PORT\n\nFor the others, use:")
+        print_line("\n".join(f"hashslot cluster {usage}" for usage in _EQUIVALENTS.values()))
+        return 0
+    if name not in SUPPORTED_CLUSTER_COMMANDS:
+        advice = f"Use `hashslot cluster {_EQUIVALENTS[name]}`" if name in _EQUIVALENTS else "See `hashslot cluster --help`"
+        raise ConsoleError(f"hashslot's client does not support --cluster {name}. {advice}.")
+    if name != "create" and len(arguments) == 2:
+        arguments = [":".join(arguments)]
+    if not arguments or (name != "create" and len(arguments) > 1):
+        raise ConsoleError("[ERR] Wrong number of arguments for specified --cluster sub command")
+    try:
+        # CLUSTER NODES adds the bus port after an @.
+        nodes = [parse_host_port(text if "://" in text else text.partition("@")[0]) for text in arguments]
+    except ValueError as error:
+        raise ConsoleError(f"Invalid address format: {error}") from None
+    tls = build_tls_options(options) if options.tls else None
+    timeout_s = options.timeout_s or options.connect_timeout_s or ConnectOptions().timeout_s
+    connect_options = ConnectOptions(options.user, options.password or "", timeout_s, tls)
+    try:
+        return _create(nodes, options, connect_options) if name == "create" else _inspect(nodes[0], options, connect_options)
+    except AdminError as error:
+        if isinstance(error, NodeUnreachable) and error.reason.startswith("connection refused"):
+            raise ConsoleError(f"Could not connect to Redis at {error.host}: Connection refused") from None
+        print_line(f"[ERR] Node {error}" if isinstance(error, NodeUnreachable) else f"[ERR] {error}")
+        return 1
+
+
+def _create(nodes: Sequence[HostPort], options: ConsoleOptions, connect_options: ConnectOptions) -> int:
+    """Create a cluster of `nodes` if the user confirms, and return the exit status. Raises: AdminError if a step fails."""
+    ids, replicas = {}, options.cluster_replicas
+    for node in nodes:
+        with closing(AdminConnection(node, connect_options)) as connection:
+            member = query_node(connection)
+        if member.keys or (member.view and len(member.view.nodes) > 1):
+            print_line(
+                f"[ERR] Node {node} is not empty. Either the node already knows other nodes (check with CLUSTER NODES) "
+                "or contains some key in database 0."
+            )
+            return 1
+        ids[node] = member.id
+    if len(nodes) // (replicas + 1) < _MIN_PRIMARIES:
+        print_line("*** ERROR: Invalid configuration for cluster creation.")
+        print_line(f"*** Redis Cluster requires at least {_MIN_PRIMARIES} master nodes.")
+        print_line(f"*** This is not possible with {len(nodes)} nodes and {replicas} replicas per node.")
+        print_line(f"*** At least {_MIN_PRIMARIES * (replicas + 1)} nodes are required.")
+        return 1
+    with closing(ClusterCreator(nodes, replicas, connect_options)) as creator:
+        print_line(f">>> Performing hash slots allocation on {len(nodes)} nodes...")
+        for index, shard in enumerate(creator.shards):
+            print_line(f"Master[{index}] -> Slots {shard.slots[0]} - {shard.slots[1]}")
+        pairs = [(replica, shard.primary) for shard in creator.shards for replica in shard.replicas]
+        for replica, primary in pairs:
+            print_line(f"Adding replica {replica} to {primary}")
+        for shard in creator.shards:
+            print_line(f"M: {ids[shard.primary]} {shard.primary}\n{_format_slots([shard.slots])} master")
+        for replica, primary in pairs:
+            print_line(f"S: {ids[replica]} {replica}\n   replicates {ids[primary]}")
+        if not options.cluster_yes and os.environ.get("REDISCLI_CLUSTER_YES") != "1":
+            write_output(b"Can I set the above configuration? (type 'yes' to accept): ")
+            if sys.stdin.buffer.readline().strip() != b"yes":
+                return 0
+        print_line(">>> Nodes configuration updated\n>>> Assign a different config epoch to each node")
+        print_line(">>> Sending CLUSTER MEET messages to join the cluster\nWaiting for the cluster to join\n")
+        observed = creator.run()
+    return 0 if _print_check(observed, find_problems(observed)) else 1
+
+
+def _inspect(entry: HostPort, options: ConsoleOptions, connect_options: ConnectOptions) -> int:
+    """Run `info` or `check` on the cluster of `entry`, and return the exit status. Raises: AdminError if it is down."""
+    with RemoteCluster(entry, connect_options) as remote:
+        observed = remote.observed
+        primaries = [member for member in observed.reachable_nodes if member.is_primary]
+        for member in primaries:
+            slots, replicas = len(list(expand_ranges(member.entry.slots))), _count_replicas(observed, member)
+            print_line(f"{member.host} ({member.id[:8]}...) -> {member.keys or 0} keys | {slots} slots | {replicas} slaves.")
+        keys = sum(member.keys or 0 for member in primaries)
+        print_line(f"[OK] {keys} keys in {len(primaries)} masters.\n{keys / SLOT_COUNT:.2f} keys per slot on average.")
+        if options.cluster == "info":
+            return 0
+        problems = remote.find_problems(strays=options.cluster_search_multiple_owners)
+    is_healthy = _print_check(observed, problems)
+    if options.cluster_search_multiple_owners:
+        print_line(">>> Check for multiple slot owners...")
+        strays = [f"[WARNING] {problem.text}" for problem in problems if problem.kind == "stray-keys"]
+        print_line("\n".join(strays) or "[OK] No multiple owners found.")
+        is_healthy &= not strays
+    return 0 if is_healthy else 1
+
+
+def _count_replicas(observed: ObservedCluster, primary: ObservedNode) -> int:
+    """Return how many replicas of `primary` have answered."""
+    return sum(replica.is_reachable for replica in observed.replicas_of(primary.id))
+
+
+def _format_slots(ranges: Sequence[SlotRange]) -> str:
+    """Return the line that lists a node's slots, up to its role."""
+    listed = ",".join(f"[{format_range(each)}]" for each in ranges)
+    return f"   slots:{listed} ({sum(last - first + 1 for first, last in ranges)} slots)"
+
+
+def _print_check(observed: ObservedCluster, problems: Sequence[Problem]) -> bool:
+    """Print the nodes and redis-cli's three checks, and return whether those have passed.
+
+    Other errors among the `problems` are printed as warnings, because redis-cli does not fail for them.
+    """
+    members = observed.reachable_nodes
+    print_line(f">>> Performing Cluster Check (using node {members[0].host})")
+    for member in members:
+        if not member.is_primary:
+            print_line(f"S: {member.id} {member.host}\n{_format_slots([])} slave\n   replicates {member.entry.primary}")
+            continue
+        print_line(f"M: {member.id} {member.host}\n{_format_slots(member.entry.slots)} master")
+        if replicas := _count_replicas(observed, member):
+            print_line(f"   {replicas} additional replica(s)")
+    for problem in problems:
+        if problem.severity is Severity.ERROR and problem.kind not in _REPORTED_KINDS:
+            print_line(f"[WARNING] {problem.text}")
+    agrees = not any(problem.kind in ("disagreement", "two-owners") for problem in problems)
+    print_line(
+        "[OK] All nodes agree about slots configuration." if agrees else "[ERR] Nodes don't agree about configuration!"
+    )
+    print_line(">>> Check for open slots...")
+    open_slots: set[int] = set()
+    for member in members:
+        assert member.view is not None
+        for state, slots in (("migrating", member.view.migrating), ("importing", member.view.importing)):
+            if slots:
+                print_line(f"[WARNING] Node {member.host} has slots in {state} state {','.join(map(str, sorted(slots)))}.")
+            open_slots.update(slots)
+    if open_slots:
+        print_line(f"[WARNING] The following slots are open: {','.join(map(str, sorted(open_slots)))}.")
+    print_line(">>> Check slots coverage...")
+    is_covered = len({slot for member in members for slot in expand_ranges(member.entry.slots)}) == SLOT_COUNT
+    print_line("[OK] All 16384 slots covered." if is_covered else "[ERR] Not all 16384 slots are covered by nodes.\n")
+    return agrees and is_covered and not open_slots

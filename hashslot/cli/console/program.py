@@ -1,0 +1,155 @@
+"""Run the client with a command line. Performs I/O: the standard streams, files and the environment."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import closing
+
+from hashslot.cli.console.arguments import (
+    ConsoleError,
+    ConsoleOptions,
+    encode_arguments,
+    format_options_help,
+    parse_arguments,
+)
+from hashslot.cli.console.connection import Endpoint
+from hashslot.cli.console.lines import print_help, run_input_lines
+from hashslot.cli.console.session import ConsoleSession
+from hashslot.cli.console.streams import print_line, print_note
+from hashslot.client.defaults import AUTH_VARIABLES
+from hashslot.node.text.quoting import split_arguments
+
+HELP = """\
+Usage: hashslot cli [OPTIONS] [ADDRESS] [COMMAND [ARGUMENT]...]
+
+  Send commands to a cluster or server, like redis-cli.
+
+  Without a COMMAND, it reads commands from standard input, or shows a prompt in a terminal.
+  Without an ADDRESS (PORT, HOST:PORT or a URL), it uses the cluster or server that `hashslot status`
+  lists, or else port 7000. It follows redirects, and MONITOR and --scan cover all nodes of a cluster.
+
+    hashslot cli SET greeting hello
+    hashslot cli -p 7001 INFO replication
+    hashslot cli redis://db.example:6379 MONITOR > shop.log
+
+  Exit status: 1 if an option is invalid or the connection or login fails, and with -e also for an
+  error reply; 130 if interrupted; otherwise 0."""
+_REDIS_CLI_HELP = """\
+Usage: redis-cli [OPTIONS] [COMMAND [ARGUMENT]...]
+
+  hashslot's replacement for redis-cli. It connects to 127.0.0.1:6379 by default."""
+_PASSWORD_WARNING = "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe."
+_INTERRUPTED_STATUS, _BROKEN_PIPE_STATUS = 130, 141
+
+
+def run_console(arguments: Sequence[str], *, is_redis_cli: bool = False) -> int:
+    """Run `hashslot cli`, or `redis-cli`, with the command-line `arguments`, and return the exit status."""
+    try:
+        return _run(parse_arguments(arguments, is_redis_cli))
+    except ConsoleError as error:
+        print_note(str(error))
+        return 1
+    except KeyboardInterrupt:
+        return _INTERRUPTED_STATUS
+    except OSError as error:  # Connections and input files report their own failures.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python would flush it again at exit.
+        if isinstance(error, BrokenPipeError):  # The reader, such as `head`, has all that it wants.
+            return _BROKEN_PIPE_STATUS
+        print_note(f"Cannot write the output: {error.strerror}")
+        return 1
+
+
+def format_help(is_redis_cli: bool = False) -> str:
+    """Return the output of --help."""
+    return f"{_REDIS_CLI_HELP if is_redis_cli else HELP}\n{format_options_help()}"
+
+
+def _run(options: ConsoleOptions) -> int:
+    """Do what `options` ask for, and return the exit status. Raises: ConsoleError if it fails."""
+    if options.help or options.version:
+        from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
+
+        version = f"redis-cli {REDIS_VERSION}" if options.is_redis_cli else f"hashslot cli {HASHSLOT_VERSION}"
+        print_line(format_help(options.is_redis_cli) if options.help else version)
+        return 0
+    _complete_options(options)
+    if options.cluster:
+        from hashslot.cli.console.cluster_manager import run_cluster_command
+
+        return run_cluster_command(options)
+    with closing(ConsoleSession(options, _choose_endpoints(options))) as session:
+        if options.scan or options.pipe or options.rdb:
+            from hashslot.cli.console import bulk
+
+            return (bulk.scan_keys if options.scan else bulk.pipe_input if options.pipe else bulk.save_rdb)(session)
+        if options.command and options.command[0].lower() == "help" and not options.script:
+            print_help(session, encode_arguments(options.command[1:]))
+        elif options.command or options.script:
+            session.run(_build_command(options), options.repeat)
+        elif sys.stdin.isatty():
+            from hashslot.cli.console.prompt import run_prompt
+
+            run_prompt(session)
+        else:
+            return run_input_lines(session)
+    return 0
+
+
+def _complete_options(options: ConsoleOptions) -> None:
+    """Fill in the password and output format of `options` from the environment and the terminal."""
+    if options.askpass:
+        from getpass import getpass
+
+        options.password = getpass("Please input password: ") if sys.stdin.isatty() else _read_password_line()
+    elif options.password is None:
+        variables = ["REDISCLI_AUTH"] if options.is_redis_cli else AUTH_VARIABLES
+        options.password = next(filter(None, map(os.environ.get, variables)), None)
+    elif options.is_redis_cli and not options.no_auth_warning:  # `hashslot` hides it from the process list.
+        print_note(_PASSWORD_WARNING)
+    options.is_at_terminal = sys.stdout.isatty()
+    options.output = options.output or ("terminal" if options.is_at_terminal else "raw")
+    if options.shows_pushes is None:
+        options.shows_pushes = options.is_at_terminal
+
+
+def _read_password_line() -> str:
+    """Return the first line of standard input."""
+    return os.fsdecode(sys.stdin.buffer.readline().rstrip(b"\r\n"))
+
+
+def _choose_endpoints(options: ConsoleOptions) -> list[Endpoint]:
+    """Return where to connect, in order of preference. Raises: ConsoleError if the choice is ambiguous."""
+    if options.socket_path:
+        return [(options.socket_path, 0)]
+    if (options.host or options.is_redis_cli) and not options.directory:
+        return [(options.host or "127.0.0.1", options.port or 6379)]
+    from hashslot.cli.console.discovery import find_local_endpoints
+
+    return find_local_endpoints(options)
+
+
+def _build_command(options: ConsoleOptions) -> list[bytes]:
+    """Return the command of the command line, with any script and standard input. Raises: ConsoleError if it is invalid."""
+    command = encode_arguments(options.command)
+    if options.quoted_input:
+        unquoted = [split_arguments(argument) or [] for argument in command]
+        if any(len(parts) != 1 for parts in unquoted):
+            raise ConsoleError("Invalid quoted string")
+        command = [parts[0] for parts in unquoted]
+    keys = command.index(b",") if b"," in command else len(command)
+    if options.reads_last_argument:
+        command.append(sys.stdin.buffer.read())
+    elif options.stdin_tag:
+        if (tag := os.fsencode(options.stdin_tag)) not in command:
+            raise ConsoleError("Using -X option but stdin tag not match.")
+        command[command.index(tag)] = sys.stdin.buffer.read()
+    if not options.script:
+        return command
+    try:
+        with open(options.script, "rb") as file:
+            script = file.read()
+    except OSError as error:
+        raise ConsoleError(f"Can't open file '{options.script}': {error.strerror}") from None
+    return [b"EVAL", script, b"%d" % keys, *command[:keys], *command[keys + (command[keys : keys + 1] == [b","]) :]]

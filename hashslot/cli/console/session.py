@@ -1,0 +1,231 @@
+"""Send commands and print their replies, across redirects and reconnections. Performs I/O: sockets and the output."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from hashslot.cli.console.arguments import ConsoleError, ConsoleOptions, encode_arguments
+from hashslot.cli.console.connection import ConsoleConnection, Endpoint, ServerUnavailable, format_endpoint
+from hashslot.cli.console.formatting import format_reply, is_report
+from hashslot.cli.console.streams import print_line, print_note, write_output
+from hashslot.cli.console.typed_replies import ERROR, MAP, PUSH, TypedReply
+
+_SUBSCRIBE = (b"subscribe", b"psubscribe", b"ssubscribe")
+_UNSUBSCRIBE = (b"unsubscribe", b"punsubscribe", b"sunsubscribe")
+_MAX_REDIRECTS = 16
+
+
+class ConsoleSession:
+    """A connection to the current node. The login, database and protocol carry over to the next connection.
+
+    A command is never sent again after a connection has failed, because it may have run.
+    """
+
+    def __init__(self, options: ConsoleOptions, endpoints: Sequence[Endpoint]) -> None:
+        """Prepare to connect to the first of `endpoints` that accepts a connection."""
+        self.options = options
+        self.endpoint, self._alternatives = endpoints[0], endpoints[1:]
+        self.database = options.database
+        self.queued: int | None = None
+        """The number of commands since MULTI, or None outside a transaction."""
+        self._is_watching = False
+        self._protocol = options.protocol or (3 if options.output.endswith("json") else 2)
+        self._login: list[bytes] = []
+        if options.password is not None or (options.user and not options.is_redis_cli):
+            self._login = encode_arguments([*filter(None, [options.user]), options.password or ""])
+        self._connection: ConsoleConnection | None = None
+
+    # Connections ------------------------------------------------------------------------------------------------------
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether there is a connection, as far as is known."""
+        return self._connection is not None
+
+    def connect(self) -> ConsoleConnection:
+        """Return the connection to the current node, opening it if necessary. Raises: ConsoleError if that fails."""
+        failures = []
+        for endpoint in dict.fromkeys([self.endpoint, *self._alternatives]):
+            try:
+                self._connection = self._connection or self.open_connection(endpoint)
+            except ServerUnavailable as error:
+                failures.append(error)
+            else:
+                self.endpoint = self._connection.endpoint
+                return self._connection
+        raise failures[0]
+
+    def open_connection(self, endpoint: Endpoint) -> ConsoleConnection:
+        """Return a new connection to `endpoint` with the session's login, database, protocol and name.
+
+        Raises: ConsoleError if connecting fails or, except in redis-cli, if the server refuses one of those.
+        """
+        steps = [
+            ("AUTH", [b"AUTH", *self._login], self._login),
+            (f"SELECT {self.database}", [b"SELECT", b"%d" % self.database], self.database),
+            ("HELLO 3", [b"HELLO", b"3"], self._protocol == 3),
+            ("CLIENT SETNAME", [b"CLIENT", b"SETNAME", *encode_arguments([self.options.name])], self.options.name),
+        ]
+        connection = ConsoleConnection(endpoint, self.options)
+        try:
+            for label, command, is_needed in steps:
+                if is_needed and (reply := connection.execute(*command)).kind == ERROR:
+                    if not self.options.is_redis_cli:  # The command would run as another user, or in another database.
+                        raise ConsoleError(f"{label} failed: {reply}")
+                    print_note(f"{label} failed: {reply}")
+                    break
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def switch_to(self, endpoint: Endpoint) -> None:
+        """Make `endpoint` the current node and connect to it. Raises: ConsoleError if that fails, and then stays."""
+        connection = self.open_connection(endpoint)
+        self.close()
+        self.endpoint, self._connection = endpoint, connection
+
+    def close(self) -> None:
+        """Close the connection, which discards any transaction. The next command opens another."""
+        if self._connection is not None:
+            self._connection.close()
+        self._connection, self.queued, self._is_watching = None, None, False
+
+    def _drop_closed_connection(self) -> None:
+        """Forget a connection that the server has closed since the last command.
+
+        Raises: ServerUnavailable if it had a transaction, outside of which the next command must not run.
+        """
+        try:
+            while self._connection is not None and self._connection.poll():
+                continue
+        except ServerUnavailable:
+            if self.queued is not None or self._is_watching:
+                raise
+            self.close()
+
+    # Commands ---------------------------------------------------------------------------------------------------------
+
+    def run(self, command: Sequence[bytes], repeat: int = 1) -> None:
+        """Send `command` `repeat` times, or without end if that is negative, and print the replies.
+
+        After a subscription or MONITOR, print what arrives until Ctrl-C.
+
+        Raises: ConsoleError if the connection fails, or for an error reply with -e.
+        """
+        try:
+            while repeat:
+                self._run_once(command)
+                repeat -= 1
+                if self.options.interval_s:
+                    time.sleep(self.options.interval_s)
+        except (ServerUnavailable, KeyboardInterrupt) as error:
+            self.close()  # A late reply would be taken for that of the next command.
+            if command[0].lower() != b"shutdown" or not isinstance(error.__cause__, ConnectionError):
+                raise
+
+    def _run_once(self, command: Sequence[bytes]) -> None:
+        """Send `command` and print its replies. Raises: as `run`."""
+        name = command[0].lower()
+        if name in (b"sync", b"psync"):
+            raise ConsoleError(f"hashslot's client does not support {name.decode().upper()}. Use --rdb FILE for a snapshot.")
+        self._drop_closed_connection()
+        if name == b"monitor" and len(command) == 1 and self.options.covers_cluster and self.queued is None:
+            from hashslot.cli.console.whole_cluster import monitor_cluster
+
+            monitor_cluster(self)
+        reply = self.execute(command)
+        if reply.kind == ERROR and self.options.fails_on_error:
+            raise ConsoleError(str(reply))
+        is_queued = self.queued is not None
+        write_output(format_reply(reply, self.options, as_report=is_report(command) and not is_queued))
+        if reply.kind == ERROR or is_queued:
+            return
+        if name in _UNSUBSCRIBE:  # Each channel has a reply.
+            for _ in command[2:]:
+                write_output(format_reply(self.connect().receive(), self.options))
+        elif name in _SUBSCRIBE or name == b"monitor":
+            self._print_stream()
+
+    def execute(self, command: Sequence[bytes]) -> TypedReply:
+        """Send `command`, follow any redirects, and return the reply. Raises: ConsoleError if a connection fails."""
+        reply = self._exchange(command)
+        for _ in range(_MAX_REDIRECTS):
+            if reply.kind != ERROR or not reply.text.startswith((b"MOVED ", b"ASK ")) or not self._follow(reply, command):
+                break
+            reply = self._exchange(command)
+        self._track_state(command, reply)
+        return reply
+
+    def _exchange(self, command: Sequence[bytes]) -> TypedReply:
+        """Send `command` to the current node and return its reply, after printing any pushes that precede it."""
+        connection = self.connect()
+        connection.send_command(command)
+        while (reply := connection.receive()).kind == PUSH and reply.items and reply.items[0].text != command[0].lower():
+            if self.options.shows_pushes:
+                write_output(format_reply(reply, self.options))
+        return reply
+
+    def _follow(self, redirect: TypedReply, command: Sequence[bytes]) -> bool:
+        """Connect to the node that the `redirect` of `command` names, unless it is not followed. Return whether it is.
+
+        Queued commands and WATCH cannot move to another node. redis-cli drops them, and runs the command by itself.
+        """
+        if not self.options.follows_redirects or self.queued or self._is_watching or command[0].lower() == b"exec":
+            return False
+        from hashslot.client.replies import NodeReplyError, parse_redirection
+
+        sender = self.endpoint if self.endpoint[1] else ("127.0.0.1", 0)
+        try:
+            redirection = parse_redirection(NodeReplyError(str(redirect)), sender)
+        except ValueError:  # A script's own error.
+            redirection = None
+        if redirection is None:
+            return False
+        notice = f"-> Redirected to slot [{str(redirect).split()[1]}] located at {format_endpoint(redirection.target)}"
+        if not self.options.is_redis_cli:
+            print_note(notice)
+        elif not self.options.command and not self.options.script:
+            print_line(notice)
+        had_multi = self.queued == 0
+        self.switch_to(redirection.target)
+        if redirection.is_ask:
+            self._exchange([b"ASKING"])
+        if had_multi and (reply := self.execute([b"MULTI"])).kind == ERROR:
+            raise ConsoleError(f"MULTI failed: {reply}")
+        return True
+
+    def _track_state(self, command: Sequence[bytes], reply: TypedReply) -> None:
+        """Record how `command`, which got `reply`, has changed the state of the connection."""
+        name = command[0].lower()
+        if name in (b"exec", b"discard") and self.queued is not None:
+            self.queued, self._is_watching = None, False
+        elif name == b"reset" and reply.kind != ERROR:
+            self.queued, self._is_watching, self.database, self._protocol, self._login = None, False, 0, 2, []
+        elif self.queued is not None:
+            self.queued += 1
+        elif reply.kind == ERROR:
+            return
+        elif name == b"multi":
+            self.queued = 0
+        elif name in (b"watch", b"unwatch"):
+            self._is_watching = name == b"watch"
+        elif name == b"select":
+            self.database = int(command[1])
+        elif name == b"auth":
+            self._login = list(command[1:])
+        elif name == b"hello":
+            self._protocol = 3 if reply.kind == MAP else 2
+            if b"auth" in (names := [argument.lower() for argument in command[:-2]]):
+                self._login = list(command[names.index(b"auth") + 1 :][:2])
+
+    def _print_stream(self) -> None:
+        """Print the replies that arrive after a subscription or MONITOR. Raises: ServerUnavailable in the end."""
+        connection = self.connect()
+        if self.options.is_at_terminal:
+            print_note("Reading messages... (press Ctrl-C to quit)")
+        while True:
+            replies = [connection.receive(0), *connection.parser.replies]
+            connection.parser.replies.clear()
+            write_output(b"".join([format_reply(reply, self.options) for reply in replies]))
