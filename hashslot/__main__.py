@@ -14,6 +14,10 @@ def main() -> None:
         raise_gc_thresholds()
         if not restore_hidden_arguments():
             restart_if_passwords_are_visible()
+        if sys.argv[1:2] == ["cli"]:  # A health check runs this often, and need not wait for click to be imported.
+            from hashslot.cli.console.program import run_console
+
+            sys.exit(run_console(sys.argv[2:]))
         from hashslot.cli.main import main as run
 
         run()

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": True}
 _LAZY_COMMANDS = {
     "aof": "hashslot.cli.aof",
+    "cli": "hashslot.cli.console.command",
     "cluster": "hashslot.admin.cli",
     "down": "hashslot.cli.running",
     "lab": "hashslot.lab.cli",
@@ -37,7 +38,7 @@ _LAZY_COMMANDS = {
 }
 """Subcommands that are imported on first use, each with the module that defines it under the same name."""
 _COMMANDS_BY_TASK = {
-    "Run a cluster or a server": ("up", "status", "logs", "down", "node"),
+    "Run a cluster or a server": ("up", "cli", "status", "logs", "down", "node"),
     "Plan and experiment": ("plan", "lab", "simulate", "verify"),
     "Administer clusters and their files": ("cluster", "rdb", "aof"),
 }
@@ -56,7 +57,7 @@ _COMMAND_HINTS = {
     "info": "Use `hashslot status` to list what is running, or `hashslot cluster info` to show a cluster's nodes",
     "test": _FIXTURES_HELP.removesuffix("."),
     "create": "Use `hashslot up` to start a new cluster, or `hashslot cluster create` to form one from running nodes",
-    "cli": "Use `redis-cli -c -p 7000` to send commands to a cluster",
+    **dict.fromkeys(("client", "shell", "connect", "redis-cli"), "Use `hashslot cli` to send commands"),
 }
 """Subcommands that users often guess, each with a hint about what to use instead."""
 
@@ -123,8 +124,8 @@ def _print_version(ctx: click.Context, _option: click.Parameter, is_set: bool) -
 def main() -> None:
     """A Redis-compatible cluster in Python.
 
-    Start with `hashslot up`, and connect with any cluster client, such as `redis-cli -c -p 7000`. `hashslot help COMMAND`
-    shows a command's options and examples.
+    Start with `hashslot up`, and connect with `hashslot cli` or any cluster client. `hashslot help COMMAND` shows
+    a command's options and examples.
     """
 
 

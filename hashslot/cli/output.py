@@ -84,12 +84,12 @@ def print_connect_hints(launcher: Launcher, control: Address | None) -> None:
     shell = "".join(f" --{name} {quote(path)}" for name, path in tls_files.items())
     if tls_files:
         python, shell = f", ssl=True{python}", f" --tls{shell}"
-    ready, client, follow = ("cluster", "RedisCluster", " -c") if launcher.is_clustered else ("server", "Redis", "")
+    ready, client = ("cluster", "RedisCluster") if launcher.is_clustered else ("server", "Redis")
     opening = f"The {ready} is ready."
     click.echo(f'{opening} redis-py:  {client}(host="{host}", port={port}{python})')
-    click.echo(f"{'':{len(opening) + 1}} shell:     redis-cli{follow}{shell} -h {host} -p {port}")
+    click.echo(f"{'':{len(opening) + 1}} shell:     hashslot cli{shell} -h {host} -p {port}")
     if control is not None:
-        click.echo(f"Faults, the clock and the reset: redis-cli{shell} -h {control.ip} -p {control.port} REHEARSE HELP")
+        click.echo(f"Faults, the clock and the reset: hashslot cli{shell} -h {control.ip} -p {control.port} REHEARSE HELP")
     temporary = "Data is deleted on exit." + (" Use --dir to keep it." if launcher.is_clustered else "")
     click.echo(f"Data is persisted in {launcher.directory}." if launcher.is_persistent else temporary)
     if FALLBACK_REASON:

@@ -80,7 +80,7 @@ def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path |
       hashslot lab                                        six nodes under load, in the browser
       hashslot lab 127.0.0.1:7000                         an existing hashslot, Redis or Valkey cluster
       hashslot lab --terminal --load zipf:1.4,rate=2000   in the terminal
-      hashslot lab shop.log --tag 'user:{*}:*'            your own traffic, from `redis-cli monitor`
+      hashslot lab shop.log --tag 'user:{*}:*'            your own traffic, from `hashslot cli monitor`
       hashslot lab --load reads=1,fill=yes                a cache, with its hit rate
       hashslot lab --json | jq .figures                   metrics for plotting
       hashslot lab --record failover.jsonl                record, to play back later with --replay

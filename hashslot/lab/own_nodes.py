@@ -254,7 +254,7 @@ class OwnNodes:
                 if isinstance(reply, NodeReplyError):
                     raise reply
         self._applied[address] = requests
-        return [f"redis-cli -p {address[1]} {' '.join(request)}" for request in missing]
+        return [f"hashslot cli -p {address[1]} {' '.join(request)}" for request in missing]
 
     async def _send_requests(self, address: Address, requests: Sequence[tuple[str, ...]]) -> list[object]:
         """Send the idempotent `requests`, and once more if that fails, because the node may have closed the connection.

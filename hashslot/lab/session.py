@@ -83,7 +83,7 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
             entry = await nodes.start(
                 options.nodes, options.replicas, options.port, _NODE_SETTINGS | options.settings, options.zones
             )
-            echo(f"The cluster is ready: redis-cli -c -p {entry[1]}")
+            echo(f"The cluster is ready: hashslot cli -p {entry[1]}")
         monitor_pool = AsyncConnectionPool(access, _MONITOR_CONNECTIONS)
         load_pool = AsyncConnectionPool(access, CONNECTIONS_PER_NODE)
         exit_stack.callback(monitor_pool.close)

@@ -13,8 +13,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from hashslot.node.base.files import acquire_lock
-
 if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
 
@@ -60,6 +58,8 @@ def record_running(record: Mapping[str, Any], *, survives_exec: bool = False) ->
 
     Without a usable run directory, as in a read-only container, the block runs unrecorded.
     """
+    from hashslot.node.base.files import acquire_lock  # It imports logging, which would delay `hashslot cli`.
+
     with ExitStack() as stack:
         with suppress(LocalServerError, OSError):
             read_records()  # Keeps stale ones from piling up.

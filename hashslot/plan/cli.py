@@ -76,7 +76,7 @@ def plan(
     Reports whether it will run on a cluster, which hash tags would fix it, and how it spreads over shards.
 
     \b
-      hashslot plan shop.log                          a log from `redis-cli monitor > shop.log`
+      hashslot plan shop.log                          a log from `hashslot cli HOST:PORT monitor`
       hashslot plan shop.log dump.rdb -o report.html  load and memory, with charts
       hashslot plan shop.log --tag 'user:{*}:*'       as if the keys had these hash tags
       hashslot plan 127.0.0.1:6379 --for 30s          a running server or cluster, which is only read

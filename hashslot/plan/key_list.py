@@ -77,10 +77,11 @@ def detect_key_list(sample: Sequence[bytes]) -> KeyListForm:
     first = f"line {sample.index(lines[0]) + 1}"
     text = b"".join(lines)
     if len(text) > 64 and len(text.translate(None, _CONTROL_BYTES)) < 0.95 * len(text):
-        raise PlanError(f"{first} is binary data of no known format. List binary keys with `redis-cli --no-raw --scan`.")
+        raise PlanError(f"{first} is binary data of no known format. List binary keys with `hashslot cli --no-raw --scan`.")
     if _holds_for_most(lines, _is_command):
         raise PlanError(
-            f"{first} is a command without MONITOR's time and client. Record with `redis-cli monitor > FILE`.\n{_USE_HEADER}"
+            f"{first} is a command without MONITOR's time and client. Record with `hashslot cli HOST:PORT monitor > FILE`."
+            f"\n{_USE_HEADER}"
         )
     for delimiter in _DELIMITERS:
         ends_in_number = re.compile(rb"\S *%b *%b[\s,;]*$" % (re.escape(delimiter.encode()), _ANY_NUMBER))

@@ -18,12 +18,12 @@ _CLOSED = re.compile(rb"(Error: )?Server closed the connection|Error: Connection
 _ORIGIN = re.compile(rb'\d \[\d+ \S.*?\] +\\?"')
 """The middle of a line, which identifies a log even if a tool has added to its lines."""
 _CLIENT_LINE = re.compile(
-    rb"\+?OK|\^C|\([\d.]+s\)|Warning: Using a password .*|Reading messages.*|(\S+> ?)?monitor|\S+>|"
+    rb"\+?OK|\^C|\([\d.]+s\)|Warning: Using a password .*|Reading messages.*|-> .*|(\S+> ?)?monitor|\S+>|"
     rb"|command terminated with exit code \d+|Defaulted container .*|Unable to use a TTY .*|Terminated(: 15)?|Killed"
     rb"|(Shared )?connection to \S+ closed\.|nohup: ignoring input|" + _CLOSED.pattern,
     re.IGNORECASE,
 )
-"""The lines that redis-cli and valkey-cli print themselves, and those of kubectl, ssh or a shell that runs them."""
+"""The lines that a client such as redis-cli prints itself, and those of kubectl, ssh or a shell that runs it."""
 _REFUSAL = re.compile(rb"(\(error\) |-)?(NOAUTH|NOPERM|WRONGPASS|DENIED|ERR|AUTH failed:|Could not connect) ")
 _LINE_START = re.compile(rb"\+?\d+(\.\d*( \[|\s*$)|$)")
 _INVALID_ESCAPE = re.compile(rb"\\[^xnrtab]")
@@ -119,5 +119,5 @@ def _explain_line(number: int, line: bytes) -> PlanError:
     return PlanError(
         f"line {number:,} is not a line of MONITOR{explain_invisible_character(line[:200])}",
         format_key(line, _MAX_SHOWN_BYTES),
-        'Expected TIME [DATABASE CLIENT] "COMMAND" "ARGUMENT"..., as `redis-cli monitor > FILE` writes it.',
+        'Expected TIME [DATABASE CLIENT] "COMMAND" "ARGUMENT"..., as `hashslot cli monitor > FILE` writes it.',
     )

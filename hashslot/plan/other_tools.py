@@ -6,9 +6,9 @@ import re
 
 from hashslot.plan.records import PlanError
 
-_RECORD = "Record requests with `redis-cli monitor > FILE`."
-_COPY = "Copy all keys with `redis-cli --rdb FILE`."
-_LIST = "List keys with `redis-cli --scan > FILE`."
+_RECORD = "Record requests with `hashslot cli HOST:PORT monitor > FILE`."
+_COPY = "Copy all keys with `hashslot cli HOST:PORT --rdb FILE`."
+_LIST = "List keys with `hashslot cli HOST:PORT --scan > FILE`."
 _INTEGER = r"(?: *\d+\) )*(?:\(integer\) )?"
 _OUTPUTS = (
     (
@@ -59,4 +59,4 @@ def refuse_other_output(start: bytes, notes: list[str]) -> None:
         if re.search(pattern, text, re.MULTILINE):
             raise PlanError(f"it is the output of {name}. {remedy}")
     if _CURSOR_AND_KEYS.fullmatch(text):
-        notes.append("its first line was read as a key; if it is the cursor of one SCAN call, use `redis-cli --scan`")
+        notes.append("its first line was read as a key; if it is the cursor of one SCAN call, use `hashslot cli --scan`")

@@ -282,7 +282,7 @@ def _open_file(name: str | os.PathLike[str], expected: tuple[type, ...], problem
     """
     source = WorkloadSource(name)
     if source.is_server or source.name == STANDARD_INPUT:
-        raise PlanError(f"{source.name}: only a file can be replayed. Record one with `redis-cli monitor > FILE`.")
+        raise PlanError(f"{source.name}: only a file can be replayed. Record one with `hashslot cli monitor > FILE`.")
     if not isinstance(next(source.read(), None), expected) and source.format != AOF:
         raise PlanError(f"{source.name}: {problem}")
     return source

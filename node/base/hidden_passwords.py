@@ -15,8 +15,8 @@ from collections.abc import Sequence
 _VARIABLE = "HASHSLOT_HIDDEN_ARGUMENTS"
 _MASK = "PASSWORD"
 _SETTING = r"(?:requirepass|masterauth|primaryauth|tls[-_](?:client[-_])?key[-_]file[-_]pass)"
-_OPTION = rf"(?:--{_SETTING}|--password|-a)"
-_WITH_VALUE = rf"(?is)\A((?:--password|-a|(?:--|--setting=)?{_SETTING})[ =]).+"
+_OPTION = rf"(?:--{_SETTING}|--pass(?:word)?|-a)"
+_WITH_VALUE = rf"(?is)\A((?:--pass(?:word)?|-a|(?:--|--setting=)?{_SETTING})[ =]).+"
 _IN_URL = r"(?is)(rediss?://[^:/]*:).+@"
 _ACL_RULE = r"(?<!\S)>\S+"
 

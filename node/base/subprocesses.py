@@ -7,6 +7,7 @@ import os
 import site
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from hashslot.node.base.hidden_passwords import hide_passwords
@@ -62,7 +63,8 @@ def restart_if_passwords_are_visible() -> None:
     # The installed script is run as such, so that the process keeps its name.
     is_installed_script = interpreter_args == [script] and script.endswith("/bin/hashslot") and os.access(script, os.X_OK)
     program = [script] if is_installed_script else [sys.executable, *interpreter_args]
-    os.execve(program[0], [*program, *masked], os.environ | variables)
+    with suppress(OSError):  # A large value for `hashslot cli` may fit in an argument, but not in a variable.
+        os.execve(program[0], [*program, *masked], os.environ | variables)
 
 
 def raise_gc_thresholds() -> None:

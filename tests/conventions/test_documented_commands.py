@@ -8,6 +8,7 @@ import shlex
 import click
 import pytest
 
+from hashslot.cli.console.arguments import OPTION_NAMES
 from hashslot.cli.main import main
 from hashslot.node.settings.config import BY_NAME
 from tests.support.manual import PAGES, read_page, shell_lines
@@ -30,4 +31,6 @@ def test_documented_command_and_its_options_exist(command: str) -> None:
     known = {name for param in found.get_params(context) for name in (*param.opts, *param.secondary_opts)}
     if found.name in ("up", "node"):
         known |= {f"--{name}" for name in (*BY_NAME, "user", "include", "include-shared", "help-settings", "option")}
+    if found.name == "cli":
+        known |= OPTION_NAMES
     assert {word.partition("=")[0] for word in words if word.startswith("--")} <= known

@@ -39,6 +39,10 @@ RUN_ELSEWHERE = {
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""
 
+REDIS_PROGRAM = r"(redis|valkey)-(cli|server|sentinel|benchmark|check-\w+)\b"
+ABOUT_REDIS_PROGRAMS = {("docs/outgrowing.md", "outgrow"), ("docs/scripts.md", "debugger")}
+"""The page and marker of the only shell blocks that may need a program of Redis or Valkey."""
+
 
 class ShellBlock(NamedTuple):
     """A block of commands. In the language `console`, each follows a prompt and is followed by its output."""

@@ -151,6 +151,7 @@ OPTIONS: dict[str, list[OptionRow]] = {
 _ROWS = {
     name.rstrip(","): row for rows in OPTIONS.values() for row in rows for name in row[0].split() if name.startswith("-")
 }
+OPTION_NAMES = frozenset(_ROWS)
 _NEEDS = {"--pattern": "scan", "--count": "scan", "--pipe-timeout": "pipe"} | {
     name: "cluster" for name in _ROWS if name.startswith("--cluster-")
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from hashslot.cli.console.arguments import ConsoleError, ConsoleOptions
 from hashslot.cli.console.connection import Endpoint
@@ -11,34 +12,41 @@ from hashslot.local.run_directory import LocalServerError, read_records
 
 
 def find_local_endpoints(options: ConsoleOptions) -> list[Endpoint]:
-    """Return the nodes of this user's cluster or server, or only the one on the port of `options`.
+    """Return the nodes of this user's cluster or server, or only the one at the address in `options`.
 
-    If it needs TLS, its files are stored in `options`. If none is known, the result is the given or default port. That is
-    never 6379, so that a command for a test cluster that has exited cannot reach a real Redis.
+    If it needs TLS, its files are stored in `options`. Without a host, the default port is not 6379, so that a command for
+    a test cluster that has exited cannot reach a real Redis.
 
     Raises: ConsoleError if several match, or none has the directory of `options`.
     """
+    port = options.port or (6379 if options.host else None)
     try:
         records = read_records()
     except (LocalServerError, OSError):  # Windows has no run directory.
         records = []
-    matching = [
-        record
-        for record in records
-        if options.port in (None, *(node["port"] for node in record["nodes"]))
-        and (not options.directory or Path(options.directory).resolve() == Path(record["directory"]).resolve())
-    ]
+    if options.directory:
+        records = [each for each in records if Path(each["directory"]).resolve() == Path(options.directory).resolve()]
+    matching = [(record, found) for record in records if (found := _list_endpoints(record, options.host, port))]
     if not matching:
         if options.directory:
-            raise ConsoleError(f"Nothing is running in {options.directory}. `hashslot status` lists what is.")
-        return [("127.0.0.1", options.port or get_default_port())]
+            raise ConsoleError(f"No such node is running in {options.directory}. `hashslot status` lists those that are.")
+        return [(options.host or "127.0.0.1", port or get_default_port())]
     if len(matching) > 1:
-        urls = ", ".join(sorted(record["url"] for record in matching))
+        urls = ", ".join(sorted(record["url"] for record, _ in matching))
         raise ConsoleError(f"Several are running: {urls}. Choose one with -p or by its URL.")
-    (record,) = matching
-    if record["url"].startswith("unix://"):
-        return [(record["url"].removeprefix("unix://"), 0)]
-    if record.get("tls") and not options.tls:
+    ((record, endpoints),) = matching
+    if record.get("tls"):
         options.tls = options.is_local_tls = True
-        vars(options).update(record["tls"])
-    return [(node["host"], node["port"]) for node in record["nodes"] if options.port in (None, node["port"])]
+        if not (options.cacert or options.cacertdir or options.cert):
+            vars(options).update(record["tls"])
+    return endpoints
+
+
+def _list_endpoints(record: dict[str, Any], host: str, port: int | None) -> list[Endpoint]:
+    """Return the nodes in the run directory's `record` that have `host` and `port`, if given, or its control port."""
+    if record["url"].startswith("unix://"):
+        return [] if port else [(record["url"].removeprefix("unix://"), 0)]
+    listeners = [*record["nodes"], record["control"]] if port and record.get("control") else record["nodes"]
+    return [
+        (each["host"], each["port"]) for each in listeners if host in ("", each["host"]) and port in (None, each["port"])
+    ]

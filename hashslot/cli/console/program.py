@@ -88,7 +88,7 @@ def _run(options: ConsoleOptions) -> int:
             print_help(session, encode_arguments(options.command[1:]))
         elif options.command or options.script:
             session.run(_build_command(options), options.repeat)
-        elif sys.stdin.isatty():
+        elif sys.stdin.isatty() and (options.is_at_terminal or sys.stderr.isatty()):
             from hashslot.cli.console.prompt import run_prompt
 
             run_prompt(session)
@@ -123,7 +123,7 @@ def _choose_endpoints(options: ConsoleOptions) -> list[Endpoint]:
     """Return where to connect, in order of preference. Raises: ConsoleError if the choice is ambiguous."""
     if options.socket_path:
         return [(options.socket_path, 0)]
-    if (options.host or options.is_redis_cli) and not options.directory:
+    if not options.directory and (options.is_redis_cli or (options.host and not options.tls)):
         return [(options.host or "127.0.0.1", options.port or 6379)]
     from hashslot.cli.console.discovery import find_local_endpoints
 

@@ -226,6 +226,5 @@ class ConsoleSession:
         if self.options.is_at_terminal:
             print_note("Reading messages... (press Ctrl-C to quit)")
         while True:
-            replies = [connection.receive(0), *connection.parser.replies]
-            connection.parser.replies.clear()
+            replies = [connection.receive(0), *connection.parser.take_replies()]
             write_output(b"".join([format_reply(reply, self.options) for reply in replies]))

@@ -49,10 +49,11 @@ class TypedReplyParser:
         self._open: list[tuple[TypedReply, int]] = []
         """The incomplete aggregates, outermost first, each with its final number of items."""
 
-    @property
-    def has_partial_reply(self) -> bool:
-        """Whether a reply has begun to arrive."""
-        return bool(self._buffer or self._open)
+    def take_replies(self) -> list[TypedReply]:
+        """Remove and return all complete replies."""
+        replies = list(self.replies)
+        self.replies.clear()
+        return replies
 
     def feed(self, data: bytes) -> None:
         """Parse `data`. Raises: ConnectionError if it is not RESP."""
@@ -74,7 +75,7 @@ class TypedReplyParser:
         if (end := buffer.find(b"\r\n", start)) < 0:
             return start
         kind, line, end = chr(buffer[start]), bytes(buffer[start + 1 : end]), end + 2
-        if kind in "+-:,#(_":
+        if kind in "+-:,(_" or (kind == BOOLEAN and line in (b"t", b"f")):
             self._add(TypedReply(kind, line))
         elif kind not in "$=!*~%>|":
             raise ValueError(kind)

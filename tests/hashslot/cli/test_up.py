@@ -60,7 +60,7 @@ def test_prints_node_table_and_hints_and_stops_on_ctrl_c(directory: Path) -> Non
         assert [role for _, role, _ in rows] == ["primary"] * 3 + ["replica"] * 3
         assert [slots for _, _, slots in rows] == ["0-5460", "5461-10922", "10923-16383", "", "", ""]
         assert f'RedisCluster(host="127.0.0.1", port={cluster.port})' in output
-        assert f"redis-cli -c -h 127.0.0.1 -p {cluster.port}" in output
+        assert f"hashslot cli -h 127.0.0.1 -p {cluster.port}" in output
         assert "Data is deleted on exit" in output
         assert len(cluster.node_pids) == 6
         assert all(str(pid) in output for pid in cluster.node_pids)

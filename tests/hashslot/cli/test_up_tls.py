@@ -12,7 +12,7 @@ from typing import Any
 import redis
 from redis.cluster import RedisCluster
 
-from tests.support.processes.up import UpProcess
+from tests.support.processes.up import COMMAND, UpProcess
 
 
 def create_printed_client(cluster: UpProcess, **more: str) -> Any:
@@ -26,9 +26,10 @@ def test_printed_client_commands_work() -> None:
     with UpProcess("--tls", "--cluster-node-timeout", "5000") as cluster:
         with create_printed_client(cluster) as client:
             assert client.set("k", "v") and client.get("k") == b"v"
-        shell = re.search(r"shell: +(redis-cli .*)", cluster.text())
+        shell = re.search(r"shell: +hashslot (cli .*)", cluster.text())
         assert shell is not None
-        done = subprocess.run([*shlex.split(shell[1]), "get", "k"], capture_output=True, text=True, timeout=20, check=False)
+        command = [*COMMAND, *shlex.split(shell[1]), "get", "k"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
         assert done.stdout == "v\n", done.stderr
 
 

@@ -52,10 +52,11 @@ def run_hashslot(command: str) -> str:
 
 def test_example_goes_from_a_log_to_tags_shards_and_a_replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    log, requests = tmp_path / "shop.log", list(generate_shop_requests())
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    log, requests, python = tmp_path / "shop.log", list(generate_shop_requests()), shlex.quote(sys.executable)
     with start("redis", tmp_path, "--repl-diskless-sync-delay", "0") as server:
         (record,), (copy, plan_with_tag) = read_commands("record", server.port), read_commands("tag", server.port)
-        with subprocess.Popen(f"exec {record}", shell=True) as monitor:
+        with subprocess.Popen(f"exec {python} -m {record}", shell=True) as monitor:
             try:
                 until(lambda: log.exists() and log.read_text() == "OK\n", "monitoring")
                 with closing(BlockingConnection(server.host, server.port)) as shop:
@@ -63,14 +64,13 @@ def test_example_goes_from_a_log_to_tags_shards_and_a_replay(tmp_path: Path, mon
                 until(lambda: log.read_text().count("\n") > len(requests), "recorded")
             finally:
                 monitor.kill()
-        subprocess.run(copy, shell=True, check=True)
+        subprocess.run(f"{python} -m {copy}", shell=True, check=True)
     printed = run_hashslot(*read_commands("plan"))
     assert re.sub(r"requests( in \S+ s)?,", "requests in 60 s,", printed, count=1) == next(blocks(PAGE, "text"))
     assert "Yes, with these tags" in run_hashslot(plan_with_tag) and "memory" in Path("report.html").read_text()
     for example in blocks(PAGE, "python"):
         exec(example, {})
 
-    monkeypatch.setenv("PYTHONPATH", str(ROOT))
     command = [sys.executable, "-m", *shlex.split(*read_commands("replay")), "--json"]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as lab:
         try:

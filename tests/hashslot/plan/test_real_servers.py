@@ -80,7 +80,7 @@ def test_other_output_of_the_command_line_client_is_refused_by_name(kind: str, t
         client = [program(kind)[0].replace("-server", "-cli"), "-p", str(server.port)]
         for arguments, name in names.items():
             (tmp_path / "output").write_bytes(subprocess.check_output([*client, *arguments.split()]))
-            with pytest.raises(plan.PlanError, match=f"it is the output of .*{name}.* with `redis-cli"):
+            with pytest.raises(plan.PlanError, match=f"it is the output of .*{name}.* with `hashslot cli"):
                 plan.run(tmp_path / "output")
         (tmp_path / "output").write_bytes(subprocess.check_output([*client, "scan", "0"]))
         assert "SCAN" in plan.run(tmp_path / "output").text()  # It may also be a list of three keys.

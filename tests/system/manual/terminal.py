@@ -1,6 +1,7 @@
 """Runs the commands of a page as a reader would: in order, on a terminal, in an empty directory.
 
-- A command fails if its status is not 0, or if redis-cli prints an error that the page does not show.
+- The programs of Redis and Valkey are not on the PATH.
+- A command fails if its status is not 0, or if `hashslot cli` prints an error that the page does not show.
 - In a `console` block, the output must equal the lines below the command, in which `...` stands for any text.
 - A command with a comment such as `# after a few seconds` is repeated until it passes.
 - A question is answered with yes.
@@ -23,16 +24,16 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.closing import ClosedOnExit
-from tests.support.manual import ShellBlock
+from tests.support.manual import REDIS_PROGRAM, ShellBlock
 from tests.support.processes.namespaces import NamespaceHosts
 from tests.support.processes.polling import GiveUp, until
 from tests.support.processes.up import COMMAND, READY
-from tests.support.tools import ROOT, SERVERS_DIR
+from tests.support.tools import ROOT
 
 TIMEOUT_S = 60
 UNTIL_CTRL_C = {
     r"hashslot up(?!.* --(detach|help))": re.escape(READY),
-    r"(hashslot node|redis-server|valkey-server)(?!.* --(daemonize|help))": r"Ready to accept connections",
+    r"hashslot node(?!.* --(daemonize|help))": r"Ready to accept connections",
     r"hashslot lab .*--json": r'^[\d{"]',
     r"hashslot lab .*--terminal": r"Shard|primary",
     r"hashslot lab": r"http://",
@@ -40,7 +41,7 @@ UNTIL_CTRL_C = {
 }
 """Patterns of the commands that run until Ctrl-C, each with a pattern of the output that shows that it has started."""
 
-_DEFAULT_PORTS = {"hashslot up": "7000", "hashslot node": "6379", "redis-server": "6379", "valkey-server": "6379"}
+_DEFAULT_PORTS = {"hashslot up": "7000", "hashslot node": "6379"}
 _ESCAPES = re.compile(r"\x1b\[[\d;?]*[a-zA-Z]|\r")
 
 
@@ -84,6 +85,15 @@ def matches_shown_output(output: str, shown: str) -> bool:
     """Return whether `output` equals `shown`, apart from white space. In `shown`, `...` stands for any text."""
     parts = (re.escape(" ".join(part.split())) for part in shown.split("..."))
     return re.fullmatch(".*".join(parts), " ".join(output.split())) is not None
+
+
+def link_programs_other_than_redis(directory: Path) -> Path:
+    """Fill `directory` with links to the programs on PATH, apart from those of Redis and Valkey, and return it."""
+    folders = [Path(folder).absolute() for folder in reversed(os.get_exec_path()) if os.path.isdir(folder)]
+    for name, program in {program.name: program for folder in folders for program in folder.iterdir()}.items():
+        if not re.match(REDIS_PROGRAM, name):
+            (directory / name).symlink_to(program)
+    return directory
 
 
 class _Job:
@@ -131,9 +141,9 @@ class _Job:
 
 
 class Terminal(ClosedOnExit):
-    """A shell on host 0 of `hosts`, in `directory`, with `hashslot` on its PATH and in `.venv/bin`."""
+    """A shell on host 0 of `hosts`, in `directory`. Its PATH has `hashslot`, in `.venv/bin`, and `system_programs`."""
 
-    def __init__(self, hosts: NamespaceHosts, directory: Path) -> None:
+    def __init__(self, hosts: NamespaceHosts, directory: Path, system_programs: Path) -> None:
         self._namespace = hosts.name(0)
         self._servers: dict[str, _Job] = {}
         programs = directory / ".venv" / "bin"
@@ -142,7 +152,7 @@ class Terminal(ClosedOnExit):
         (programs / "hashslot").chmod(0o755)
         self._state = programs / "shell-state"  # The variables and the directory, from one command to the next.
         self._state.write_text(f"cd {shlex.quote(str(directory))}\n")
-        path = [programs, Path(COMMAND[0]).parent, os.environ["PATH"], SERVERS_DIR / "valkey" / "bin"]
+        path = [programs, Path(COMMAND[0]).parent, system_programs]
         self._environment = {
             **{name: value for name, value in os.environ.items() if name not in ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")},
             "PATH": os.pathsep.join(map(str, path)),

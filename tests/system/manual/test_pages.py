@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
-from tests.support.manual import USER_PAGES, ShellBlock, shell_blocks
+from tests.support.manual import ABOUT_REDIS_PROGRAMS, REDIS_PROGRAM, USER_PAGES, ShellBlock, shell_blocks
 from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
 from tests.support.tools import require_tool, skip_or_fail
-from tests.system.manual.terminal import Terminal
+from tests.system.manual.terminal import Terminal, link_programs_other_than_redis
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
 
 SHOP_FILES = """
-redis-server --port 6379 --save ''
-redis-cli set user:1:name Ada && redis-cli save
+hashslot node --port 6379 --save ''
+hashslot cli set user:1:name Ada && hashslot cli save
 echo '1700000000.000001 [0 127.0.0.1:50000] "GET" "user:1:name"' > shop.log
 """
 GIVEN = {
@@ -25,19 +27,23 @@ GIVEN = {
         f"echo '1700000000.000000 [0 127.0.0.1:5000] {request}' >> shop.log\n"
         for request in ('"KEYS" "*"', '"MGET" "product:1" "product:2"')
     ),
-    "docs/simulation.md": "hashslot up\nredis-cli -c -p 7000 set cart:1 tea\n",
+    "docs/simulation.md": "hashslot up\nhashslot cli set cart:1 tea\n",
     "docs/verify.md": "hashslot up\n",
 }
 """For each page, commands that provide the files and servers which it assumes that the reader has."""
 
 
+@pytest.fixture(scope="module")
+def system_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return link_programs_other_than_redis(tmp_path_factory.mktemp("bin"))
+
+
 @pytest.fixture
-def terminal(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
+def terminal(tmp_path_factory: pytest.TempPathFactory, system_programs: Path) -> Iterator[Terminal]:
     if reason := missing_requirement():
         skip_or_fail(reason)
-    require_tool("redis-cli", "redis-tools")
     require_tool("jq", "jq")
-    with NamespaceHosts(1) as hosts, Terminal(hosts, tmp_path_factory.mktemp("page")) as opened:
+    with NamespaceHosts(1) as hosts, Terminal(hosts, tmp_path_factory.mktemp("page"), system_programs) as opened:
         yield opened
 
 
@@ -52,13 +58,21 @@ def test_commands_run_as_printed(page: str, terminal: Terminal) -> None:
         terminal.run_block(block)
 
 
+def test_only_the_blocks_about_redis_programs_need_them() -> None:
+    """This also covers the blocks that other tests run. A program inside a container is not at the start of a command."""
+    call = re.compile(rf"(^|[$|;&(]|\b(do|then|until|while|if|xargs)) *{REDIS_PROGRAM}", re.M)
+    found = {(page, block.marker) for page in USER_PAGES for block in shell_blocks(page) if call.search(block.text)}
+    assert found == ABOUT_REDIS_PROGRAMS
+
+
 @pytest.mark.parametrize(
     ("language", "text", "error"),
     [
         ("sh", "true\nfalse | cat\n", "status 1"),
         ("sh", "false && true\n", "status 1"),
         ("sh", "echo '(error)' NO''AUTH\n", "NOAUTH"),
-        ("sh", "redis-server --no-such-setting 1\n", "not started"),
+        ("sh", "hashslot node --no-such-setting 1\n", "not started"),
+        ("sh", "redis-cli --version\n", "status 127"),
         ("console", "$ N=1\n$ echo $N 2 3\n1 ... 3\n$ echo 4\n5\n", "The page shows:\n5"),
     ],
 )

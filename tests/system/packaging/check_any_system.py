@@ -75,6 +75,25 @@ def test_persistent_cluster_restarts_with_its_data(tmp_path):
         assert (client.get("a"), client.get("b")) == (LINE_ENDS, LINE_ENDS)
 
 
+def test_client_follows_redirects_keeps_bytes_and_monitors():
+    with Cluster(nodes=2) as cluster:
+        command = [sys.executable, "-m", "hashslot", "cli", "-p", str(cluster.port)]
+
+        def run_client(*arguments, stdin=b""):
+            return subprocess.run([*command, *arguments], input=stdin, capture_output=True, timeout=60, check=True).stdout
+
+        with subprocess.Popen([*command, "monitor"], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as monitor:
+            try:
+                assert monitor.stdout.readline() == b"OK\n"
+                assert run_client("-x", "set", "a", stdin=LINE_ENDS) == run_client("set", "b", "caf\u00e9") == b"OK\n"
+                assert run_client(stdin=b"get a\r\nget b\r\n") == LINE_ENDS + b"\ncaf\xc3\xa9\n"
+                reads = (line.split()[-1] for line in monitor.stdout if b'"get"' in line)
+                assert {next(reads), next(reads)} == {b'"a"', b'"b"'}
+            finally:
+                monitor.terminate()
+        assert sorted(run_client("--scan").split()) == [b"a", b"b"]
+
+
 def test_maxmemory_bounds_memory():
     with Server(maxmemory="50mb", maxmemory_policy="allkeys-lru") as server, server.get_client() as client:
         empty = client.info("memory")

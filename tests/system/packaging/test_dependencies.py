@@ -7,6 +7,7 @@ and uses only what redis-py 3.5 has.
 import json
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 import redis
@@ -79,6 +80,22 @@ def test_commands_run_with_click_rich_and_msgspec(execute):
     reply = execute("CONFIG", "GET", "dir")  # A map if redis-py defaults to RESP3.
     directory = (reply[b"dir"] if isinstance(reply, dict) else reply[1]).decode()
     assert "string" in run_hashslot("rdb", "info", f"{directory}/dump.rdb")
+
+
+def test_prompt_runs_with_prompt_toolkit(cluster, tmp_path, monkeypatch, capfd):
+    from prompt_toolkit.application import create_app_session
+    from prompt_toolkit.input import create_pipe_input
+
+    from hashslot.cli.console.arguments import parse_arguments
+    from hashslot.cli.console.prompt import run_prompt
+    from hashslot.cli.console.session import ConsoleSession
+
+    monkeypatch.setenv("HASHSLOT_HISTFILE", str(tmp_path / "history"))
+    session = ConsoleSession(parse_arguments(["--raw"], is_redis_cli=False), [(cluster.host, cluster.port)])
+    with create_pipe_input() as keys, create_app_session(keys), closing(session):
+        keys.send_text("ping\rquit\r")
+        run_prompt(session)
+    assert "PONG" in capfd.readouterr().out and (tmp_path / "history").read_text() == "ping\nquit\n"
 
 
 def test_lab_reports_metrics_with_hiredis(cluster):

@@ -34,6 +34,8 @@ def list_flags(command, path="hashslot"):
     for parameter in command.params:
         if isinstance(parameter, click.Option):
             yield from (f"{path} {flag}" for flag in (*parameter.opts, *parameter.secondary_opts))
+    if path == "hashslot cli":  # It parses its own options.
+        yield from (f"{path} {flag}" for flag in importlib.import_module("hashslot.cli.console.arguments").OPTION_NAMES)
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
             yield from list_flags(command.get_command(context, name), f"{path} {name}")

@@ -1,0 +1,136 @@
+"""--scan, --pipe and --rdb, each of which returns the exit status. Performs I/O: sockets, files and the standard streams."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import closing, suppress
+
+from hashslot.cli.console.arguments import ConsoleError
+from hashslot.cli.console.connection import ConsoleConnection, ServerUnavailable
+from hashslot.cli.console.session import ConsoleSession
+from hashslot.cli.console.streams import print_line, print_note, write_output
+from hashslot.cli.console.typed_replies import ERROR, TypedReply, encode_command
+from hashslot.node.text.quoting import quote_bytes
+
+_INPUT_BYTES = 1 << 16
+_EOF_PREFIX = b"$EOF:"
+
+
+def scan_keys(session: ConsoleSession) -> int:
+    """Print the keys that match --pattern: in `hashslot cli`, those of all primaries. Raises: ConsoleError if it fails."""
+    from hashslot.cli.console.whole_cluster import ONE_NODE_HINT, list_nodes
+
+    nodes = list_nodes(session) if session.options.covers_cluster else []
+    if len(nodes) < 2:
+        _scan_node(session, session.connect())
+        return 0
+    for endpoint in sorted(endpoint for endpoint, entry in nodes if entry.slots):
+        try:
+            with closing(session.open_connection(endpoint)) as connection:
+                _scan_node(session, connection)
+        except ServerUnavailable as error:
+            raise ConsoleError(f"{error}. The list is incomplete. {ONE_NODE_HINT}") from None
+    return 0
+
+
+def _scan_node(session: ConsoleSession, connection: ConsoleConnection) -> None:
+    """Print the matching keys of the node behind `connection`. Raises: ConsoleError if it fails."""
+    options, cursor = session.options, b"0"
+    while True:
+        reply = connection.execute(b"SCAN", cursor, b"MATCH", os.fsencode(options.pattern), b"COUNT", b"%d" % options.count)
+        if len(reply.items) != 2:
+            raise ConsoleError(f"SCAN error: {reply}")
+        cursor, keys = reply.items[0].text, [key.text for key in reply.items[1].items]
+        write_output(b"".join([(quote_bytes(key) if options.output == "terminal" else key) + b"\n" for key in keys]))
+        if cursor == b"0":
+            return
+        time.sleep(options.interval_s)
+
+
+def pipe_input(session: ConsoleSession) -> int:
+    """Send standard input as it is, and print the errors and the number of replies. Raises: ConsoleError if it fails."""
+    connection, last_echo = session.connect(), os.urandom(10).hex().encode()
+    errors = replies = 0
+    for reply in _exchange_input(connection, last_echo, session.options.pipe_timeout_s):
+        replies += 1
+        if reply.kind == ERROR:
+            errors += 1
+            print_note(str(reply))
+            if reply.text.startswith(b"NOAUTH"):  # The final ECHO would be refused too.
+                break
+    print_line(f"errors: {errors}, replies: {replies}")
+    return 1 if errors else 0
+
+
+def _exchange_input(connection: ConsoleConnection, last_echo: bytes, timeout_s: float) -> Iterator[TypedReply]:
+    """Send standard input and then an ECHO of `last_echo`, and yield the replies that precede the echo."""
+    try:
+        while data := sys.stdin.buffer.read1(_INPUT_BYTES):  # type: ignore[union-attr]
+            connection.send(data)
+            while connection.poll():
+                yield from connection.parser.take_replies()
+        connection.send(b"\r\n" + encode_command([b"ECHO", last_echo]))
+    except ServerUnavailable:
+        yield from connection.parser.take_replies()  # The last one may say why.
+        raise
+    print_line("All data transferred. Waiting for the last reply...")
+    while (reply := connection.receive(timeout_s)).text != last_echo:
+        yield reply
+    print_line("Last reply received from server.")
+
+
+def save_rdb(session: ConsoleSession) -> int:
+    """Write a snapshot of the current node to the file of --rdb. Raises: ConsoleError if it fails."""
+    connection, path = session.connect(), session.options.rdb
+    if session.options.covers_cluster and b"cluster_enabled:1" in connection.execute(b"INFO", b"cluster").text:
+        print_note("-> This node is in a cluster, so the file has only the keys of its shard.")
+    connection.execute(b"REPLCONF", b"capa", b"eof")  # A server that refuses these still sends a snapshot.
+    connection.execute(b"REPLCONF", b"rdb-only", b"1")
+    connection.send_command([b"SYNC"])
+    print_note(f"SYNC sent to master, writing to '{path}'")
+    # An earlier file survives a failed transfer. A device, pipe or link cannot be replaced.
+    is_replaceable = not os.path.lexists(path) or (os.path.isfile(path) and not os.path.islink(path))
+    draft = f"{path}.{os.getpid()}.tmp" if is_replaceable and path != "-" else path
+    try:
+        with open(sys.stdout.fileno() if path == "-" else draft, "wb", closefd=path != "-") as file:
+            if draft != path and os.path.exists(path):
+                os.chmod(draft, os.stat(path).st_mode)
+            size = sum(map(file.write, _receive_snapshot(connection)))
+            if draft != path:
+                file.flush()
+                os.fsync(file.fileno())
+        if draft != path:
+            os.replace(draft, path)
+    except OSError as error:
+        raise ConsoleError(f"Error writing '{path}': {error.strerror}") from None
+    finally:
+        if draft != path:
+            with suppress(OSError):
+                os.unlink(draft)
+    print_note(f"Transfer finished with success after {size} bytes")
+    return 0
+
+
+def _receive_snapshot(connection: ConsoleConnection) -> Iterator[bytes]:
+    """Yield the parts of the RDB file that answers SYNC. Raises: ConsoleError if it is refused or fails."""
+    data = b""
+    while b"\r\n" not in data:
+        data = (data + connection.receive_bytes()).lstrip(b"\n")  # Empty lines keep the connection alive.
+    header, _, data = data.partition(b"\r\n")
+    if header.startswith(_EOF_PREFIX):
+        mark = header.removeprefix(_EOF_PREFIX)
+        while (end := data.find(mark)) < 0:
+            yield data[: -len(mark)]
+            data = data[-len(mark) :] + connection.receive_bytes()
+        yield data[:end]
+    elif header.startswith(b"$") and header[1:].isdigit():
+        remaining = int(header[1:])
+        while len(data) < remaining:
+            yield data
+            remaining, data = remaining - len(data), connection.receive_bytes()
+        yield data[:remaining]
+    else:
+        raise ConsoleError(f"SYNC with master failed: {header.decode(errors='replace')}")

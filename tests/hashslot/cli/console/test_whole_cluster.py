@@ -1,0 +1,145 @@
+"""On a cluster: redirects, MONITOR and --scan on all nodes, and --cluster."""
+
+import re
+import signal
+import subprocess
+
+import pytest
+from click.testing import CliRunner
+
+from hashslot.cli.console.typed_replies import STATUS, TypedReply
+from hashslot.cli.console.whole_cluster import MonitoredNode
+from hashslot.cli.main import main
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
+from tests.support.processes.up import COMMAND
+
+pytestmark = pytest.mark.real
+
+KEYS = ("bar", "apple", "foo")
+"""One key of each shard."""
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Three primaries, with a replica of ours for the first and one of Redis for the second."""
+    with ProcessCluster(tmp_path_factory.mktemp("cluster"), ["hashslot"] * 4 + ["redis8"]) as running:
+        yield running
+
+
+@pytest.fixture
+def port(cluster):
+    for node in cluster.servers[:3]:
+        node.execute("FLUSHALL")
+    return cluster.nodes[0].port
+
+
+@pytest.mark.parametrize("options", [[], ["-c"], ["-c", "-e"], ["-e"], ["-c", "--no-raw"]])
+def test_redis_cli_follows_and_shows_redirects_as_the_real_one(port, cli, real_cli, options):
+    for command, stdin in ((["set", "foo", "1"], b""), ([], b"set foo 1\nget foo\nget bar\n")):
+        arguments = ["-p", port, *options, *command]
+        assert cli(*arguments, stdin=stdin, is_redis_cli=True) == real_cli(*arguments, stdin=stdin)
+
+
+def test_redirect_is_followed_by_default_and_shown_outside_the_output(cluster, port, cli):
+    notice = f"-> Redirected to slot [12182] located at {cluster.nodes[2].address}\n".encode()
+    assert cli(port, "set", "foo", 1) == (0, b"OK\n", notice)
+    assert cli(port, "--one-node", "get", "foo").output.startswith(b"MOVED")
+
+
+def test_login_and_protocol_that_were_typed_carry_over_to_the_next_node(cluster, port, cli):
+    for node in cluster.servers:
+        node.execute("ACL", "SETUSER", "shop", "on", ">pw", "+@all", "~*")
+    for login in (b"auth shop pw\nhello 3", b"hello 3 auth shop pw"):
+        assert cli(port, "--no-raw", stdin=login + b"\nhgetall foo\nacl whoami\n").output.endswith(b'(empty hash)\n"shop"\n')
+
+
+def test_transaction_moves_to_another_node_only_as_a_whole(port, cli):
+    assert cli(port, stdin=b"multi\nincr foo\nincr foo\nexec\n").output == b"OK\nQUEUED\nQUEUED\n1\n2\n"
+    for opening in (b"multi\nincr bar", b"watch bar\nmulti"):
+        assert b"EXECABORT" in cli(port, stdin=opening + b"\nincr foo\nexec\n").output
+    assert cli(port, stdin=b"get foo\nget bar\n").output == b"2\n\n"
+
+
+def test_scan_lists_the_keys_of_all_primaries(port, cli):
+    cli(port, stdin="".join(f"set {key} 1\n" for key in KEYS).encode())
+    assert sorted(cli(port, "--scan").output.decode().split()) == sorted(KEYS)
+    assert cli(port, "--scan", "--one-node").output == cli("-p", port, "--scan", is_redis_cli=True).output == b"bar\n"
+
+
+def test_monitor_records_each_request_of_the_cluster_once_for_plan(cluster, port, cli, tmp_path):
+    log = tmp_path / "shop.log"
+    command = ["env", "--default-signal=INT", *COMMAND, "cli", str(port), "monitor"]
+    with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as monitor:
+        try:
+            until(lambda: log.read_text().endswith("OK\n"), "monitoring")
+            cli(port, stdin="".join(f"eval \"redis.call('set', KEYS[1], 1)\" 1 {key}\n" for key in KEYS).encode())
+            for index, replica in enumerate(cluster.servers[3:]):
+                replica.until_caught_up(cluster.nodes[index])
+                cli(replica.port, stdin=f"readonly\nstrlen {KEYS[index]}\n".encode())
+            until(lambda: log.read_text().count("strlen") == 2 and log.read_text().count("eval") == 3, "recorded")
+        finally:
+            monitor.send_signal(signal.SIGINT)
+    assert monitor.returncode == 130
+    requests = re.findall(r'\] "(eval|set|strlen)"', log.read_text(), re.I)
+    assert sorted(requests) == ["eval"] * 3 + ["set"] * 3 + ["strlen"] * 2
+    assert "(MONITOR log)" in CliRunner().invoke(main, ["plan", str(log)]).stdout
+
+
+def test_script_is_held_back_until_its_commands_have_arrived():
+    node = MonitoredNode({b"[::1]:7000"})
+    get, script, inner, replicated = (
+        TypedReply(STATUS, b'1.0 [0 %b] "x" "y] "' % client) for client in (b"a:1", b"a:2", b"lua", b"[::1]:7000")
+    )
+    assert node.add_lines([get, script, inner]) == [get]
+    assert node.add_lines([inner, replicated]) == []
+    assert node.add_lines([get]) == [script, inner, inner] and node.take_held() == [get]
+
+
+def assert_same_report(ours, real):
+    """redis-cli lists nodes in the order of a hash table."""
+    assert (ours.status, sorted(ours.output.split(b"\n")), ours.errors) == (
+        real.status, sorted(real.output.split(b"\n")), real.errors,
+    )  # fmt: skip
+
+
+def test_ask_is_followed_and_check_reports_the_open_slot_as_redis_cli_does(cluster, port, cli, real_cli):
+    source, target = cluster.nodes[0], cluster.nodes[1]
+
+    def compare(*arguments):
+        assert_same_report(outcome := cli("--cluster", *arguments, is_redis_cli=True), real_cli("--cluster", *arguments))
+        return outcome.status
+
+    assert compare("info", source.address) == compare("check", "127.0.0.1", port) == 0
+    assert compare("create", *(node.address for node in cluster.servers), "--cluster-yes") == 1
+    target.execute("CLUSTER", "SETSLOT", 5061, "IMPORTING", cluster.ids[0])
+    source.execute("CLUSTER", "SETSLOT", 5061, "MIGRATING", cluster.ids[1])
+    try:
+        assert compare("check", source.address) == 1
+        assert cli(port, stdin=b"incr bar\nmulti\nincr bar\ndel bar\nexec\n").output == b"1\nOK\nQUEUED\nQUEUED\n2\n1\n"
+    finally:
+        for node in (target, source):
+            node.execute("CLUSTER", "SETSLOT", 5061, "STABLE")
+
+
+def test_create_forms_a_cluster_of_host_names_with_a_password_once_confirmed(cli, real_cli, tmp_path):
+    with ProcessCluster(tmp_path, formed_by=None, settings={"masterauth": "pw"}) as cluster:
+        for node in cluster.servers:
+            node.client.config_set("requirepass", "pw")
+        addresses = [f"localhost:{node.port}" for node in cluster.servers]
+        create = ["-a", "pw", "--cluster", "create", *addresses, "--cluster-replicas"]
+        assert cli(*create, 2, is_redis_cli=True) == real_cli(*create, 2)
+        check = ["-a", "pw", "--cluster", "check", cluster.nodes[0].address, "--cluster-search-multiple-owners"]
+        declined = cli(*create, 1, stdin=b"no\n", is_redis_cli=True)
+        assert declined.status == 0 and declined.output.endswith(b"(type 'yes' to accept): ")
+        assert_same_report(cli(*check[:-1], is_redis_cli=True), real_cli(*check[:-1]))
+        created = cli(*create, 1, stdin=b"yes\n", is_redis_cli=True)
+        assert created.status == 0 and created.output.endswith(b"[OK] All 16384 slots covered.\n")
+        assert_same_report(checked := cli(*check[:-1], is_redis_cli=True), real_cli(*check[:-1]))
+        assert checked.output.count(b"1 additional replica(s)") == 3
+        assert cli(*check, is_redis_cli=True).output.endswith(b"[OK] No multiple owners found.\n")
+        cluster.kill(2, 5)
+        lost = cli(*check[:-1], is_redis_cli=True)
+        assert lost.status == real_cli(*check[:-1]).status == 1 and b"[ERR] Not all 16384 slots" in lost.output
+        assert b"Cannot monitor" in cli("-a", "pw", addresses[0], "monitor").errors
+        assert b"The list is incomplete" in cli("-a", "pw", addresses[0], "--scan").errors
