@@ -155,6 +155,8 @@ OPTION_NAMES = frozenset(_ROWS)
 _NEEDS = {"--pattern": "scan", "--count": "scan", "--pipe-timeout": "pipe"} | {
     name: "cluster" for name in _ROWS if name.startswith("--cluster-")
 }
+_ENDS_ADDRESS = ("address", "-h", "--host", "-p", "--port", "-s", "-u", "--eval")
+"""After one of these, an argument is not an address. After --eval, `user:1` is a key."""
 _EXCLUSIVE = (("-2", "-3"), ("-x", "-X"), ("-c", "--one-node"), ("--scan", "--pipe", "--rdb", "--eval", "--cluster"))
 _UNSUPPORTED = {
     "--bigkeys --memkeys --memkeys-samples --keystats --keystats-samples --hotkeys --cursor --top": (
@@ -187,7 +189,7 @@ def parse_arguments(arguments: Sequence[str], is_redis_cli: bool) -> ConsoleOpti
                 return options  # Its options are unknown, and the error will name the command to use.
         elif options.cluster:
             options.command.append(argument)
-        elif not is_redis_cli and "address" not in given and (":" in argument or argument.isdecimal()):
+        elif not is_redis_cli and given.isdisjoint(_ENDS_ADDRESS) and (":" in argument or argument.isdecimal()):
             given.add("address")
             _apply_address(options, argument)
         else:

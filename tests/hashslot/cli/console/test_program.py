@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from hashslot.cli.console.arguments import OPTION_NAMES
+from hashslot.cli.console.arguments import OPTION_NAMES, parse_arguments
 from hashslot.local.run_directory import record_running
 from tests.support.certificates import create_certificates
 from tests.support.processes.polling import until
@@ -179,6 +179,11 @@ def test_every_other_option_of_redis_cli_is_refused_by_name(server, cli, real_cl
 def test_failure_stops_hashslot_cli_before_the_next_command(server, cli, line, stdin, error):
     outcome = run_afresh(server, cli, line, stdin)
     assert outcome.status == 1 and error.encode() in outcome.errors and server.client.exists("seed")
+
+
+def test_key_of_a_script_is_not_taken_for_an_address():
+    options = parse_arguments(["--eval", "stock.lua", "user:1", ",", "2"], is_redis_cli=False)
+    assert (options.host, options.port, options.command) == ("", None, ["user:1", ",", "2"])
 
 
 def test_input_from_windows_tools_is_understood(server, cli):
