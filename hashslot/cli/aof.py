@@ -11,8 +11,9 @@ from typing import BinaryIO
 import click
 
 from hashslot.formats.aof_files import list_aof_files
-from hashslot.node.aof.file_format import CorruptAofError
-from hashslot.node.base.files import LockHeldError, acquire_lock, lock_file_path, truncate_with_backup
+from hashslot.node.aof.file_format import CorruptAofError, explain_converted_line_ends
+from hashslot.node.aof.locking import is_aof_locked
+from hashslot.node.base.files import truncate_with_backup
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.protocol.errors import ProtocolError
@@ -26,6 +27,10 @@ _AOF_FILE_NAME = re.compile(r"(.+?)(\.\d+\.(base|incr)\.\w+)?")
 
 class _TruncatedAofError(CorruptAofError):
     """The file ends in the middle of a request or transaction."""
+
+
+class _ConvertedAofError(CorruptAofError):
+    """The file's line ends have been converted. Truncating it would lose all its requests."""
 
 
 def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: None) -> int:
@@ -44,7 +49,7 @@ def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: Non
         else:
             file.seek(0)
         count = depth = 0
-        offset = valid_bytes
+        offset = requests_offset = valid_bytes
         try:
             for args, raw in _iter_requests(file, parser, on_progress):
                 if raw[:1] not in (b"*", b"#") or not args:
@@ -55,6 +60,8 @@ def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: Non
                 if not depth:
                     valid_bytes = offset
         except ProtocolError as error:
+            if conversion := explain_converted_line_ends(file, requests_offset):
+                raise _ConvertedAofError(conversion, valid_bytes) from None
             raise CorruptAofError(error.text, valid_bytes) from None
         if offset < path.stat().st_size or depth:
             raise _TruncatedAofError(
@@ -128,6 +135,8 @@ def check(path: Path, fix: bool) -> None:
                 count = check_file(file, progress.update)
             except OSError as error:
                 _exit_with_error(f"{file}: {error.strerror}")
+            except _ConvertedAofError as error:
+                _exit_with_error(f"{file}: {error.args[0]}.")
             except CorruptAofError as error:
                 reason, valid_bytes = error.args
                 click.echo(f"\n{file}: damaged at offset {valid_bytes}: {reason}", err=True)
@@ -156,15 +165,6 @@ def _exit_with_error(text: str) -> None:
 
 
 def _is_in_use(path: Path) -> bool:
-    """Return whether a running hashslot server holds the lock on the AOF that `path` belongs to.
-
-    The lock file is in the server's `dir`, the parent of the AOF directory.
-    """
+    """Return whether a running hashslot server holds the lock on the AOF that the file `path` belongs to."""
     match = _AOF_FILE_NAME.fullmatch(path.name)
-    lock_path = lock_file_path(path.absolute().parent.parent, match[1] if match else path.name)
-    try:
-        if lock_path.exists():
-            acquire_lock(lock_path).close()
-    except LockHeldError:
-        return True
-    return False
+    return is_aof_locked(path.absolute().parent, match[1] if match else path.name)

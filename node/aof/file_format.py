@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import BinaryIO
 
@@ -17,6 +18,8 @@ from hashslot.node.replication.stream_parser import StreamParser
 
 POSITION_PREFIX = b"#AT:"
 _SCAN_BYTES = 1 << 20
+_FIRST_HEADER = re.compile(rb"(?:#[^\n]*\n)*\*\d+(\r*)\n")
+"""Matches the comment lines that open a file and the first line of a request, and captures the CRs that end that line."""
 
 
 class CorruptAofError(Exception):
@@ -77,6 +80,25 @@ def read_base_position(start: bytes) -> ReplicationPosition | None:
 def encode_select(database: int) -> bytes:
     """Return the command SELECT `database` in RESP."""
     return encode_request([b"SELECT", b"%d" % database])
+
+
+def explain_converted_line_ends(file: BinaryIO, requests_offset: int) -> str | None:
+    """Return the cause and a remedy if the requests that begin at `requests_offset` in `file` have other line ends than
+    CR LF, otherwise None.
+    """
+    file.seek(requests_offset)
+    match = _FIRST_HEADER.match(file.read(_SCAN_BYTES))
+    if match is None or match[1] == b"\r":
+        return None
+    if match[1]:
+        return (
+            "it was written or copied in text mode, which has put a CR before each LF. It was not changed; make a copy, "
+            "and replace every CR LF in it with LF"
+        )
+    return (
+        "its line ends have been converted from CR LF to LF, as Git does with text files. It was not changed; copy the "
+        "original again as a binary file (in .gitattributes: `*.aof binary`)"
+    )
 
 
 def has_only_zeros_left(file: BinaryIO) -> bool:

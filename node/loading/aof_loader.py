@@ -12,7 +12,6 @@ last complete request or transaction (`aof-load-truncated`). Malformed bytes nea
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -25,6 +24,7 @@ from hashslot.node.aof.file_format import (
     CorruptAofError,
     ReplicationPosition,
     encode_select,
+    explain_converted_line_ends,
     find_first_position,
     has_later_requests,
     has_only_zeros_left,
@@ -54,7 +54,6 @@ _READ_BYTES = 256 * 1024
 _NATIVE_BATCH_BYTES = 32 * 1024
 """Bytes that the native engine applies in one call. It may exceed this by one request."""
 _RDB_MAGIC = (b"REDIS", b"VALKE")
-_CONVERTED_START = re.compile(rb"\*\d+\r\r\n")
 _MESSAGES = (b"publish", b"spublish")
 
 
@@ -447,12 +446,8 @@ class AofLoader:
         assert self._file is not None and self._client is not None
         path, tail_bytes = self._paths[0], os.fstat(self._file.fileno()).st_size - self._valid_offset
         size_limit = self._core.config.aof_load_corrupt_tail_max_size
-        self._file.seek(0)
-        if _CONVERTED_START.match(self._file.read(32)):
-            raise LoadError(
-                f"The append-only file {path} cannot be loaded: it was written or copied in text mode, which has put a CR "
-                "before each LF. It was not changed; make a copy, and replace every CR LF in it with LF"
-            )
+        if conversion := explain_converted_line_ends(self._file, self._requests_offset):
+            raise LoadError(f"The append-only file {path} cannot be loaded: {conversion}")
         if not size_limit or not self._is_last_file:
             raise CorruptAofError(reason)
         if tail_bytes >= size_limit:

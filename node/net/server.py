@@ -107,6 +107,8 @@ class NodeServer:
         self.exit_status = 0
         self.load_error = ""
         """Why the dataset could not be loaded; "" if loading has not failed."""
+        self.on_ready: Callable[[], None] | None = None
+        """Called when the ports are open and the dataset is loaded."""
         self._listeners = ClientListeners(config, self._create_listener, self._create_unix_listener)
         self._native = None
         if NATIVE:
@@ -194,6 +196,8 @@ class NodeServer:
             if getattr(self.config, setting):
                 log.log(NOTICE, "Ready to accept connections %s", kind)
         notify_ready(self.config.supervised)
+        if self.on_ready is not None:
+            self.on_ready()
 
     def _list_data_sources(self) -> list[str]:
         """Return the names of the storage (`persistence/storage.py`) that the data just loaded has all writes of."""

@@ -15,7 +15,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from threading import Thread
@@ -26,12 +26,13 @@ from hashslot.cluster.nodes_conf import NodesConfError, is_complete, parse_nodes
 from hashslot.gossip.ids import random_id
 from hashslot.node.access.file import AclFileError
 from hashslot.node.access.users import validate_user_directive
+from hashslot.node.aof.locking import lock_aof
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.base import logs
 from hashslot.node.base.cpu_affinity import set_cpu_affinity
-from hashslot.node.base.files import LockHeldError, acquire_lock, lock_file_path
+from hashslot.node.base.files import LockHeldError, acquire_lock
 from hashslot.node.base.logs import NOTICE, log
-from hashslot.node.base.subprocesses import build_node_command, can_fork_without_exec
+from hashslot.node.base.subprocesses import build_node_command
 from hashslot.node.base.version import HASHSLOT_VERSION, REDIS_VERSION
 from hashslot.node.memory.accounting import exclude_imports
 from hashslot.node.memory.collector import CollectorPolicy
@@ -43,6 +44,7 @@ from hashslot.node.net.server import NodeServer, new_event_loop
 from hashslot.node.net.sockets import RESERVED_FDS, ListenError, raise_open_files_limit
 from hashslot.node.net.supervision import detect_supervisor
 from hashslot.node.net.transports import get_bus_port
+from hashslot.node.runtime.daemon import LOADING_WAIT_S, WaitingParent, daemonize
 from hashslot.node.settings.config import Config, describe_ineffective_settings
 from hashslot.node.settings.config_file import ConfigFileError, ConfigLoader, load_command_line
 from hashslot.node.settings.process import ProcessIdentity
@@ -50,8 +52,8 @@ from hashslot.node.text.encodings import normalize_text
 
 EXIT_ON_STDIN_EOF_VARIABLE = "HASHSLOT_ENDS_WITH_INPUT"
 """Set by a launcher that does not fork. It makes the node shut down when its standard input is closed."""
-_IS_DAEMON_VARIABLE = "HASHSLOT_IS_DAEMON"
-"""Set for the new process that `daemonize` starts where it does not fork."""
+DEFAULT_SETTINGS_VARIABLE = "HASHSLOT_DEFAULT_SETTINGS"
+"""redis.conf lines that apply before a node's file and options. As a variable, they also reach a node that restarts."""
 
 _UNAVAILABLE_ON_WINDOWS = {
     "daemonize": "Run the node as a service, or in another terminal.",
@@ -87,6 +89,7 @@ def read_config(arguments: Sequence[str]) -> Config:
     Raises: ConfigFileError if the file or an option is invalid, or a setting cannot work on this system.
     """
     config = Config()
+    ConfigLoader(config, REDIS_VERSION).load_text(os.environ.get(DEFAULT_SETTINGS_VARIABLE, ""))
     validate_user = partial(validate_user_directive, COMMANDS)
     loader = ConfigLoader(
         config, REDIS_VERSION, lambda name: COMMANDS.find_by_full_name(name.encode()) is not None, validate_user
@@ -108,8 +111,8 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     """
     if hasattr(signal, "SIGHUP"):  # As in Redis, neither a closed terminal nor a log rotation script stops the node.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    if config.daemonize and not detect_supervisor(config.supervised):
-        _daemonize(arguments)
+    is_daemon = config.daemonize and not detect_supervisor(config.supervised)
+    waiting_parent = daemonize(arguments, _STDIN.last_read) if is_daemon else None
     start_directory = os.getcwd()
     server: NodeServer | None = None
 
@@ -135,7 +138,7 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
         return 1
     gc.freeze()  # Everything allocated so far is long-lived, so exclude it from garbage collection.
     try:
-        server.loop.run_until_complete(_serve(server, parent_alive))
+        server.loop.run_until_complete(_serve(server, parent_alive, waiting_parent))
     except (ListenError, OSError) as error:
         log.warning("%s", error)
         print(f"hashslot: {error}", file=sys.stderr)
@@ -143,7 +146,7 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     finally:
         _remove_pidfile(pidfile)
         server.loop.close()
-    if server.load_error and config.logfile:
+    if server.load_error and (config.logfile or is_daemon):
         print(f"hashslot: {server.load_error}", file=sys.stderr)
     if server.restart:
         _restart(_pin_dir_option(arguments, config.dir), start_directory, parent_alive)
@@ -282,20 +285,20 @@ def _lock_aof(config: Config) -> None:
 
     Raises: StartError if `appendonly` is on and another server holds the lock, or the lock file cannot be opened.
     """
-    locks: list[IO[str]] = []
+    locks: list[ExitStack] = []
 
     def on_appendonly_change(enabled: bool) -> str | None:
         """Lock the AOF against other servers when `appendonly` is `enabled`. Return an error message on
         failure, else None.
         """
-        path = lock_file_path(Path(config.dir).absolute(), config.appendfilename)
+        directory = Path(config.dir).absolute()
         try:
             if enabled and not locks:
-                locks.append(acquire_lock(path))
+                locks.append(lock_aof(directory / config.appenddirname, config.appendfilename))
         except LockHeldError:
-            return f"another server is writing the append-only file in {path.parent}; choose another dir for this server"
+            return f"another server is writing the append-only file in {directory}; choose another dir for this server"
         except OSError as error:
-            return f"{path} cannot be written: {error.strerror}"
+            return f"{error.filename or directory} cannot be written: {error.strerror}"
         return None
 
     config.on_change("appendonly", on_appendonly_change)
@@ -362,18 +365,22 @@ def _load_cluster(config: Config, path: Path, source: random.Random) -> ClusterM
     return cluster
 
 
-async def _serve(server: NodeServer, parent_alive: int | None) -> None:
+async def _serve(server: NodeServer, parent_alive: int | None, waiting_parent: WaitingParent | None) -> None:
     """Install signal handlers, start `server`, and run it until it shuts down.
 
     `parent_alive`, if given, is the read end of a pipe from the launching process; the server shuts down when that pipe
-    closes.
+    closes. `waiting_parent` is given for a daemon, and is released once the server has started.
     """
     exits_on_stdin_eof = bool(os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE))
     server.install_signal_handlers(("SIGTERM",) if parent_alive is not None or exits_on_stdin_eof else ("SIGTERM", "SIGINT"))
     if exits_on_stdin_eof:
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # The launcher handles Ctrl-C and stops its nodes.
     CollectorPolicy().install()
+    if waiting_parent is not None:
+        server.on_ready = waiting_parent.release
     await server.start()
+    if waiting_parent is not None and not server.load_error:
+        server.loop.call_later(LOADING_WAIT_S, waiting_parent.release)
     if parent_alive is not None:
         server.loop.add_reader(parent_alive, _on_launcher_exit, server, parent_alive)
     if exits_on_stdin_eof:
@@ -424,27 +431,3 @@ def _remove_pidfile(pidfile: str) -> None:
     with suppress(OSError):
         if pidfile and Path(pidfile).read_text().strip() == str(os.getpid()):
             Path(pidfile).unlink()
-
-
-def _daemonize(arguments: Sequence[str]) -> None:
-    """Continue in the background, in a new session and with the standard streams redirected to /dev/null.
-
-    Returns only in the background process. That is a fork, or else a new `hashslot node` with the command line `arguments`.
-    """
-    sys.stdout.flush()
-    if can_fork_without_exec():
-        if os.fork():
-            os._exit(0)
-        os.setsid()
-    elif not os.environ.pop(_IS_DAEMON_VARIABLE, ""):
-        command, environment = build_node_command(arguments)
-        daemon = subprocess.Popen(
-            command, env={**environment, _IS_DAEMON_VARIABLE: "1"}, stdin=subprocess.PIPE, start_new_session=True
-        )
-        assert daemon.stdin is not None
-        with daemon.stdin:
-            daemon.stdin.write(_STDIN.last_read)
-        os._exit(0)
-    devnull = os.open(os.devnull, os.O_RDWR)
-    for stream in (0, 1, 2):
-        os.dup2(devnull, stream)

@@ -12,6 +12,7 @@ import redis
 from click.testing import CliRunner
 
 from hashslot.cli.aof import aof
+from hashslot.node.aof.locking import is_aof_locked, lock_aof
 from hashslot.node.base.files import LockHeldError, acquire_lock
 from tests.support.fakes.aof_nodes import start as start_member
 from tests.support.fakes.aof_nodes import tick
@@ -49,6 +50,29 @@ def test_second_server_cannot_use_the_same_aof(tmp_path: Path) -> None:
     assert CliRunner().invoke(aof, ["check", "--fix", str(tmp_path)]).exit_code == 0
     with start("hashslot", tmp_path, *on, in_place=True) as server:
         assert server.client.get("k") == b"1"
+
+
+@pytest.mark.skipif(os.name != "posix", reason="there are no such locks")
+def test_lock_covers_only_the_same_directory_and_file_name(tmp_path: Path) -> None:
+    with lock_aof(tmp_path / "aof-1", "a.aof"):
+        for directory, name in (("aof-2", "a.aof"), ("aof-1", "b.aof")):
+            assert not is_aof_locked(tmp_path / directory, name)
+            lock_aof(tmp_path / directory, name).close()
+        assert is_aof_locked(tmp_path / "aof-1", "a.aof")
+        with pytest.raises(LockHeldError):
+            lock_aof(tmp_path / "aof-1", "a.aof")
+    assert not is_aof_locked(tmp_path / "aof-1", "a.aof")
+
+
+@pytest.mark.skipif(os.name != "posix", reason="there are no such locks")
+def test_this_version_and_a_released_one_exclude_each_other(tmp_path: Path) -> None:
+    released_lock = tmp_path / "a.aof.lock"
+    with lock_aof(tmp_path / "aof", "a.aof"), pytest.raises(LockHeldError):
+        acquire_lock(released_lock)
+    with acquire_lock(released_lock):
+        assert is_aof_locked(tmp_path / "aof", "a.aof")
+        with pytest.raises(LockHeldError):
+            lock_aof(tmp_path / "aof", "a.aof")
 
 
 @pytest.mark.skipif(os.name != "posix", reason="there are no such locks")

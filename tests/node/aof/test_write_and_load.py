@@ -7,7 +7,9 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
+from hashslot.cli.aof import aof
 from hashslot.node.protocol.resp import OK
 from tests.support.fakes.aof_nodes import (
     Content,
@@ -234,6 +236,21 @@ def test_aof_with_converted_line_endings_is_reported_with_a_remedy_that_works(tm
         start(tmp_path, aof_load_corrupt_tail_max_size="4096")
     path.write_bytes(path.read_bytes().replace(b"\r\n", b"\n"))
     assert dataset(start(tmp_path)) == dataset(server)
+
+
+@pytest.mark.parametrize("opening", [b"", b"#TS:1700000000\r\n"])
+def test_aof_whose_line_ends_became_lf_is_refused_by_name_and_never_truncated(tmp_path: Path, opening: bytes) -> None:
+    server = start(tmp_path)
+    server.run("SET", "k", "v")
+    directory = server.node.aof.directory
+    path = directory.file_path(directory.manifest.increments[-1])
+    converted = (opening + path.read_bytes()).replace(b"\r\n", b"\n")
+    path.write_bytes(converted)
+    with pytest.raises(StartupFailed, match="line ends have been converted from CR LF to LF"):
+        start(tmp_path, aof_load_corrupt_tail_max_size="4096")
+    checked = CliRunner().invoke(aof, ["check", "--fix", str(path)])
+    assert checked.exit_code == 1 and "line ends have been converted" in checked.output
+    assert path.read_bytes() == converted
 
 
 def test_rewrite_keeps_the_nacked_entries_and_producers_of_a_stream(tmp_path: Path) -> None:

@@ -75,10 +75,12 @@ def test_macos_daemon_is_a_new_process_with_the_same_configuration(macos, tmp_pa
     command = [*COMMAND, "node", "-", "--daemonize", "yes", "--dir", tmp_path]
     text = f"port {port}\npidfile n.pid\n"
     subprocess.run(command, env=macos, input=text, text=True, capture_output=True, timeout=60, check=True)
-    pid = until(lambda: pidfile.exists() and int(pidfile.read_text() or 0), "started")
+    pid = int(pidfile.read_text())
     try:
         with client_of(port) as client:
-            assert until(lambda: client.info("server")["process_id"], "ready") == pid == os.getsid(pid)
+            assert client.info("server")["process_id"] == pid == os.getsid(pid)
+        second = subprocess.run(command, env=macos, input=f"port {port}", text=True, capture_output=True, timeout=60)
+        assert second.returncode == 1 and "Address already in use" in second.stderr
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
