@@ -1,12 +1,40 @@
-"""The entry point of `hashslot` and `python -m hashslot`."""
+"""The entry points of `hashslot`, `python -m hashslot` and `hashslot-server`."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 
 def main() -> None:
-    """Run the `hashslot` command line. Exit with status 130 on Ctrl-C during startup."""
+    """Run the `hashslot` program."""
+    with start_process():
+        run_command_line()
+
+
+def run_command_line() -> None:
+    """Run the subcommand that the process's arguments name."""
+    if sys.argv[1:2] == ["cli"]:  # A health check runs this often, and need not wait for click to be imported.
+        from hashslot.cli.console.program import run_console
+
+        sys.exit(run_console(sys.argv[2:]))
+    from hashslot.cli.main import main as run
+
+    run()
+
+
+def run_server() -> None:
+    """Run the `hashslot-server` program."""
+    with start_process():
+        from hashslot.cli.server import parse_command_line, serve
+
+        serve(parse_command_line(sys.argv[1:]), sys.argv[1:])
+
+
+@contextmanager
+def start_process() -> Iterator[None]:
+    """Hide the passwords in the command line before the block runs. Exit with status 130 on Ctrl-C during startup."""
     try:
         from hashslot.node.base.hidden_passwords import restore_hidden_arguments
         from hashslot.node.base.subprocesses import raise_gc_thresholds, restart_if_passwords_are_visible
@@ -14,13 +42,7 @@ def main() -> None:
         raise_gc_thresholds()
         if not restore_hidden_arguments():
             restart_if_passwords_are_visible()
-        if sys.argv[1:2] == ["cli"]:  # A health check runs this often, and need not wait for click to be imported.
-            from hashslot.cli.console.program import run_console
-
-            sys.exit(run_console(sys.argv[2:]))
-        from hashslot.cli.main import main as run
-
-        run()
+        yield
     except KeyboardInterrupt:  # Ctrl-C while the imports are still running.
         sys.exit(130)
     except ImportError as error:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -366,8 +366,6 @@ def node(arguments: tuple[str, ...]) -> None:
     FILE uses redis.conf syntax. The settings of Redis up to 8.8 and Valkey up to 9.1 are recognized.
     `hashslot node --help-settings` lists them and marks those that are ignored or rejected.
     """
-    from hashslot.node.settings.config_file import ConfigFileError
-
     if arguments in (("--version",), ("-v",)):
         click.echo(f"hashslot server {_format_versions()}")
         return
@@ -379,15 +377,7 @@ def node(arguments: tuple[str, ...]) -> None:
 
         click.echo(render_help_text())
         return
-    from hashslot.local.run_directory import build_node_record, record_running
-    from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, read_config, run_node
+    from hashslot.cli.server import load_config, serve
 
     arguments = _expand_setting_options(arguments)
-    try:
-        config = read_config(arguments)
-    except ConfigFileError as error:
-        click.echo(str(error), err=True)
-        sys.exit(1)
-    has_launcher = os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE)
-    with nullcontext() if has_launcher else record_running(build_node_record(config)):
-        sys.exit(run_node(config, arguments))
+    serve(load_config(arguments), arguments)

@@ -14,6 +14,7 @@ from hashslot.node.base.hidden_passwords import hide_passwords
 
 IMPORT_ROOT = str(Path(__file__).absolute().parents[3])
 """The directory that contains the `hashslot` package. In a checkout, resolving links would give the wrong one."""
+_SCRIPTS = ("/bin/hashslot", "/bin/hashslot-server", "/bin/redis-server")
 
 
 def build_node_command(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:
@@ -61,7 +62,7 @@ def restart_if_passwords_are_visible() -> None:
         return
     script, interpreter_args = sys.argv[0], sys.orig_argv[1 : -len(masked)]
     # The installed script is run as such, so that the process keeps its name.
-    is_installed_script = interpreter_args == [script] and script.endswith("/bin/hashslot") and os.access(script, os.X_OK)
+    is_installed_script = interpreter_args == [script] and script.endswith(_SCRIPTS) and os.access(script, os.X_OK)
     program = [script] if is_installed_script else [sys.executable, *interpreter_args]
     with suppress(OSError):  # A large value for `hashslot cli` may fit in an argument, but not in a variable.
         os.execve(program[0], [*program, *masked], os.environ | variables)

@@ -1,0 +1,85 @@
+"""The `hashslot-server` program, for tools that start redis-server. Performs I/O: the terminal and the environment.
+
+It differs from `hashslot node` in what such tools look at: the `--version` line, and the exit status of `--help`. They
+choose the arguments themselves, so the Redis version to emulate can also come from a variable.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, NoReturn
+
+from hashslot.node.base.version import EMULATED_RELEASES, HASHSLOT_VERSION, REDIS_VERSION, choose_release
+
+if TYPE_CHECKING:
+    from hashslot.node.settings.config import Config
+
+VERSION_VARIABLE = "HASHSLOT_REDIS_VERSION"
+_USAGE = f"""\
+Usage: hashslot-server [FILE] [--option value]... [-]
+       hashslot-server -v | --version
+       hashslot-server -h | --help
+
+Run one server, in place of redis-server. FILE and standard input (-) use redis.conf syntax, and options override both.
+`hashslot node --help-settings` lists the settings. {VERSION_VARIABLE}=7.2 emulates that version of Redis.
+
+Examples:
+       hashslot-server                                   standalone on 127.0.0.1:6379
+       hashslot-server redis.conf --port 7000
+       hashslot-server --port 7000 --daemonize yes       returns when the port is open
+       hashslot-server - < redis.conf"""
+_UNSUPPORTED_MODES = ("--test-memory", "--check-system")
+
+
+def format_version_line(release: str) -> str:
+    """Return the `--version` line of a redis-server of version `release`. Its build field names hashslot's version."""
+    bits = sys.maxsize.bit_length() + 1
+    return f"Redis server v={release} sha=00000000:0 malloc=libc bits={bits} build=hashslot-{HASHSLOT_VERSION}"
+
+
+def load_config(arguments: Sequence[str]) -> Config:
+    """Return the configuration for a node's command line `arguments`. Exit with status 1 if it is invalid."""
+    from hashslot.node.runtime.process import read_config
+    from hashslot.node.settings.config_file import ConfigFileError
+
+    try:
+        return read_config(arguments)
+    except ConfigFileError as error:
+        print(error, file=sys.stderr)
+        sys.exit(1)
+
+
+def serve(config: Config, arguments: Sequence[str]) -> NoReturn:
+    """Run a node with `config`, which came from `arguments`, and exit with its status. `hashslot status` lists it."""
+    from hashslot.local.run_directory import build_node_record, record_running
+    from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, run_node
+
+    has_launcher = os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE)
+    with nullcontext() if has_launcher else record_running(build_node_record(config)):
+        sys.exit(run_node(config, arguments))
+
+
+def parse_command_line(arguments: Sequence[str], default_lines: Sequence[str] = ()) -> Config:
+    """Return the configuration for redis-server's command line `arguments`, or exit if they do not ask for a server.
+
+    `default_lines` are redis.conf lines that the file and the options override.
+    """
+    version = os.environ.get(VERSION_VARIABLE, "")
+    release = choose_release(version) if version else REDIS_VERSION
+    first = arguments[0] if arguments else ""
+    if first in ("-h", "--help"):
+        sys.exit(_USAGE)  # As in Redis, on standard error and with status 1.
+    if release is None:
+        sys.exit(f"hashslot-server: {VERSION_VARIABLE} is {version!r}. Choose one of {', '.join(EMULATED_RELEASES)}.")
+    if first in ("-v", "--version"):
+        print(format_version_line(release))
+        sys.exit(0)
+    if first in _UNSUPPORTED_MODES:
+        sys.exit(f"hashslot-server: {first} is not supported. Use redis-server to test the machine.")
+    from hashslot.node.runtime.process import DEFAULT_SETTINGS_VARIABLE
+
+    os.environ[DEFAULT_SETTINGS_VARIABLE] = "\n".join([*default_lines, f"redis-version {release}" if version else ""])
+    return load_config(arguments)
