@@ -4,6 +4,13 @@ A node is usable if it responds, its cluster state is `ok`, and, for a replica, 
 `--live` (liveness probes) any response is enough, because a restart helps neither a node that is loading nor one whose
 cluster is down.
 
+The entry point and `redis-server` record where the server listens, and which `check` applies:
+
+- `usable`, the default: as above.
+- `usable once joined`: the same, but a cluster node that knows no other node only has to respond.
+- `responds`: the server has loaded its data. The official image has no check, so a stricter one could stop a working setup.
+- `nothing`: the container runs another program, which has not started a server.
+
 The script uses plain sockets so that a check costs one short interpreter start: importing a client library would use more
 CPU than the idle node itself.
 """
@@ -29,6 +36,32 @@ def find_own_port(environ: Mapping[str, str], hostname: str) -> int:
     return 7000
 
 
+def get_target_path() -> str:
+    """Return the path of the record of what to check. Its directory is writable in a read-only container too."""
+    return f"/dev/shm/hashslot-health.{socket.gethostname()}"
+
+
+def read_recorded_target() -> dict[str, str]:
+    """Return the record of what to check, which is empty if there is none."""
+    try:
+        with open(get_target_path(), "rb") as file:
+            text = file.read().decode(errors="surrogateescape")
+    except OSError:
+        return {}
+    return {name: value for name, _, value in (field.partition("=") for field in text.split("\0"))}
+
+
+def judge_status(status: str, check: str) -> str:
+    """Return why the result of `fetch_status` fails the `check`, or "" if it passes."""
+    if check != "usable" and status:
+        if "-LOADING" in status:
+            return "the server is loading its data"
+        # The default user may be restricted, in which case the reply says no more than that the server runs.
+        if check == "responds" or "cluster_known_nodes:1\r" in status or "role:" not in status:
+            return ""
+    return find_problem(status)
+
+
 def find_problem(info: str) -> str:
     """Return why the node is not usable, or "" if it is. `info` is the result of `fetch_status`."""
     fields = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
@@ -42,36 +75,40 @@ def find_problem(info: str) -> str:
     return ""
 
 
-def connect(port: int, tls: bool) -> socket.socket:
-    """Connect to the node on 127.0.0.1:`port`.
+def connect(target: Mapping[str, str]) -> socket.socket:
+    """Connect to the server that `target` describes, through its Unix socket if it has no port.
 
     Raises: OSError if the connection or the TLS handshake fails.
     """
-    plain = socket.socket()  # Avoids create_connection(), which imports the codecs for host names.
+    host, port = target["host"], int(target["port"])
+    # Avoids create_connection(), which imports the codecs for host names.
+    plain = socket.socket(socket.AF_UNIX if not port else socket.AF_INET6 if ":" in host else socket.AF_INET)
     plain.settimeout(TIMEOUT_S)
-    plain.connect(("127.0.0.1", port))
-    if not tls:
+    plain.connect((host, port) if port else target.get("socket", ""))
+    if target["tls"] != "yes":
         return plain
     import ssl
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # The local peer is the node itself.
+    if "cert" in target:
+        context.load_cert_chain(target["cert"], target["key"], target["key_password"])
     return context.wrap_socket(plain)
 
 
-def fetch_status(port: int, password: str, tls: bool) -> str:
-    """Return the raw replies, errors included, to CLUSTER INFO, CLUSTER NODES and INFO from the node on `port`.
+def fetch_status(target: Mapping[str, str]) -> str:
+    """Return the raw replies, errors included, to PING, CLUSTER INFO, CLUSTER NODES and INFO from the server `target`.
 
     Raises: OSError if the node is unreachable.
     """
-    commands = [["CLUSTER", "INFO"], ["CLUSTER", "NODES"], ["INFO", "replication"], ["QUIT"]]
-    if password:
-        commands.insert(0, ["AUTH", password])
+    commands = [["PING"], ["CLUSTER", "INFO"], ["CLUSTER", "NODES"], ["INFO", "replication"], ["QUIT"]]
+    if target["password"]:
+        commands.insert(0, ["AUTH", target["password"]])
     request = b"".join(
-        b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg.encode()), arg.encode()) for arg in args)
+        b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg), arg) for arg in map(os.fsencode, args))
         for args in commands
     )
-    with connect(port, tls) as connection:
+    with connect(target) as connection:
         connection.sendall(request)
         chunks = []
         while chunk := connection.recv(65_536):
@@ -81,12 +118,23 @@ def fetch_status(port: int, password: str, tls: bool) -> str:
 
 def main() -> None:
     """Exit with status 0 if the node is usable; otherwise print the reason and exit with status 1."""
-    port = find_own_port(os.environ, socket.gethostname())
+    target = {
+        "check": "usable",
+        "host": "127.0.0.1",
+        "password": os.environ.get("HASHSLOT_PASSWORD", ""),
+        "tls": os.environ.get("HASHSLOT_TLS", "no"),
+        **read_recorded_target(),
+    }
+    if target["check"] == "nothing":
+        print("Nothing was checked: this container has started no server.")
+        return
+    if "port" not in target:
+        target["port"] = str(find_own_port(os.environ, socket.gethostname()))
     try:
-        status = fetch_status(port, os.environ.get("HASHSLOT_PASSWORD", ""), os.environ.get("HASHSLOT_TLS") == "yes")
-        problem = "" if status and "--live" in sys.argv else find_problem(status)
-    except OSError as error:
-        problem = f"port {port}: {error}"
+        status = "" if target.get("awaits_server") else fetch_status(target)
+        problem = "" if status and "--live" in sys.argv else judge_status(status, target["check"])
+    except (OSError, ValueError) as error:
+        problem = f"port {target['port']}: {error}"
     if problem:
         print(problem)
         sys.exit(1)

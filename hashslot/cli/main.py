@@ -260,6 +260,9 @@ def _run_cluster(
         record.enter_context(record_running(build_cluster_record(launcher, description), survives_exec=True))
         print_nodes_table(launcher.children, statuses)
         print_connect_hints(launcher, control)
+        # The container image sets this variable for tools that watch its log.
+        if launcher.is_clustered and (line := os.environ.get("HASHSLOT_READY_LINE", "")):
+            click.echo(line)
         if as_json:
             import json
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import re
 import socket
@@ -16,15 +17,17 @@ from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
 from deploy import entrypoint, healthcheck
-from deploy.entrypoint import ContainerConfigError
+from deploy.image import members, network
+from deploy.image.health_target import describe_server, write_target
+from deploy.image.variables import ContainerConfigError, Variables
 from hashslot.admin.options import get_default_address
 from hashslot.cluster.nodes_conf import parse_nodes_conf
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.base.hidden_passwords import restore_hidden_arguments
+from hashslot.node.runtime.process import read_config
 from tests.support.processes.servers import program
 from tests.support.tools import ROOT
 
-PYTHONPATH = str(ROOT)
 SIX = "node-0:7000 node-1:7001 node-2:7002 node-3:7003 node-4:7004 node-5:7005"
 ADDRESSES = {f"node-{index}": f"172.18.0.{index + 2}" for index in range(6)}
 ROUTES = """Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
@@ -34,8 +37,16 @@ eth1\t0005A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
 """
 
 
-def make_config(hostname: str = "node-0", **environ: str) -> entrypoint.ContainerConfig:
-    return entrypoint.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
+@pytest.fixture(autouse=True)
+def outside_a_container(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Keep the entry point from changing the user of the tests, and from writing to the machine's shared memory."""
+    monkeypatch.setattr(entrypoint, "leave_root", lambda directory, arguments, environ: None)
+    record = tmp_path_factory.mktemp("shm") / "health"
+    monkeypatch.setattr(healthcheck, "get_target_path", lambda: str(record))
+
+
+def make_config(hostname: str = "node-0", **environ: str) -> members.ContainerConfig:
+    return members.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
 
 
 def free_base() -> int:
@@ -56,7 +67,7 @@ def lines_by_id(text: str) -> dict[str, list[str]]:
 
 
 def test_all_members_compute_one_topology() -> None:
-    texts = [entrypoint.build_initial_nodes_conf(make_config(host), ADDRESSES) for host in ADDRESSES]
+    texts = [members.build_initial_nodes_conf(make_config(host), ADDRESSES) for host in ADDRESSES]
     assert len(set(texts)) == 6, "each marks itself"
     assert len({text.replace("myself,", "") for text in texts}) == 1
     for index, text in enumerate(texts):
@@ -65,31 +76,31 @@ def test_all_members_compute_one_topology() -> None:
 
 
 def test_three_primaries_share_the_slots_and_have_a_replica_each() -> None:
-    members = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(), ADDRESSES))
-    primaries = {name: fields for name, fields in members.items() if fields[1].endswith("master")}
-    replicas = [fields for fields in members.values() if fields[1].endswith("slave")]
+    nodes = lines_by_id(members.build_initial_nodes_conf(make_config(), ADDRESSES))
+    primaries = {name: fields for name, fields in nodes.items() if fields[1].endswith("master")}
+    replicas = [fields for fields in nodes.values() if fields[1].endswith("slave")]
     # The same split as redis-cli's.
     assert [fields[7] for fields in primaries.values()] == ["0-5460", "5461-10922", "10923-16383"]
     assert [fields[5] for fields in primaries.values()] == ["1", "2", "3"]
     assert sorted(fields[2] for fields in replicas) == sorted(primaries)
 
 
-@pytest.mark.parametrize(("members", "replicas", "primaries"), [(1, 0, 1), (3, 0, 3), (7, 1, 3), (9, 2, 3), (99, 0, 99)])
-def test_every_slot_has_one_owner_and_every_node_a_role(members: int, replicas: int, primaries: int) -> None:
-    names = [f"n{index}" for index in range(members)]
+@pytest.mark.parametrize(("count", "replicas", "primaries"), [(1, 0, 1), (3, 0, 3), (7, 1, 3), (9, 2, 3), (99, 0, 99)])
+def test_every_slot_has_one_owner_and_every_node_a_role(count: int, replicas: int, primaries: int) -> None:
+    names = [f"n{index}" for index in range(count)]
     text = " ".join(f"{name}:{7000 + index}" for index, name in enumerate(names))
-    config = entrypoint.read_container_config({"HASHSLOT_MEMBERS": text, "HASHSLOT_REPLICAS": str(replicas)}, names[-1])
-    conf = lines_by_id(entrypoint.build_initial_nodes_conf(config, dict.fromkeys(names, "10.0.0.1")))
+    config = members.read_container_config({"HASHSLOT_MEMBERS": text, "HASHSLOT_REPLICAS": str(replicas)}, names[-1])
+    conf = lines_by_id(members.build_initial_nodes_conf(config, dict.fromkeys(names, "10.0.0.1")))
     ranges = [fields[7].split("-") for fields in conf.values() if fields[1].endswith("master")]
     owned = [slot for ends in ranges for slot in range(int(ends[0]), int(ends[-1]) + 1)]
     assert len(ranges) == primaries
     assert sorted(owned) == list(range(16_384))
-    assert len(conf) == members
+    assert len(conf) == count
 
 
 def test_another_cluster_name_gives_other_ids() -> None:
-    one = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(), ADDRESSES))
-    other = lines_by_id(entrypoint.build_initial_nodes_conf(make_config(HASHSLOT_CLUSTER="other"), ADDRESSES))
+    one = lines_by_id(members.build_initial_nodes_conf(make_config(), ADDRESSES))
+    other = lines_by_id(members.build_initial_nodes_conf(make_config(HASHSLOT_CLUSTER="other"), ADDRESSES))
     assert one.keys().isdisjoint(other)
 
 
@@ -107,39 +118,39 @@ def test_another_cluster_name_gives_other_ids() -> None:
 )
 def test_invalid_environment_gives_a_clear_error(environ: Mapping[str, str], hostname: str, reason: str) -> None:
     with pytest.raises(ContainerConfigError, match=reason):
-        entrypoint.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
+        members.read_container_config({"HASHSLOT_MEMBERS": SIX, **environ}, hostname)
 
 
 def test_too_few_members_for_the_replicas() -> None:
     with pytest.raises(ContainerConfigError, match="6 nodes are too few for 6 replicas"):
-        entrypoint.build_initial_nodes_conf(make_config(HASHSLOT_REPLICAS="6"), ADDRESSES)
+        members.build_initial_nodes_conf(make_config(HASHSLOT_REPLICAS="6"), ADDRESSES)
 
 
 def test_new_addresses_replace_old_ones_and_nothing_else_changes() -> None:
     config = make_config()
-    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)
+    before = members.build_initial_nodes_conf(config, ADDRESSES)
     stranger = f"{'e' * 40} 172.18.0.3:7009@17009,,shard-id={'d' * 40} master - 0 0 9 connected\n"
     swapped = {**ADDRESSES, "node-0": "172.18.0.7", "node-5": "172.18.0.2"}
-    after = entrypoint.update_member_addresses(stranger + before, config, swapped)
-    assert after == stranger + entrypoint.build_initial_nodes_conf(config, swapped)
+    after = members.update_member_addresses(stranger + before, config, swapped)
+    assert after == stranger + members.build_initial_nodes_conf(config, swapped)
 
 
 def test_a_member_without_an_address_keeps_its_last_one() -> None:
     config = make_config()
-    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)
+    before = members.build_initial_nodes_conf(config, ADDRESSES)
     present = {host: ip for host, ip in ADDRESSES.items() if host != "node-5"}
-    assert entrypoint.update_member_addresses(before, config, present) == before
+    assert members.update_member_addresses(before, config, present) == before
 
 
 @pytest.mark.parametrize("cut", range(0, 700, 7))
 def test_a_damaged_file_is_left_for_the_node_to_report(cut: int) -> None:
     config = make_config()
-    before = entrypoint.build_initial_nodes_conf(config, ADDRESSES)[:cut]
-    assert entrypoint.update_member_addresses(before, config, ADDRESSES) == before
+    before = members.build_initial_nodes_conf(config, ADDRESSES)[:cut]
+    assert members.update_member_addresses(before, config, ADDRESSES) == before
 
 
 def test_peers_of_the_containers_network_are_inside_and_its_gateway_is_not() -> None:
-    networks = entrypoint.find_internal_networks(ROUTES)
+    networks = network.find_internal_networks(ROUTES)
     assert networks == ["127.0.0.0/8", "::1/128", "172.18.0.0/16", "192.168.5.0/24", "!172.18.0.1", "!192.168.5.1"]
 
 
@@ -153,44 +164,44 @@ def test_the_wait_ends_when_the_slowest_name_resolves() -> None:
         now[0] += seconds
 
     hosts = list(ADDRESSES)
-    assert entrypoint.resolve_hosts(hosts, 60, find, lambda: now[0], sleep) == ADDRESSES
+    assert network.resolve_hosts(hosts, 60, find, lambda: now[0], sleep) == ADDRESSES
     assert 2 < now[0] < 2.2
     now[0] = 0.0
-    assert "node-3" not in entrypoint.resolve_hosts(hosts, 1, find, lambda: now[0], sleep)
+    assert "node-3" not in network.resolve_hosts(hosts, 1, find, lambda: now[0], sleep)
 
 
 def test_only_the_first_start_needs_all_members_to_resolve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     here = dict(ADDRESSES)
-    monkeypatch.setattr(entrypoint, "resolve_hosts", lambda hosts, wait_s: {one: here[one] for one in hosts if one in here})
+    monkeypatch.setattr(network, "resolve_hosts", lambda hosts, wait_s: {one: here[one] for one in hosts if one in here})
     del here["node-4"]
     with pytest.raises(ContainerConfigError, match="cannot resolve node-4"):
-        entrypoint.prepare_nodes_conf(make_config(), tmp_path)
+        members.prepare_nodes_conf(make_config(), tmp_path)
     assert not (tmp_path / "nodes.conf").exists()
     here["node-4"] = "172.18.0.6"
-    assert entrypoint.prepare_nodes_conf(make_config(), tmp_path) == "172.18.0.2"
+    assert members.prepare_nodes_conf(make_config(), tmp_path) == "172.18.0.2"
     del here["node-4"]
     here["node-0"] = "172.18.0.9"
-    assert entrypoint.prepare_nodes_conf(make_config(), tmp_path) == "172.18.0.9"
-    assert (tmp_path / "nodes.conf").read_text() == entrypoint.build_initial_nodes_conf(make_config(), {**ADDRESSES, **here})
+    assert members.prepare_nodes_conf(make_config(), tmp_path) == "172.18.0.9"
+    assert (tmp_path / "nodes.conf").read_text() == members.build_initial_nodes_conf(make_config(), {**ADDRESSES, **here})
     assert [path.name for path in tmp_path.iterdir()] == ["nodes.conf"]
 
 
 def test_member_with_a_dns_name_lists_the_others_by_name_and_keeps_its_file(tmp_path: Path) -> None:
     config = make_config("node-1", HASHSLOT_HOSTNAME="node-1.nodes")
-    assert entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.5") == "127.0.0.5"
+    assert members.prepare_named_nodes_conf(config, tmp_path, "127.0.0.5") == "127.0.0.5"
     text = (tmp_path / "nodes.conf").read_bytes()
     first, own, *others = parse_nodes_conf(text).nodes
     assert own.flags & NodeFlag.MYSELF and own.address.ip == "127.0.0.5"
     assert [node.hostname for node in (first, *others)] == ["node-0", "node-2", "node-3", "node-4", "node-5"]
     assert all(node.flags & NodeFlag.NOADDR and node.pong_received_ms for node in (first, *others))
-    assert entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.6") == "127.0.0.6"
+    assert members.prepare_named_nodes_conf(config, tmp_path, "127.0.0.6") == "127.0.0.6"
     assert (tmp_path / "nodes.conf").read_bytes() == text
 
 
 def test_unlisted_container_with_a_dns_name_starts_as_an_empty_node(tmp_path: Path) -> None:
     config = make_config("node-6", HASHSLOT_HOSTNAME="node-6.nodes")
-    own_ip = entrypoint.prepare_named_nodes_conf(config, tmp_path, "127.0.0.5")
-    options = entrypoint.build_node_options(config, tmp_path, own_ip, ROUTES)
+    own_ip = members.prepare_named_nodes_conf(config, tmp_path, "127.0.0.5")
+    options = members.build_node_options(config, tmp_path, own_ip, ROUTES)
     assert not list(tmp_path.iterdir())
     assert (options["port"], options["cluster-announce-hostname"]) == ("7000", "node-6.nodes")
 
@@ -203,34 +214,32 @@ def test_admin_tool_defaults_to_the_containers_port(monkeypatch: pytest.MonkeyPa
 
 def test_container_command_selects_the_hashslot_subcommand(monkeypatch: pytest.MonkeyPatch) -> None:
     ran: list[list[str]] = []
-    monkeypatch.setattr("os.execvp", lambda program, command: ran.append(command))
+    monkeypatch.setattr("os.execvpe", lambda program, command, variables: ran.append(command))
     entrypoint.main([], {})
     entrypoint.main(["node", "--port", "6379"], {})
     entrypoint.main(["cluster", "check", "node-0:7000"], {"HASHSLOT_MEMBERS": SIX})
     assert [command[:2] for command in ran] == [["hashslot", "up"], ["hashslot", "node"], ["hashslot", "cluster"]]
 
 
-def test_invalid_environment_exits_with_status_2() -> None:
-    command = [sys.executable, entrypoint.__file__]
-    environ = {"HASHSLOT_MEMBERS": "a:1 b:2", "PYTHONPATH": PYTHONPATH}
-    ended = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
-    assert ended.returncode == 2
-    assert ended.stderr.startswith("hashslot: this container's host name")
-    assert ended.stderr.count("\n") == 1
+def test_invalid_environment_exits_with_status_2(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        entrypoint.main([], {"HASHSLOT_MEMBERS": "a:1 b:2"})
+    error = capsys.readouterr().err
+    assert error.startswith("hashslot: this container's host name") and error.count("\n") == 1
 
 
 def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
     base = free_base()
-    members = " ".join(f"node-{index}:{base + index}" for index in range(6))
-    config = make_config("node-1", HASHSLOT_MEMBERS=members, HASHSLOT_ADDRESS="127.0.0.1")
-    (tmp_path / "nodes.conf").write_text(entrypoint.build_initial_nodes_conf(config, dict.fromkeys(ADDRESSES, "127.0.0.1")))
+    listed = " ".join(f"node-{index}:{base + index}" for index in range(6))
+    config = make_config("node-1", HASHSLOT_MEMBERS=listed, HASHSLOT_ADDRESS="127.0.0.1")
+    (tmp_path / "nodes.conf").write_text(members.build_initial_nodes_conf(config, dict.fromkeys(ADDRESSES, "127.0.0.1")))
     options = {"port": config.me.port, "cluster-enabled": "yes", "dir": tmp_path, "save": "", "bind": "127.0.0.1"}
     command = [*program("valkey"), *(word for name, value in options.items() for word in (f"--{name}", str(value)))]
     with (tmp_path / "log").open("w") as log:
         process = subprocess.Popen(command, stdout=log)
     try:
         client = redis.Redis(port=config.me.port, decode_responses=True, retry=Retry(ConstantBackoff(0.05), 100))
-        planned = entrypoint.plan_members(config, {})
+        planned = members.plan_members(config, {})
         assert client.execute_command("CLUSTER MYID") == planned[1].id
         seen = client.execute_command("CLUSTER NODES")
         assert {member["node_id"] for member in seen.values()} == {one.id for one in planned}
@@ -272,10 +281,12 @@ def test_password_reaches_hashslot_but_not_its_command_line(
 ) -> None:
     ran: list[list[str]] = []
     monkeypatch.setattr("os.environ", {})
-    monkeypatch.setattr("os.execvp", lambda program, command: ran.append(command))
+    monkeypatch.setattr(
+        "os.execvpe", lambda program, command, variables: (ran.append(command), os.environ.update(variables))
+    )
     monkeypatch.setattr("socket.gethostname", lambda: "node-0")
-    monkeypatch.setattr(entrypoint, "lookup_ipv4", ADDRESSES.get)
-    monkeypatch.setattr(entrypoint, "prepare_nodes_conf", lambda config, directory: ADDRESSES["node-0"])
+    monkeypatch.setattr(network, "lookup_ipv4", ADDRESSES.get)
+    monkeypatch.setattr(members, "prepare_nodes_conf", lambda config, directory: ADDRESSES["node-0"])
     entrypoint.main(["--user", "app on >secret2"], {**environ, "HASHSLOT_PASSWORD": "secret"})
     assert "secret" not in " ".join(ran[0])
     monkeypatch.setattr("sys.argv", ran[0])
@@ -287,8 +298,8 @@ def test_password_reaches_hashslot_but_not_its_command_line(
 def test_own_address_is_external_only_under_podman(
     monkeypatch: pytest.MonkeyPatch, environ: dict[str, str], is_excluded: bool
 ) -> None:
-    monkeypatch.setattr(entrypoint, "lookup_ipv4", lambda host: "10.89.0.7")
-    command = entrypoint.build_command([], environ)
+    monkeypatch.setattr(network, "lookup_ipv4", lambda host: "10.89.0.7")
+    command = entrypoint.prepare_command([], Variables(environ))
     assert ("!10.89.0.7" in command[command.index("--cluster-internal-networks") + 1].split()) == is_excluded
 
 
@@ -301,13 +312,51 @@ def test_pod_requests_all_the_memory_that_it_may_use() -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="the entry point reads /proc/net/route")
 @pytest.mark.parametrize("value", ["yes", "no"])
 def test_synchronous_mode_also_fsyncs_every_write(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(entrypoint, "lookup_ipv4", lambda _: None)
-    command = " ".join(entrypoint.build_command([], {"HASHSLOT_SYNC": value}))
+    monkeypatch.setattr(network, "lookup_ipv4", lambda _: None)
+    command = " ".join(entrypoint.prepare_command([], Variables({"HASHSLOT_SYNC": value})))
     assert ("--sync-eligible yes --appendfsync always" in command) == (value == "yes")
 
 
 @pytest.mark.parametrize("value", ["7.2", ""])
 def test_a_redis_version_becomes_the_setting_unless_it_is_empty(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(entrypoint, "lookup_ipv4", lambda _: None)
-    command = " ".join(entrypoint.build_command([], {"HASHSLOT_REDIS_VERSION": value}))
+    monkeypatch.setattr(network, "lookup_ipv4", lambda _: None)
+    command = " ".join(entrypoint.prepare_command([], Variables({"HASHSLOT_REDIS_VERSION": value})))
     assert (f"--redis-version {value}" in command) == bool(value)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the entry point reads /proc/net/route")
+def test_container_without_command_or_variables_starts_the_default_cluster_and_names_the_alternative(monkeypatch, capsys):
+    monkeypatch.setattr(network, "lookup_ipv4", lambda _: None)
+    assert entrypoint.prepare_command([], Variables({})) == ["hashslot", "up", "--bind", "0.0.0.0", "--protected-mode", "no"]
+    assert "command with redis-server" in capsys.readouterr().err
+
+
+def test_subcommand_is_not_mistaken_for_a_program_of_its_name(monkeypatch):
+    monkeypatch.setattr("shutil.which", lambda name: f"/usr/bin/{name}")
+    assert entrypoint.prepare_command(["node"], Variables({})) == ["hashslot", "node"]
+    assert entrypoint.prepare_command(["sh", "-c", "true"], Variables({})) == ["sh", "-c", "true"]
+
+
+@pytest.mark.parametrize(
+    ("status", "passes"),
+    [
+        ("", []),
+        ("-LOADING Redis is loading the dataset in memory\r\nrole:master\r\ncluster_state:fail\r\n", []),
+        ("-NOAUTH Authentication required.\r\n", ["responds", "usable once joined"]),
+        ("cluster_state:fail\r\ncluster_known_nodes:1\r\nrole:master\r\n", ["responds", "usable once joined"]),
+        ("cluster_state:fail\r\ncluster_known_nodes:12\r\nrole:master\r\n", ["responds"]),
+        ("cluster_state:ok\r\ncluster_known_nodes:6\r\nrole:master\r\n", ["responds", "usable once joined", "usable"]),
+    ],
+)
+def test_each_health_check_passes_only_what_it_should(status, passes):
+    checks = ("responds", "usable once joined", "usable")
+    assert [check for check in checks if not healthcheck.judge_status(status, check)] == passes
+
+
+def test_health_check_follows_the_first_server_that_a_script_starts():
+    entrypoint.prepare_command(["/start.sh"], Variables({}))
+    config = read_config(["--port", "6380", "--bind", "127.0.0.2", "--requirepass", "a=b"])
+    write_target(describe_server(config, healthcheck.read_recorded_target()))
+    target = healthcheck.read_recorded_target()
+    assert [target[name] for name in ("check", "host", "port", "password")] == ["responds", "127.0.0.2", "6380", "a=b"]
+    assert describe_server(read_config([]), target) is None

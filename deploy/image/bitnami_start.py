@@ -1,0 +1,139 @@
+"""Starts a node of REDIS_NODES: its addresses, and the creation of its cluster. Performs I/O: DNS, files and connections."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import time
+import traceback
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+from deploy.image import network
+from deploy.image.bitnami import BitnamiNode, format_address_map, parse_address_map, replace_addresses
+from deploy.image.members import has_nodes_conf
+from deploy.image.variables import warn
+from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.node.base.files import write_atomically
+
+_ADDRESS_MAP_FILE = "nodes.sh"
+_PENDING_FILE = "cluster-creation.pending"
+"""Exists from the creator's first start until the cluster does, so that an interrupted creation is resumed."""
+_RETRY_INTERVAL_S = 0.25
+_REPORT_INTERVAL_S = 10.0
+
+
+def update_addresses(node: BitnamiNode) -> dict[str, str]:
+    """Resolve the members, and bring nodes.conf up to date. Return the IP address of each entry that resolves.
+
+    Raises: OSError if a file cannot be written.
+    """
+    is_restart = has_nodes_conf(node.directory)
+    hosts = sorted({host for host, _ in node.members.values()})
+    found = network.resolve_hosts(hosts, network.RESTART_WAIT_S if is_restart else network.FIRST_START_WAIT_S)
+    if missing := [host for host in hosts if host not in found]:
+        warn(f"These hosts of REDIS_NODES do not resolve: {' '.join(missing)}. Are they running on the same network?")
+    addresses = {entry: found[host] for entry, (host, _) in node.members.items() if host in found}
+    if node.has_dynamic_ip:
+        map_path, conf_path = node.directory / _ADDRESS_MAP_FILE, node.directory / "nodes.conf"
+        before = parse_address_map(map_path.read_text(errors="replace")) if map_path.exists() else {}
+        if is_restart:
+            text = replace_addresses(conf_path.read_text(errors="surrogateescape"), before, addresses)
+            write_atomically(conf_path, text.encode(errors="surrogateescape"))
+        write_atomically(map_path, format_address_map(before | addresses).encode())
+    return addresses
+
+
+def find_own_entry(node: BitnamiNode, addresses: Mapping[str, str]) -> str | None:
+    """Return this container's entry of REDIS_NODES, or None. Its host name does not help: these files rarely set one."""
+    own = (entry for entry, ip in addresses.items() if node.members[entry][1] == node.port and network.is_own_address(ip))
+    return next(own, None)
+
+
+def build_address_options(node: BitnamiNode, own_host: str | None, own_ip: str | None, client_ip: str) -> dict[str, str]:
+    """Return the settings that announce this node, and that let the others find it by `own_host` when its address changes.
+
+    The map of addresses is not enough for that: it is out of date once a node has restarted while the others ran.
+    """
+    if not node.has_dynamic_ip or own_ip is None:
+        return {}
+    options = network.build_announce_options(own_ip, client_ip, network.read_routes())
+    if own_host is not None:
+        options["cluster-dynamic-addresses"] = "yes"
+        with suppress(ValueError):
+            ipaddress.IPv4Address(own_host)
+            return options
+        if "_" not in own_host:  # Compose allows it in a service's name, but Redis does not in a hostname.
+            options["cluster-announce-hostname"] = own_host
+    return options
+
+
+def start_creator(node: BitnamiNode, arguments: Sequence[str]) -> None:
+    """If this container still has to create the cluster, fork a process that does. `arguments` are those of its node.
+
+    Raises: OSError if the data directory is not writable.
+    """
+    pending = node.directory / _PENDING_FILE
+    if node.replicas_to_create is None:
+        return
+    if not has_nodes_conf(node.directory):
+        write_atomically(pending, b"")
+    if pending.exists() and not os.fork():
+        try:
+            _create_cluster(node, node.replicas_to_create, arguments, pending)
+        except Exception:
+            traceback.print_exc()
+        finally:
+            os._exit(0)
+
+
+def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], pending: Path) -> None:
+    """Wait for all members, create the cluster unless it exists, and then delete the file `pending`."""
+    from hashslot.admin.connection import AdminConnection, AdminError
+    from hashslot.admin.create import ClusterCreator
+    from hashslot.client.replies import parse_info_fields
+    from hashslot.cluster.admin.observed import HostPort
+    from hashslot.gossip.messages import SLOT_COUNT
+    from hashslot.node.settings.config_file import ConfigFileError
+
+    try:
+        login = _read_login(arguments)
+    except ConfigFileError:
+        return  # The node reports it.
+    members, assigned, next_report = [], [], time.monotonic() + _REPORT_INTERVAL_S
+    for host, port in node.members.values():
+        while True:
+            member = HostPort(network.lookup_ipv4(host) or host, port)
+            try:
+                with closing(AdminConnection(member, login)) as connection:
+                    connection.execute("DBSIZE")  # Fails while the node is loading.
+                    assigned.append(parse_info_fields(connection.execute("CLUSTER", "INFO"))["cluster_slots_assigned"])
+                break
+            except AdminError as error:
+                if time.monotonic() >= next_report:
+                    warn(f"Waiting for {host} to create the cluster: {error}")
+                    next_report += _REPORT_INTERVAL_S
+                time.sleep(_RETRY_INTERVAL_S)
+        members.append(member)
+    try:
+        with closing(ClusterCreator(members, replicas, login, allow_few=True)) as creator:
+            creator.run()
+        print("Cluster correctly created", flush=True)  # The line of Bitnami's image, which scripts wait for.
+    except AdminError as error:
+        if str(SLOT_COUNT) not in assigned:
+            warn(f"Cannot create the cluster: {error}. Restart this container to try again.")
+            return
+        print(f"The cluster exists already, and is left as it is: {error}", flush=True)
+    pending.unlink()
+
+
+def _read_login(arguments: Sequence[str]) -> ConnectOptions:
+    """Return how to connect to nodes that have the same password and certificates as the one with `arguments`."""
+    from hashslot.local.node_options import choose_admin_login
+    from hashslot.local.tls_setup import get_client_files
+    from hashslot.node.runtime.process import read_config
+
+    config = read_config(arguments)
+    tls = TlsOptions(get_client_files(config), "authority", config.tls_key_file_pass or None) if config.tls_cluster else None
+    return ConnectOptions(*choose_admin_login(config), tls=tls)

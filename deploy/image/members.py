@@ -1,0 +1,238 @@
+"""Turns a container's host name and HASHSLOT_MEMBERS into one node of a cluster. Performs I/O: nodes.conf and DNS.
+
+Containers learn their IP addresses only when they start, and get new ones on every start, so nodes.conf cannot be
+written in advance. A member waits until the names of all members resolve, and then writes its initial nodes.conf (first
+start) or updates the addresses in the existing one (later starts).
+
+Every member computes the same topology from the same list: the layout is that of `hashslot up`, with the random
+generator seeded by the cluster name. No leader container or one-shot join job is needed, and the cluster is complete as
+soon as its nodes are running.
+
+With HASHSLOT_HOSTNAME (Kubernetes), names resolve late and DNS answers can be out of date. A member then resolves no
+other member: nodes.conf lists their names, and the running node looks them up (`cluster-dynamic-addresses`).
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from deploy.image import network
+from deploy.image.network import FIRST_START_WAIT_S, RESTART_WAIT_S, build_announce_options, read_client_ip
+from deploy.image.variables import ContainerConfigError
+from hashslot.cluster.nodes_conf import format_nodes_conf
+from hashslot.cluster.saved_state import SavedNode
+from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress
+from hashslot.gossip.messages import NodeFlag
+from hashslot.node.base.files import write_atomically
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerMember:
+    """One entry of HASHSLOT_MEMBERS: a host name on the container network, and its port (also the published port)."""
+
+    index: int
+    host: str
+    port: int
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerConfig:
+    """The inputs that determine the topology. Identical for every member, except for `me` and `dns_name`."""
+
+    cluster: str
+    members: tuple[ContainerMember, ...]
+    replicas: int
+    me: ContainerMember
+    """This container. It is not in `members` if it was added after the cluster had formed."""
+    client_ip: str
+    """The IPv4 address announced to clients outside the container network, or "" for the node's own address."""
+    dns_name: str
+    """This container's name in DNS if the nodes look each other up while they run, otherwise ""."""
+
+
+def parse_members(text: str) -> tuple[ContainerMember, ...]:
+    """Parse a list of `host:port` entries separated by spaces or commas.
+
+    Raises: ContainerConfigError if an entry is malformed or a host is listed twice.
+    """
+    members = []
+    for index, entry in enumerate(text.replace(",", " ").split()):
+        host, _, port = entry.rpartition(":")
+        if not host or not port.isdigit() or not 0 < int(port) < 65_536 - BUS_PORT_OFFSET:
+            raise ContainerConfigError(f"HASHSLOT_MEMBERS: {entry!r} is not host:port, or its port is above 55535")
+        members.append(ContainerMember(index, host, int(port)))
+    if len({member.host for member in members}) != len(members):
+        raise ContainerConfigError("HASHSLOT_MEMBERS: a host is listed twice")
+    return tuple(members)
+
+
+def read_container_config(environ: Mapping[str, str], hostname: str) -> ContainerConfig:
+    """Read the cluster configuration from the environment, and find this container in it by `hostname`.
+
+    Raises: ContainerConfigError if a variable is invalid, or if `hostname` is not a member and HASHSLOT_HOSTNAME is not set.
+    """
+    members = parse_members(environ["HASHSLOT_MEMBERS"])
+    replicas_text = environ.get("HASHSLOT_REPLICAS") or "1"
+    if not replicas_text.isdigit():
+        raise ContainerConfigError(f"HASHSLOT_REPLICAS: {replicas_text!r} is not a number")
+    replicas = int(replicas_text)
+    matches = [member for member in members if member.host.split(".")[0] == hostname.split(".")[0]]
+    dns_name = environ.get("HASHSLOT_HOSTNAME", "")
+    if dns_name and members and not matches:
+        matches = [ContainerMember(len(members), dns_name, members[0].port)]
+    if len(matches) != 1:
+        raise ContainerConfigError(
+            f"this container's host name {hostname!r} is not one of HASHSLOT_MEMBERS. Set `hostname:` to a member's name."
+        )
+    return ContainerConfig(
+        environ.get("HASHSLOT_CLUSTER") or "hashslot", members, replicas, matches[0], read_client_ip(environ), dns_name
+    )
+
+
+def plan_members(config: ContainerConfig, addresses: Mapping[str, str]) -> list[PlannedNode]:
+    """Return the node ID, role and slots of each container in `config.members`, in that order.
+
+    Every container computes the same result.
+
+    `addresses` maps host names to IP addresses; a member missing from it gets an empty address.
+
+    Raises: ContainerConfigError if there are too few members for the replica count.
+    """
+    node_addresses = [
+        Address(addresses.get(member.host, ""), member.port, member.port + BUS_PORT_OFFSET) for member in config.members
+    ]
+    try:
+        return plan_topology(node_addresses, config.replicas, random.Random(config.cluster))
+    except TopologyError as error:
+        raise ContainerConfigError(str(error)) from None
+
+
+def build_initial_nodes_conf(config: ContainerConfig, addresses: Mapping[str, str]) -> str:
+    """Return the text of this container's first nodes.conf, which describes an already formed cluster.
+
+    It lists all members of `config` with their slots, and one config epoch per primary. `addresses` maps host names to
+    IP addresses. With `config.dns_name` it may be empty, because the other members are listed by name.
+    """
+    planned = plan_members(config, addresses)
+    state = build_saved_state(planned, planned[config.me.index].id)
+    # Store the client address from the start, so that an early external client is never given the bus address.
+    nodes = tuple(replace(node, client_address=ClientAddress(config.client_ip or None)) for node in state.nodes)
+    if config.dns_name:
+        nodes = tuple(
+            node if member == config.me else list_by_name(node, member.host)
+            for node, member in zip(nodes, config.members, strict=True)
+        )
+    return format_nodes_conf(replace(state, nodes=nodes)).decode("ascii")
+
+
+def list_by_name(node: SavedNode, host: str) -> SavedNode:
+    """Return the nodes.conf entry `node` of another member, changed so that its address is looked up under `host`."""
+    # A recorded PONG makes this node start as after a restart: it serves only once a majority and its replicas have
+    # answered. Its volume may be new while the cluster is not.
+    return replace(node, hostname=host, flags=node.flags | NodeFlag.NOADDR, pong_received_ms=1)
+
+
+def update_member_addresses(text: str, config: ContainerConfig, addresses: Mapping[str, str]) -> str:
+    """Return the nodes.conf `text` with each member's IP address replaced by its current one from `addresses`.
+
+    Only the IP of lines whose node ID belongs to a member changes. Nodes that were added, moved or reset manually since
+    the first start are preserved. So are corrupt lines, which the node reports itself.
+    """
+    planned = plan_members(config, addresses)
+    host_of: dict[str, str] = {node.id: member.host for node, member in zip(planned, config.members, strict=True)}
+    lines = []
+    for line in text.split("\n"):
+        node_id, space, rest = line.partition(" ")
+        ip = addresses.get(host_of.get(node_id, ""))
+        if ip is not None:
+            address, *others = rest.split(" ")
+            _, colon, ports = address.rpartition(":")
+            if colon:
+                line = node_id + space + " ".join([f"{ip}:{ports}", *others])
+        lines.append(line)
+    return "\n".join(lines)
+
+
+def has_nodes_conf(directory: Path) -> bool:
+    """Return whether `directory` has a nodes.conf that is not empty."""
+    path = directory / "nodes.conf"
+    return path.exists() and path.stat().st_size > 0
+
+
+def prepare_named_nodes_conf(config: ContainerConfig, directory: Path, hostname: str) -> str:
+    """Create a nodes.conf that lists the other members by name, unless there is one or this container was added later.
+
+    Returns the IP address of `hostname`, this container's short name. That comes from /etc/hosts and is always current.
+
+    Raises: ContainerConfigError if `hostname` does not resolve.
+    """
+    own_ip = network.lookup_ipv4(hostname)
+    if own_ip is None:
+        raise ContainerConfigError(f"this container's host name {hostname!r} has no IPv4 address. Give it an IPv4 network.")
+    if config.me in config.members and not has_nodes_conf(directory):
+        write_atomically(directory / "nodes.conf", build_initial_nodes_conf(config, {config.me.host: own_ip}).encode())
+    return own_ip
+
+
+def prepare_nodes_conf(config: ContainerConfig, directory: Path) -> str:
+    """Create this container's nodes.conf in `directory`, or on a restart update the members' IP addresses in it.
+
+    Returns this container's own IP address.
+
+    Raises: ContainerConfigError if this container's host name does not resolve, or on the first start if any member's
+        does not.
+    """
+    path = directory / "nodes.conf"
+    hosts = [member.host for member in config.members]
+    is_restart = has_nodes_conf(directory)
+    addresses = network.resolve_hosts(hosts, RESTART_WAIT_S if is_restart else FIRST_START_WAIT_S)
+    missing = [host for host in hosts if host not in addresses]
+    if config.me.host in missing or (missing and not is_restart):
+        raise ContainerConfigError(
+            f"cannot resolve {' '.join(missing)}. On the first start, all members must be running on the same network."
+        )
+    if is_restart:
+        before = path.read_text(errors="surrogateescape")
+        after = update_member_addresses(before, config, addresses)
+        if after != before:
+            write_atomically(path, after.encode(errors="surrogateescape"))
+    else:
+        write_atomically(path, build_initial_nodes_conf(config, addresses).encode())
+    return addresses[config.me.host]
+
+
+def build_node_options(config: ContainerConfig, directory: Path, own_ip: str, routes: str) -> dict[str, str]:
+    """Return the `hashslot node` options for this container: data `directory`, port, cluster mode and addresses.
+
+    `own_ip` is the address announced to other containers. `routes` is the text of /proc/net/route, which is used to
+    tell other containers from external clients.
+    """
+    options = {
+        "dir": str(directory),
+        "port": str(config.me.port),
+        "cluster-enabled": "yes",
+        "cluster-config-file": "nodes.conf",
+        "cluster-announce-human-nodename": config.me.host,
+        **build_announce_options(own_ip, config.client_ip, routes),
+    }
+    if config.dns_name:
+        options |= {"cluster-announce-hostname": config.dns_name, "cluster-dynamic-addresses": "yes"}
+    return options
+
+
+def prepare_member(environ: Mapping[str, str], hostname: str, directory: Path) -> dict[str, str]:
+    """Write the nodes.conf of the member `hostname` in `directory`, and return its `hashslot node` options.
+
+    Raises: ContainerConfigError if the environment is invalid or a name does not resolve; OSError for the file.
+    """
+    config = read_container_config(environ, hostname)
+    own_ip = (
+        prepare_named_nodes_conf(config, directory, hostname) if config.dns_name else prepare_nodes_conf(config, directory)
+    )
+    return build_node_options(config, directory, own_ip, network.read_routes())

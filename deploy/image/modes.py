@@ -1,0 +1,78 @@
+"""Decides what a container runs, from its command and its variables. No I/O.
+
+Where a command could mean two things, it keeps the meaning that it has for hashslot's own image. So an empty command, or
+one that has only options, starts a whole cluster, although the official image starts one server for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from enum import Enum
+from pathlib import Path
+
+from deploy.image.variables import Variables
+from hashslot.local.node_options import list_option_names
+
+_TOP_LEVEL_OPTIONS = ("--version", "--help", "-h")
+"""Options that belong to `hashslot` itself rather than to a subcommand."""
+_SINGLE_SERVER_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "replicaof", "slaveof", "tls-port"}
+"""Options that `hashslot up` refuses, so that a command with one of them can only be meant for redis-server."""
+_BITNAMI_COMMANDS = ("/opt/bitnami/scripts/redis-cluster/run.sh", "/run.sh")
+
+
+class Mode(Enum):
+    """What a container runs."""
+
+    WHOLE_CLUSTER = "`hashslot up`, also in place of Grokzen's image"
+    MEMBER = "one of HASHSLOT_MEMBERS"
+    BITNAMI_NODE = "one of REDIS_NODES"
+    SERVER = "redis-server, as in the official image"
+    SUBCOMMAND = "any `hashslot` command line"
+    PROGRAM = "another program, such as a shell or redis-cli"
+
+
+def choose_mode(command: Sequence[str], variables: Variables, is_program: Callable[[str], bool]) -> tuple[Mode, list[str]]:
+    """Return the mode for the container's `command`, and the arguments that the mode's program receives.
+
+    `is_program` returns whether a name is that of an installed program, and not of a `hashslot` subcommand.
+    """
+    first, *rest = command or [""]
+    if first == "hashslot":
+        return Mode.SUBCOMMAND, rest
+    if Path(first).name == "redis-server":
+        return Mode.SERVER, rest
+    if first.endswith(".conf") or first == "-v":
+        return Mode.SERVER, list(command)
+    if first == "redis-cluster":  # Grokzen's default command, which takes the value of IP as its argument.
+        has_ip = bool(rest) and not rest[0].startswith("-")
+        if has_ip:
+            variables.remaining["IP"] = rest[0]
+        return Mode.WHOLE_CLUSTER, rest[has_ip:]
+    if first in _BITNAMI_COMMANDS:
+        return Mode.BITNAMI_NODE, rest
+    if first in _TOP_LEVEL_OPTIONS:
+        return Mode.SUBCOMMAND, list(command)
+    if first and not first.startswith("-"):
+        return Mode.PROGRAM if is_program(first) else Mode.SUBCOMMAND, list(command)
+    if variables.remaining.get("HASHSLOT_MEMBERS"):
+        return Mode.MEMBER, list(command)
+    if variables.has("REDIS_NODES"):
+        return Mode.BITNAMI_NODE, list(command)
+    return Mode.SERVER if list_option_names(command) & _SINGLE_SERVER_OPTIONS else Mode.WHOLE_CLUSTER, list(command)
+
+
+def find_option(arguments: Sequence[str], name: str) -> str | None:
+    """Return the last value of the option `name` in `arguments`, in any of its three spellings, or None if it is absent."""
+    found = None
+    for argument, following in zip(arguments, [*arguments[1:], ""], strict=False):
+        if argument.lower() == f"--{name}":
+            found = following
+        elif argument.lower().startswith((f"--{name} ", f"--{name}=")):
+            found = argument[len(name) + 3 :].strip()
+    return found
+
+
+def find_directory(arguments: Sequence[str]) -> Path | None:
+    """Return the directory in which `hashslot` with `arguments` keeps its data, or None if it needs none."""
+    directory = find_option(arguments, "dir") or ("." if list(arguments[:1]) == ["node"] else None)
+    return None if directory is None else Path(directory)

@@ -1,0 +1,133 @@
+"""A container's environment variables, and the warnings about those that have no effect. Performs I/O: secret files.
+
+People bring the variables of the image that hashslot's replaces. The code that applies one of them takes it out of the
+environment, so every such variable that reaches the server has had no effect, and the server's program names it.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+GROKZEN_VARIABLES = ("IP", "INITIAL_PORT", "MASTERS", "SLAVES_PER_MASTER", "BIND_ADDRESS", "STANDALONE", "SENTINEL")
+_BITNAMI_VARIABLES = (
+    "ALLOW_EMPTY_PASSWORD", "BITNAMI_DEBUG", "REDIS_ACLFILE", "REDIS_ALLOW_REMOTE_CONNECTIONS", "REDIS_AOF_ENABLED",
+    "REDIS_CLUSTER_ANNOUNCE_BUS_PORT", "REDIS_CLUSTER_ANNOUNCE_HOSTNAME", "REDIS_CLUSTER_ANNOUNCE_IP",
+    "REDIS_CLUSTER_ANNOUNCE_PORT", "REDIS_CLUSTER_CREATOR", "REDIS_CLUSTER_DNS_LOOKUP_RETRIES",
+    "REDIS_CLUSTER_DNS_LOOKUP_SLEEP", "REDIS_CLUSTER_DYNAMIC_IPS", "REDIS_CLUSTER_PREFERRED_ENDPOINT_TYPE",
+    "REDIS_CLUSTER_REPLICAS", "REDIS_CLUSTER_SLEEP_BEFORE_DNS_LOOKUP", "REDIS_DATABASE", "REDIS_DATA_DIR",
+    "REDIS_DISABLE_COMMANDS", "REDIS_DNS_RETRIES", "REDIS_EXTRA_FLAGS", "REDIS_IO_THREADS", "REDIS_IO_THREADS_DO_READS",
+    "REDIS_MASTER_HOST", "REDIS_MASTER_PORT_NUMBER", "REDIS_MASTER_USER", "REDIS_NODES", "REDIS_OVERRIDES_FILE",
+    "REDIS_PORT_NUMBER", "REDIS_RDB_POLICY", "REDIS_RDB_POLICY_DISABLED", "REDIS_REPLICATION_MODE", "REDIS_REPLICA_IP",
+    "REDIS_REPLICA_PORT", "REDIS_SENTINEL_HOST", "REDIS_SENTINEL_MASTER_NAME", "REDIS_SENTINEL_PORT_NUMBER",
+    "REDIS_TLS_AUTH_CLIENTS", "REDIS_TLS_CA_DIR", "REDIS_TLS_CA_FILE", "REDIS_TLS_CERT_FILE", "REDIS_TLS_DH_PARAMS_FILE",
+    "REDIS_TLS_ENABLED", "REDIS_TLS_KEY_FILE", "REDIS_TLS_KEY_FILE_PASS", "REDIS_TLS_PORT", "REDIS_TLS_PORT_NUMBER",
+    "REDIS_USER",
+)  # fmt: skip
+_OTHER_VARIABLES = ("ENABLE_SOURCE_AWARE_CONFIG_REWRITE", "REDIS_ARGS")
+"""Those of the official image and of Redis Stack's."""
+_PASSWORD_VARIABLES = (
+    "HASHSLOT_PASSWORD", "REDIS_PASSWORD", "REDIS_REQUIREPASS", "REDIS_MASTER_PASSWORD", "REDIS_PASS", "PASSWORD",
+    "VALKEY_PASSWORD",
+)  # fmt: skip
+"""The variables in which a file may expect a server to find its password, including those of derived images."""
+_FILE_SUFFIX = "_FILE"
+
+
+class ContainerConfigError(Exception):
+    """The container's variables or command are invalid. The message is shown to the user."""
+
+
+def warn(text: str) -> None:
+    """Print the warning `text` to the container's log."""
+    print(f"hashslot: WARNING: {text}", file=sys.stderr, flush=True)
+
+
+class Variables:
+    """An environment from which variables are taken as they are applied. An empty variable counts as unset."""
+
+    def __init__(self, environ: Mapping[str, str]) -> None:
+        """Start with a copy of `environ`."""
+        self.remaining = dict(environ)
+
+    def has(self, name: str) -> bool:
+        """Return whether `name`, or the variable that names its file, is set and has not been taken."""
+        return bool(self.remaining.get(name) or self.remaining.get(name + _FILE_SUFFIX))
+
+    def take(self, name: str, default: str = "") -> str:
+        """Remove the variable `name` and return its value. If `NAME_FILE` is set, that file's content overrides it.
+
+        Raises: ContainerConfigError if the file cannot be read.
+        """
+        value, path = self.remaining.pop(name, ""), self.remaining.pop(name + _FILE_SUFFIX, "")
+        try:
+            return (_read_secret(path) if path else value) or default
+        except OSError as error:
+            raise ContainerConfigError(f"{name}{_FILE_SUFFIX}: cannot read {path}: {error.strerror}") from None
+
+    def take_number(self, name: str, default: int, minimum: int = 0) -> int:
+        """Take the variable `name` as an integer. Raises: ContainerConfigError if it is none, or is below `minimum`."""
+        text = self.take(name, str(default)).strip()
+        if not text.isdecimal() or int(text) < minimum:
+            raise ContainerConfigError(f"{name}: {text!r} is not a number of at least {minimum}")
+        return int(text)
+
+    def take_flag(self, name: str, default: bool = False) -> bool:
+        """Take the variable `name` as a boolean. Raises: ContainerConfigError if it is neither yes nor no."""
+        text = self.take(name, str(default))
+        if text.strip().lower() not in ("yes", "true", "1", "no", "false", "0"):
+            raise ContainerConfigError(f"{name}: {text!r} is neither yes nor no")
+        return text.strip().lower() in ("yes", "true", "1")
+
+
+def _read_secret(path: str) -> str:
+    """Return the text of the file at `path` without its final line ends. Raises: OSError if it cannot be read."""
+    return Path(path).read_text(encoding="utf-8-sig", errors="surrogateescape").rstrip("\r\n")
+
+
+def describe_ignored_variables(environ: Mapping[str, str], passwords: Collection[str]) -> list[str]:
+    """Return the warnings about the other images' variables in `environ`, the environment that has reached a server.
+
+    A password is not ignored if it is among `passwords`, which the server got in another way.
+    """
+    names = _list_set_variables(environ, (*GROKZEN_VARIABLES, *_BITNAMI_VARIABLES, *_OTHER_VARIABLES))
+    ignored = [
+        name for name in _list_set_variables(environ, _PASSWORD_VARIABLES) if _read_value(environ, name) not in passwords
+    ]
+    ignored += [
+        name
+        for name in names
+        if "requirepass" in environ[name].lower() and not any(each and each in environ[name] for each in passwords)
+    ]
+    warnings = [f"The password in {name} is IGNORED. To require it, add --requirepass to the command." for name in ignored]
+    if names:
+        warnings.append(f"The image does not apply these variables to this server: {', '.join(names)}.")
+    return warnings
+
+
+def _read_value(environ: Mapping[str, str], name: str) -> str | None:
+    """Return the value of the variable `name`, or the content of the file that it names. None if that is unreadable."""
+    with suppress(OSError):
+        return _read_secret(environ[name]) if name.endswith(_FILE_SUFFIX) else environ[name]
+    return None
+
+
+def _list_set_variables(environ: Mapping[str, str], names: Collection[str]) -> list[str]:
+    """Return those of `names`, and of the variables that name their files, that are not empty in `environ`."""
+    return [variable for name in names for variable in (name, name + _FILE_SUFFIX) if environ.get(variable)]
+
+
+def read_own_settings(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings of every server in this container: the image's defaults, and those of hashslot's variables."""
+    # Access is controlled by port publishing: the compose file publishes ports only on the host's loopback interface.
+    settings = {"bind": "0.0.0.0", "protected-mode": "no"}
+    if password := environ.get("HASHSLOT_PASSWORD"):
+        settings |= {"requirepass": password, "masterauth": password}
+    if environ.get("HASHSLOT_SYNC", "").lower() == "yes":
+        # The containers of one machine lose power together. Only an fsynced AOF then keeps a node in its in-sync set.
+        settings |= {"sync-eligible": "yes", "appendfsync": "always"}
+    if version := environ.get("HASHSLOT_REDIS_VERSION"):
+        settings["redis-version"] = version
+    return settings
