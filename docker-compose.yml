@@ -6,6 +6,7 @@
 # container on this file's network. Nodes announce HASHSLOT_ADDRESS to clients that connect through a published port, and
 # their own address to other containers (see deploy/README.md). To serve other machines too, set this host's external
 # address, and consider setting HASHSLOT_PASSWORD: HASHSLOT_ADDRESS=192.0.2.7 docker compose up
+# `docker compose exec node-0 hashslot cli` opens a prompt, with nothing installed on the host.
 # HASHSLOT_SYNC=yes turns on synchronous replication and `appendfsync always` (docs/durability.md).
 # HASHSLOT_REDIS_VERSION=7.2 emulates that version of Redis (docs/compatibility.md).
 # The data and the topology are stored in volumes; `docker compose down -v` deletes them. See also docs/containers.md.
@@ -21,10 +22,11 @@ x-environment: &environment
   HASHSLOT_REDIS_VERSION: ${HASHSLOT_REDIS_VERSION:-}
   HASHSLOT_ADDRESS: ${HASHSLOT_ADDRESS:-127.0.0.1}
   HASHSLOT_PASSWORD: ${HASHSLOT_PASSWORD:-}
-  HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}  # For `docker compose exec ... hashslot cluster`.
+  HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}  # For `hashslot cli` and `hashslot cluster` in the container.
 
 x-node: &node
   image: hashslot
+  user: hashslot  # Its volume needs no preparation, so nothing has to run as root.
   pull_policy: never  # The image is in no registry. node-0 builds it.
   # An image that was built before it knew HASHSLOT_SYNC must turn the mode on too.
   command: ["--cluster-node-timeout", "5000", "--sync-eligible", "${HASHSLOT_SYNC:-no}", "--appendonly", "yes"]
@@ -82,6 +84,7 @@ services:
     image: hashslot:tls  # A separate tag, so that it can be built with or without the other services.
     pull_policy: build
     profiles: [tls]
+    user: hashslot
     hostname: tls
     command: ["--port", "7100", "--dir", "/data"]
     environment:

@@ -110,11 +110,13 @@ def _take_server_settings(variables: Variables, uses_tls: bool) -> dict[str, str
 
 
 def _take_password(variables: Variables) -> dict[str, str]:
-    """Take REDIS_PASSWORD and ALLOW_EMPTY_PASSWORD, and return the password's settings.
+    """Read REDIS_PASSWORD, take ALLOW_EMPTY_PASSWORD, and return the password's settings.
 
     Raises: ContainerConfigError if there is no password, and that has not been allowed.
     """
     password = variables.take("REDIS_PASSWORD") or variables.remaining.get("HASHSLOT_PASSWORD")
+    if password:  # A later option or an ACL file can still override it, which redis-server then reports.
+        variables.remaining["REDIS_PASSWORD"] = password
     if not variables.take_flag("ALLOW_EMPTY_PASSWORD") and not password:
         raise ContainerConfigError("REDIS_PASSWORD is empty. Set it, or set ALLOW_EMPTY_PASSWORD=yes to run without one.")
     return {"requirepass": password, "masterauth": password} if password else {}

@@ -1,7 +1,8 @@
 """A container's environment variables, and the warnings about those that have no effect. Performs I/O: secret files.
 
 People bring the variables of the image that hashslot's replaces. The code that applies one of them takes it out of the
-environment, so every such variable that reaches the server has had no effect, and the server's program names it.
+environment, so every such variable that reaches the server has had no effect, and the server's program names it. Passwords
+stay in the environment, and are compared with the one that the server finally requires.
 """
 
 from __future__ import annotations

@@ -5,6 +5,7 @@ import subprocess
 import pytest
 
 from deploy.image import bitnami, bitnami_start, network
+from deploy.image.redis_server import list_warnings
 from deploy.image.variables import ContainerConfigError, Variables
 from hashslot.node.runtime.process import read_config
 
@@ -17,7 +18,7 @@ def read(tmp_path):
         usual = {"REDIS_NODES": "a, b;c:7000", "REDIS_PASSWORD": "s3 cret", "REDIS_DATA_DIR": str(tmp_path)}
         variables = Variables(usual | environ)
         node = bitnami.read_bitnami_node(variables, lambda path: path in mounted)
-        return node, list(variables.remaining)
+        return node, [name for name in variables.remaining if name != "REDIS_PASSWORD"]
 
     return read_node
 
@@ -83,6 +84,16 @@ def test_invalid_variables_are_refused(read, environ, reason):
 def test_password_may_be_empty_only_if_allowed_and_is_kept_if_it_is_not_empty(read):
     assert "--requirepass" not in read(REDIS_PASSWORD="", ALLOW_EMPTY_PASSWORD="yes")[0].arguments
     assert "--requirepass" in read(ALLOW_EMPTY_PASSWORD="yes")[0].arguments
+
+
+@pytest.mark.parametrize(
+    ("environ", "warning"),
+    [({}, ""), ({"REDIS_EXTRA_FLAGS": "--requirepass x"}, "is IGNORED"), ({"REDIS_ACLFILE": "/users.acl"}, "REPLACES")],
+)
+def test_password_that_something_overrides_is_reported(tmp_path, environ, warning):
+    variables = Variables({"REDIS_NODES": "a", "REDIS_PASSWORD": "s3cret", "REDIS_DATA_DIR": str(tmp_path), **environ})
+    config = read_config(bitnami.read_bitnami_node(variables, lambda path: False).arguments)
+    assert [warning in text for text in list_warnings(config, variables.remaining)] == [True] * bool(warning)
 
 
 def test_swapped_addresses_are_updated_in_a_volume_that_bash_has_written_and_can_read(read, tmp_path, monkeypatch):
