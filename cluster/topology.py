@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from hashslot.cluster.saved_state import SavedNode, SavedState
 from hashslot.cluster.slots import ranges_to_bitmap
-from hashslot.gossip.ids import Address, NodeId, RandomSource, ShardId, random_id
+from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
 
 
@@ -81,14 +81,20 @@ def plan_zones(nodes: int, replicas: int, zones: int) -> list[str]:
     return [f"zone-{sum(divmod(index, primaries)) % zones + 1}" for index in range(nodes)]
 
 
-def build_saved_state(planned: Sequence[PlannedNode], myself: NodeId) -> SavedState:
-    """Return the nodes.conf state with which the node `myself` starts in the `planned` cluster."""
-    nodes = tuple(_build_saved_node(node, myself) for node in planned)
+def build_saved_state(
+    planned: Sequence[PlannedNode], myself: NodeId, client_address: ClientAddress = NO_CLIENT_ADDRESS
+) -> SavedState:
+    """Return the nodes.conf state with which the node `myself` starts in the `planned` cluster.
+
+    `client_address` is the one that all nodes announce. Without it here, a client that connects before the nodes have
+    exchanged pings would be given their bus addresses.
+    """
+    nodes = tuple(_build_saved_node(node, myself, client_address) for node in planned)
     epoch = max(node.config_epoch for node in planned)
     return SavedState(current_epoch=epoch, last_vote_epoch=0, nodes=nodes)
 
 
-def _build_saved_node(node: PlannedNode, myself: NodeId) -> SavedNode:
+def _build_saved_node(node: PlannedNode, myself: NodeId, client_address: ClientAddress) -> SavedNode:
     """Return the entry for `node` in the nodes.conf of the node `myself`."""
     flags = NodeFlag.PRIMARY if node.primary is None else NodeFlag.REPLICA
     if node.id == myself:
@@ -96,6 +102,7 @@ def _build_saved_node(node: PlannedNode, myself: NodeId) -> SavedNode:
     return SavedNode(
         id=node.id,
         address=node.address,
+        client_address=client_address,
         flags=flags,
         primary=node.primary,
         config_epoch=node.config_epoch,

@@ -120,9 +120,8 @@ def build_initial_nodes_conf(config: ContainerConfig, addresses: Mapping[str, st
     IP addresses. With `config.dns_name` it may be empty, because the other members are listed by name.
     """
     planned = plan_members(config, addresses)
-    state = build_saved_state(planned, planned[config.me.index].id)
-    # Store the client address from the start, so that an early external client is never given the bus address.
-    nodes = tuple(replace(node, client_address=ClientAddress(config.client_ip or None)) for node in state.nodes)
+    state = build_saved_state(planned, planned[config.me.index].id, ClientAddress(config.client_ip or None))
+    nodes = state.nodes
     if config.dns_name:
         nodes = tuple(
             node if member == config.me else list_by_name(node, member.host)

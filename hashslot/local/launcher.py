@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from hashslot.cluster.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
-from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
+from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
 from hashslot.local import cluster_dir, ports, tls_setup
 from hashslot.local.certificates import CertificateError
 from hashslot.local.children import LOG_FILE, SECRET_FILE, ChildNode, format_node_command
@@ -353,9 +353,13 @@ class Launcher(NodeSupervisor):
 
     def _write_topology(self, children: Sequence[ChildNode], planned: Sequence[PlannedNode]) -> None:
         """Overwrite the nodes.conf of each of `children` with the `planned` roles and slots."""
+        settings = self.settings
+        client_address = ClientAddress(
+            settings.cluster_announce_client_ipv4 or None, settings.cluster_announce_client_ipv6 or None
+        )
         for child in children:
             child.directory.mkdir(exist_ok=True)
-            text = format_nodes_conf(build_saved_state(planned, NodeId(child.id)))
+            text = format_nodes_conf(build_saved_state(planned, NodeId(child.id), client_address))
             durability = Durability.NONE if self._temporary else Durability.NEW
             write_atomically(child.directory / cluster_dir.NODES_CONF, text, durability=durability)
 
