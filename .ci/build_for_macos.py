@@ -20,6 +20,7 @@ from deploy.build_native import (
     FLAGS,
     OBJECTS,
     SOURCES,
+    TRANSLATED_FLAGS,
     WARNINGS,
     count_usable_cpus,
     cythonize,
@@ -44,7 +45,7 @@ def build(python: Path, directory: Path) -> int:
         """Compile `source` and return its object file."""
         result = directory / f"{source.parent.name}-{source.stem}.o"
         # Cython's output is held only to declared functions, which clang requires by default.
-        warnings = ["-w"] if source.parent == OBJECTS else [*WARNINGS, "-Werror"]
+        warnings = TRANSLATED_FLAGS if source.parent == OBJECTS else [*WARNINGS, "-Werror"]
         subprocess.run([*command, *warnings, source, "-o", result], check=True)
         return result
 

@@ -153,8 +153,9 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         """Return the compiler and its options for a file that has the options `own`."""
         return [*find_compiler(), *choose_compile_flags(os.environ, sys.platform, own), *extra]
 
-    variant = [MODULE, sysconfig.get_path("include"), *choose_command(TRANSLATED_FLAGS), repr(OPTIMIZATION_LEVELS)]
-    build_dir = objects / hashlib.sha256("\0".join(variant).encode()).hexdigest()[:16]
+    # The recorded prerequisites are absolute paths, so a copy of a checkout cannot use the original's object files.
+    variant = [str(ROOT), MODULE, sysconfig.get_path("include"), *choose_command(TRANSLATED_FLAGS), OPTIMIZATION_LEVELS]
+    build_dir = objects / hashlib.sha256(ascii(variant).encode()).hexdigest()[:16]
     build_dir.mkdir(parents=True, exist_ok=True)
     includes = ["-I", sysconfig.get_path("include"), "-I", str(SOURCES), "-I", str(write_generated_headers(build_dir))]
 
@@ -168,15 +169,11 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         Returns the path of the object file and whether it was rebuilt.
         """
         result = build_dir / f"{name.replace('/', '-')}.o"
-        rule = result.with_suffix(".d")
-        changed = not rule.exists() or needs_rebuild(result, read_prerequisites(rule.read_text(encoding="utf-8")))
-        if changed:
-            command = choose_command([*level_options[choose_optimization(name)].result(), *own, *includes])
-            result.unlink(missing_ok=True)
-            _run([*command, "-MMD", "-MF", str(rule), "-MT", "object", "-c", str(source), "-o", str(result)])
-        return result, changed
+        command = choose_command([*level_options[choose_optimization(name)].result(), *own, *includes])
+        return result, update_object_file(command, source, result)
 
-    with ThreadPoolExecutor(count_usable_cpus()) as pool:
+    pool = ThreadPoolExecutor(count_usable_cpus())
+    try:
         translations = pool.submit(cythonize, objects)
         level_options = {level: pool.submit(precompile, level) for level in dict(OPTIMIZATION_LEVELS)}
         own_files = sorted(SOURCES.glob("*/*.c"))
@@ -184,6 +181,8 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         for path in translations.result():
             futures.append(pool.submit(compile_file, path, f"native/{path.stem}", TRANSLATED_FLAGS))
         results = [future.result() for future in futures]
+    finally:
+        pool.shutdown(cancel_futures=True)  # After an error or Ctrl-C, do not compile the remaining files.
     names = [str(path) for path, _ in results]
     linked = build_dir / MODULE
     _run([*find_compiler(), *names, *choose_link_flags(os.environ, sys.platform), *extra, "-o", str(linked)])
@@ -191,6 +190,31 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
     shutil.copy(linked, target.with_suffix(".new"))
     target.with_suffix(".new").replace(target)
     return sum(changed for _, changed in results)
+
+
+def update_object_file(command: Sequence[str], source: Path, result: Path) -> bool:
+    """Compile `source` to `result` with the compiler `command`, unless that is up to date. Return whether it was compiled.
+
+    Raises: NativeBuildError if compilation fails.
+    """
+    rule, draft = result.with_suffix(".d"), result.with_suffix(".new")
+    if rule.exists() and not needs_rebuild(result, read_prerequisites(os.fsdecode(rule.read_bytes()))):
+        return False
+    result.unlink(missing_ok=True)
+    draft.touch()
+    started_ns = draft.stat().st_mtime_ns  # A network file system has its own clock.
+    _run([*command, "-MMD", "-MF", str(rule), "-MT", "object", "-c", str(source), "-o", str(draft)])
+    _publish(draft, result, started_ns)
+    return True
+
+
+def _publish(draft: Path, result: Path, started_ns: int) -> None:
+    """Rename the complete file `draft` to `result`, and date it `started_ns`, which is before its sources were read.
+
+    That way it never looks up to date after an interrupted build, or after a source was saved during the build.
+    """
+    os.utime(draft, ns=(started_ns, started_ns))
+    draft.replace(result)
 
 
 def read_prerequisites(rule: str) -> list[Path]:
@@ -269,18 +293,21 @@ def list_compiled_modules() -> list[Path]:
 def list_cython_modules() -> list[Path]:
     """Return the sources that Cython translates, with the largest first."""
     sources = [*SOURCES.rglob("*.pyx"), *list_compiled_modules()]
-    return sorted(sources, key=lambda source: -sum(path.stat().st_size for path in list_cython_inputs(source)))
+    return sorted(sources, key=lambda each: -sum(path.stat().st_size for path in list_cython_inputs(each) if path.exists()))
 
 
 def list_cython_inputs(source: Path) -> set[Path]:
-    """Return `source` and our other files that Cython reads for it: its own .pxd file, and what is included or cimported."""
-    found, pending = set(), [source, source.with_suffix(".pxd")]
+    """Return `source` and our other files that Cython reads for it: its own .pxd file, and what is included or cimported.
+
+    A missing file that another one names is listed too, so that Cython is run and reports it.
+    """
+    found, pending = set(), [source, *filter(Path.exists, [source.with_suffix(".pxd")])]
     while pending:
-        if (path := pending.pop()) not in found and path.exists():
+        if (path := pending.pop()) not in found:
             found.add(path)
-            text = path.read_text(encoding="utf-8")
-            pending += [SOURCES / name for name in re.findall(r'(?m)^include "(.+)"', text)]
-            for dot, name in re.findall(r"(?m)^from (\.?)(\w+) cimport", text):
+            text = path.read_text(encoding="utf-8") if path.exists() else ""
+            pending += [SOURCES / name for name in re.findall(r'(?m)^ *include "(.+?)"', text)]
+            for dot, name in re.findall(r"(?m)^from (\.?)(?!cython |cpython )(\w+) cimport", text):
                 pending.append(SOURCES / ("units" if dot else "bridge") / f"{name}.pxd")
     return found
 
@@ -315,9 +342,10 @@ def cythonize(objects: Path) -> list[Path]:
     if changed:
         objects.mkdir(parents=True, exist_ok=True)
         with TemporaryDirectory(dir=objects) as temporary:
+            started_ns = os.stat(temporary).st_mtime_ns
             _translate(changed, Path(temporary))
-            for source in changed:  # A failed or interrupted translation must not look up to date.
-                Path(temporary, results[source].name).replace(results[source])
+            for source in changed:
+                _publish(Path(temporary, results[source].name), results[source], started_ns)
     return list(results.values())
 
 
@@ -376,7 +404,9 @@ def _run(command: Sequence[str]) -> None:
     print(process.stdout + process.stderr, end="", file=sys.stderr)
     if process.returncode:
         lines = (process.stdout + process.stderr).strip().splitlines() or [f"exit status {process.returncode}"]
-        error = next((line for line in lines if "error" in line.lower()), lines[-1])
+        # Cython's first line says only that there is an error. The one with the file, line and column says which.
+        errors = [line for line in lines if re.match(r"(?!warning).*\.(py|pyx|pxi|pxd):\d+:\d+: ", line)]
+        error = next(iter(errors or [line for line in lines if "error" in line.lower()]), lines[-1])
         raise NativeBuildError(f"compiling it failed when it was installed: {error.strip()[:300]}")
 
 

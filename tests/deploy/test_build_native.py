@@ -14,6 +14,8 @@ import sys
 import sysconfig
 import tarfile
 import zipfile
+from collections.abc import Callable
+from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
 
@@ -137,6 +139,62 @@ def test_prerequisites_are_read_as_the_compiler_writes_them(tmp_path: Path) -> N
     assert not build_native.needs_rebuild(tmp_path / "one.o", [source, header])
     header.unlink()
     assert build_native.needs_rebuild(tmp_path / "one.o", [source, header])
+
+
+@pytest.fixture
+def small_checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], int]:
+    """Return a function that builds the checkout of that name, without Cython. `first` exists, and has one C file."""
+    if shutil.which("cc") is None:
+        pytest.skip("apt-get install gcc libc6-dev")
+    (tmp_path / "first/node/native/store").mkdir(parents=True)
+    (tmp_path / "first/node/native/store/one.c").write_text("int one;\n")
+    monkeypatch.setattr(build_native, "cythonize", lambda objects: [])
+    monkeypatch.setattr(build_native, "precompile_python_header", lambda command, header: [])
+    monkeypatch.setattr(build_native, "count_usable_cpus", lambda: 1)
+
+    def build(name: str) -> int:
+        monkeypatch.setattr(build_native, "ROOT", tmp_path / name)
+        monkeypatch.setattr(build_native, "SOURCES", tmp_path / name / "node/native")
+        return build_native.build(tmp_path / name / "core.so", tmp_path / name / "build")
+
+    return build
+
+
+def test_an_edit_in_a_copy_of_a_built_checkout_is_compiled(small_checkout: Callable[[str], int], tmp_path: Path) -> None:
+    assert (small_checkout("first"), small_checkout("first")) == (1, 0)
+    shutil.copytree(tmp_path / "first", tmp_path / "second")
+    (tmp_path / "second/node/native/store/one.c").write_text("int two;\n")
+    assert small_checkout("second") == 1
+
+
+@pytest.mark.parametrize("event", ["edit", "kill"])
+def test_a_file_is_compiled_again_if_it_was_edited_or_the_compiler_killed_meanwhile(
+    event: str, small_checkout: Callable[[str], int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = build_native._run
+
+    def disturb(command: list[str]) -> None:
+        run(command)
+        if "-c" in command:
+            if event == "edit":
+                (tmp_path / "first/node/native/store/one.c").write_text("int two;\n")
+                os.utime(command[-1])
+            else:
+                Path(command[-1]).write_bytes(b"")
+                raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+        patch.setattr(build_native, "_run", disturb)
+        small_checkout("first")
+    assert small_checkout("first") == 1
+
+
+def test_a_deleted_part_makes_its_unit_outdated(tmp_path: Path) -> None:
+    source, result = tmp_path / "unit.pyx", tmp_path / "unit.c"
+    for text, is_outdated in (("from cython cimport final\n", False), ('include "gone.pxi"\n', True)):
+        source.write_text(text)
+        result.touch()
+        assert build_native.needs_rebuild(result, build_native.list_cython_inputs(source)) == is_outdated
 
 
 def test_free_threaded_python_does_not_compile_the_engine(monkeypatch: pytest.MonkeyPatch) -> None:
