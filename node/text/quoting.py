@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+import codecs
+
 _ESCAPES = {ord("n"): 10, ord("r"): 13, ord("t"): 9, ord("b"): 8, ord("a"): 7}
 _HEX = frozenset(b"0123456789abcdefABCDEF")
 _SPACES = frozenset(b" \n\r\t\v\f\0")
-
-
-_ESCAPED_BYTES = [b"\\x%02x" % byte if not 32 <= byte <= 126 else bytes((byte,)) for byte in range(256)]
-for _byte, _escape in zip(b'\\"\n\r\t\a\b', (b"\\\\", b'\\"', b"\\n", b"\\r", b"\\t", b"\\a", b"\\b"), strict=True):
-    _ESCAPED_BYTES[_byte] = _escape
+_escape_like_python = codecs.getencoder("unicode_escape")
 
 
 def quote_bytes(text: bytes) -> bytes:
     """Return `text` in double quotes with unprintable bytes escaped, as MONITOR shows arguments (`sdscatrepr`)."""
-    return b'"%b"' % b"".join([_ESCAPED_BYTES[byte] for byte in text])
+    # Joining a list with an item for each byte would take 90 times the memory of the value.
+    escaped = _escape_like_python(text.decode("latin-1"))[0].replace(b"\\\\", b"\0")  # Each other backslash is an escape.
+    escaped = escaped.replace(b"\\x07", b"\\a").replace(b"\\x08", b"\\b").replace(b'"', b'\\"')
+    return b'"%b"' % escaped.replace(b"\0", b"\\\\")
 
 
 def split_arguments(line: bytes) -> list[bytes] | None:
