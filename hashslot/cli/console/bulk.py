@@ -27,7 +27,9 @@ def scan_keys(session: ConsoleSession) -> int:
     if len(nodes) < 2:
         _scan_node(session, session.connect())
         return 0
-    for endpoint in sorted(endpoint for endpoint, entry in nodes if entry.slots):
+    # A primary without slots has keys while it imports its first slot.
+    primaries = [each for each, entry in nodes if entry.slots or (entry.is_primary and "fail" not in entry.flags)]
+    for endpoint in sorted(primaries):
         try:
             with closing(session.open_connection(endpoint)) as connection:
                 _scan_node(session, connection)

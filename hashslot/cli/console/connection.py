@@ -80,14 +80,15 @@ def _open_socket(endpoint: Endpoint, timeout_s: float | None) -> socket.socket:
 class ConsoleConnection:
     """A connection whose methods raise `ServerUnavailable` if it fails. Received replies wait in `parser.replies`."""
 
-    def __init__(self, endpoint: Endpoint, options: ConsoleOptions) -> None:
-        """Connect to `endpoint` with the TLS settings and timeouts of `options`."""
+    def __init__(self, endpoint: Endpoint, options: ConsoleOptions, default_timeout_s: float = 0) -> None:
+        """Connect to `endpoint` with the TLS settings and timeouts of `options`, or else with `default_timeout_s`."""
         self.endpoint, self.parser = endpoint, TypedReplyParser()
-        self._timeout_s = options.timeout_s
+        self._timeout_s = options.timeout_s or default_timeout_s
+        self._may_need_tls = bool(endpoint[1]) and not (options.tls or options.is_redis_cli)
         self._not_ready: tuple[type[OSError], ...] = (BlockingIOError,)
         tls = build_tls_options(options).context if options.tls else None
         try:
-            self._socket = _open_socket(endpoint, options.connect_timeout_s or options.timeout_s or None)
+            self._socket = _open_socket(endpoint, options.connect_timeout_s or self._timeout_s or None)
             if tls is not None:
                 import ssl
 
@@ -143,6 +144,11 @@ class ConsoleConnection:
             self.parser.feed(data := self._read())
         return bool(data)
 
+    def poll_all(self) -> None:
+        """Parse all that has arrived, without waiting, which shows whether the server has closed the connection."""
+        while self.poll():
+            continue
+
     def _read(self) -> bytes:
         """Return the bytes that have arrived, if any. Raises: OSError if the connection has failed or been closed."""
         try:
@@ -151,6 +157,7 @@ class ConsoleConnection:
             return b""
         if not data:
             raise ConnectionError("Server closed the connection")
+        self._may_need_tls = False
         return data
 
     def _wait(self, timeout_s: float, events: int) -> None:
@@ -167,7 +174,8 @@ class ConsoleConnection:
         try:
             yield
         except OSError as error:
-            raise ServerUnavailable(f"Error: {_describe(error)}") from error
+            hint = " (does this port require --tls?)" if self._may_need_tls and isinstance(error, ConnectionError) else ""
+            raise ServerUnavailable(f"Error: {_describe(error)}{hint}") from error
 
     def fileno(self) -> int:
         """Return the socket's descriptor."""

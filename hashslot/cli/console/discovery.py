@@ -47,6 +47,6 @@ def _list_endpoints(record: dict[str, Any], host: str, port: int | None) -> list
     if record["url"].startswith("unix://"):
         return [] if port else [(record["url"].removeprefix("unix://"), 0)]
     listeners = [*record["nodes"], record["control"]] if port and record.get("control") else record["nodes"]
-    return [
-        (each["host"], each["port"]) for each in listeners if host in ("", each["host"]) and port in (None, each["port"])
-    ]
+    hosts = (host, "127.0.0.1") if host == "localhost" else (host,)
+    endpoints = [(each["host"], each["port"]) for each in listeners]
+    return [each for each in endpoints if (not host or each[0] in hosts) and port in (None, each[1])]

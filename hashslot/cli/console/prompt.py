@@ -24,7 +24,8 @@ from hashslot.node.text.quoting import split_arguments
 
 _HISTORY_LINES = 1000
 _WITH_PASSWORD = re.compile(
-    r"(\d+ )?(auth |acl setuser |(hello|migrate) (.* )?auth2? |(config|sentinel) .*(pass|auth|user))", re.IGNORECASE
+    r"(\d+ )?(auth |acl setuser |(hello|migrate) (.* )?auth2? |(config|sentinel) .*(pass|auth|user))",
+    re.IGNORECASE | re.DOTALL,
 )
 
 

@@ -35,6 +35,8 @@ class ConsoleSession:
         if options.password is not None or (options.user and not options.is_redis_cli):
             self._login = encode_arguments([*filter(None, [options.user]), options.password or ""])
         self._connection: ConsoleConnection | None = None
+        self._idle: dict[Endpoint, ConsoleConnection] = {}
+        """The connections that redirects have left. All have the current login, database and protocol."""
 
     # Connections ------------------------------------------------------------------------------------------------------
 
@@ -56,8 +58,10 @@ class ConsoleSession:
                 return self._connection
         raise failures[0]
 
-    def open_connection(self, endpoint: Endpoint) -> ConsoleConnection:
+    def open_connection(self, endpoint: Endpoint, default_timeout_s: float = 0) -> ConsoleConnection:
         """Return a new connection to `endpoint` with the session's login, database, protocol and name.
+
+        `default_timeout_s` applies if the options have no timeout.
 
         Raises: ConsoleError if connecting fails or, except in redis-cli, if the server refuses one of those.
         """
@@ -67,7 +71,7 @@ class ConsoleSession:
             ("HELLO 3", [b"HELLO", b"3"], self._protocol == 3),
             ("CLIENT SETNAME", [b"CLIENT", b"SETNAME", *encode_arguments([self.options.name])], self.options.name),
         ]
-        connection = ConsoleConnection(endpoint, self.options)
+        connection = ConsoleConnection(endpoint, self.options, default_timeout_s)
         try:
             for label, command, is_needed in steps:
                 if is_needed and (reply := connection.execute(*command)).kind == ERROR:
@@ -86,8 +90,30 @@ class ConsoleSession:
         self.close()
         self.endpoint, self._connection = endpoint, connection
 
+    def _redirect_to(self, endpoint: Endpoint) -> None:
+        """Do as `switch_to`, but keep the connection for later: most lines of a file are redirected."""
+        connection = self._idle.pop(endpoint, None)
+        if connection is not None:
+            try:
+                connection.poll_all()
+            except ServerUnavailable:
+                connection.close()
+                connection = None
+        connection = connection or self.open_connection(endpoint)
+        if self.queued is None and endpoint != self.endpoint:
+            self._idle[self.endpoint] = self.connect()
+        else:
+            self.connect().close()
+        self.endpoint, self._connection, self.queued = endpoint, connection, None
+
+    def _close_idle_connections(self) -> None:
+        """Close the connections to the nodes other than the current one."""
+        while self._idle:
+            self._idle.popitem()[1].close()
+
     def close(self) -> None:
-        """Close the connection, which discards any transaction. The next command opens another."""
+        """Close all connections, which discards any transaction. The next command opens another."""
+        self._close_idle_connections()
         if self._connection is not None:
             self._connection.close()
         self._connection, self.queued, self._is_watching = None, None, False
@@ -98,8 +124,8 @@ class ConsoleSession:
         Raises: ServerUnavailable if it had a transaction, outside of which the next command must not run.
         """
         try:
-            while self._connection is not None and self._connection.poll():
-                continue
+            if self._connection is not None:
+                self._connection.poll_all()
         except ServerUnavailable:
             if self.queued is not None or self._is_watching:
                 raise
@@ -189,9 +215,9 @@ class ConsoleSession:
         elif not self.options.command and not self.options.script:
             print_line(notice)
         had_multi = self.queued == 0
-        self.switch_to(redirection.target)
-        if redirection.is_ask:
-            self._exchange([b"ASKING"])
+        self._redirect_to(redirection.target)
+        if redirection.is_ask and (reply := self._exchange([b"ASKING"])).kind == ERROR:
+            raise ConsoleError(f"ASKING failed: {reply}")
         if had_multi and (reply := self.execute([b"MULTI"])).kind == ERROR:
             raise ConsoleError(f"MULTI failed: {reply}")
         return True
@@ -199,6 +225,8 @@ class ConsoleSession:
     def _track_state(self, command: Sequence[bytes], reply: TypedReply) -> None:
         """Record how `command`, which got `reply`, has changed the state of the connection."""
         name = command[0].lower()
+        if name in (b"reset", b"select", b"auth", b"hello"):
+            self._close_idle_connections()
         if name in (b"exec", b"discard") and self.queued is not None:
             self.queued, self._is_watching = None, False
         elif name == b"reset" and reply.kind != ERROR:

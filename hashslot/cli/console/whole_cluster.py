@@ -20,6 +20,8 @@ from hashslot.cli.console.typed_replies import ERROR, STATUS, TypedReply
 from hashslot.cluster.admin.observed import HostPort, NodeEntry, NodesReplyError, parse_nodes_reply
 
 ONE_NODE_HINT = "To use only the first node, pass --one-node."
+_MONITOR_TIMEOUT_S = 5
+"""How long a node may take to accept MONITOR. A frozen one would keep all the others from being recorded."""
 _QUIET_S = 0.02
 """How long a node's last request is held back, in case it is a script whose commands are still to come."""
 
@@ -27,10 +29,12 @@ _QUIET_S = 0.02
 def list_nodes(session: ConsoleSession) -> list[tuple[Endpoint, NodeEntry]]:
     """Return the nodes of the current node's cluster, each with where to connect, or none if it is not in cluster mode.
 
-    Raises: ConsoleError if the connection fails.
+    Raises: ConsoleError if the connection fails, or needs a password.
     """
     reply = session.execute([b"CLUSTER", b"NODES"])
     if reply.kind == ERROR:
+        if reply.text.startswith(b"NOAUTH"):  # As a reply to MONITOR, this would go unseen into the log.
+            raise ConsoleError(f"{reply} Give the password with HASHSLOT_AUTH or -a.")
         if reply.text.startswith(b"NOPERM"):
             print_note("-> This user may not run CLUSTER NODES, so the other nodes of any cluster are left out.")
         return []
@@ -59,7 +63,7 @@ def monitor_cluster(session: ConsoleSession) -> None:
             try:
                 if "fail" in entry.flags:
                     raise ConsoleError("It is flagged as failed")
-                connection = stack.enter_context(closing(session.open_connection(endpoint)))
+                connection = stack.enter_context(closing(session.open_connection(endpoint, _MONITOR_TIMEOUT_S)))
                 if (reply := connection.execute(b"MONITOR")).kind == ERROR:
                     raise ConsoleError(str(reply))
                 connections.append(connection)

@@ -246,6 +246,8 @@ def test_tls_options_and_shutdown(cli, real_cli, tmp_path):
         files = {"cacert": certificates.authority, "cert": str(own[1]), "key": str(own[3])}
         with record_running(build_record(port) | {"tls": files}):
             assert cli("ping") == cli(f"rediss://127.0.0.1:{port}", "ping") == (0, b"PONG\n", b"")
+            assert cli(f"rediss://localhost:{port}", "ping").output == b"PONG\n"
+        assert b"does this port require --tls?" in cli(f"127.0.0.1:{port}", "ping").errors
         assert cli(server.port, "shutdown") == (0, b"", b"")
 
 

@@ -75,6 +75,7 @@ def test_closed_connection_is_reopened_unless_it_had_a_transaction(server, capfd
 
 def test_history_is_private_bounded_and_has_no_passwords(tmp_path):
     secret = ["AUTH pw", "2 'auth' pw", 'auth "pw', "hello 3 AUTH u pw", "acl setuser u >pw", "config set requirepass pw"]
+    secret.append(r'migrate h 1 "a\nb" 0 5 auth pw')
     for line in [*secret, "migrate h 1 k 0 5 auth2 u pw", "get author\nauth pw", "config set hz 10"]:
         PrivateHistory().store_string(line)
     assert PrivateHistory().load_history_strings() == ["config set hz 10", "get author"]

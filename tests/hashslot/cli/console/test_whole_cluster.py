@@ -2,11 +2,17 @@
 
 import re
 import signal
+import socket
 import subprocess
+from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
+from hashslot.cli.console import whole_cluster
+from hashslot.cli.console.arguments import parse_arguments
+from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.typed_replies import STATUS, TypedReply
 from hashslot.cli.console.whole_cluster import MonitoredNode
 from hashslot.cli.main import main
@@ -54,6 +60,19 @@ def test_login_and_protocol_that_were_typed_carry_over_to_the_next_node(cluster,
         assert cli(port, "--no-raw", stdin=login + b"\nhgetall foo\nacl whoami\n").output.endswith(b'(empty hash)\n"shop"\n')
 
 
+def test_connections_are_reused_after_redirects_unless_they_are_closed_or_outdated(cluster, port, cli):
+    assert len(set(cli(port, stdin=b"get foo\nclient id\nget bar\n" * 3).output.split())) == 1
+    visit, again = b"get foo\nget bar\n", b"hgetall foo\n"
+    assert cli(port, "--no-raw", stdin=visit + b"hello 3\n" + again).output.endswith(b"(empty hash)\n")
+    assert cli(port, stdin=b"multi\nincr foo\nexec\nincr bar\n").output == b"OK\nQUEUED\n1\n1\n"
+    with closing(ConsoleSession(parse_arguments([], False), [("127.0.0.1", port)])) as session:
+        session.execute([b"get", b"foo"])
+        client_id = session.execute([b"client", b"id"]).text
+        session.execute([b"get", b"bar"])
+        assert cluster.nodes[2].execute("CLIENT", "KILL", "ID", client_id) == 1
+        assert session.execute([b"get", b"foo"]).text == b"1"
+
+
 def test_transaction_moves_to_another_node_only_as_a_whole(port, cli):
     assert cli(port, stdin=b"multi\nincr foo\nincr foo\nexec\n").output == b"OK\nQUEUED\nQUEUED\n1\n2\n"
     for opening in (b"multi\nincr bar", b"watch bar\nmulti"):
@@ -84,6 +103,26 @@ def test_monitor_records_each_request_of_the_cluster_once_for_plan(cluster, port
     requests = re.findall(r'\] "(eval|set|strlen)"', log.read_text(), re.I)
     assert sorted(requests) == ["eval"] * 3 + ["set"] * 3 + ["strlen"] * 2
     assert "(MONITOR log)" in CliRunner().invoke(main, ["plan", str(log)]).stdout
+
+
+def test_monitor_names_a_frozen_primary_instead_of_waiting_for_it(cluster, port, cli, monkeypatch):
+    monkeypatch.setattr(whole_cluster, "_MONITOR_TIMEOUT_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        nodes = [(silent.getsockname(), SimpleNamespace(flags=(), slots=[(0, 1)]))] * 2
+        monkeypatch.setattr(whole_cluster, "list_nodes", lambda session: nodes)
+        assert re.match(rb"Cannot monitor .* No reply from", cli(port, "monitor").errors)
+
+
+def test_scan_lists_the_keys_that_a_primary_without_slots_has_imported(cli, tmp_path):
+    with ProcessCluster(tmp_path, ["redis8"] * 2, formed_by=None) as cluster:
+        source, target = cluster.servers
+        source.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        source.execute("CLUSTER", "MEET", "127.0.0.1", target.port)
+        source_id = source.execute("CLUSTER", "MYID")
+        until(lambda: all(b"state:ok" in cli(node.port, "cluster", "info").output for node in cluster.servers), "joined")
+        target.execute("CLUSTER", "SETSLOT", 5061, "IMPORTING", source_id)
+        assert cli(target.port, stdin=b"asking\nset bar 1\n").output == b"OK\nOK\n"
+        assert cli(target.port, "--scan").output == b"bar\n"
 
 
 def test_script_is_held_back_until_its_commands_have_arrived():
@@ -118,6 +157,9 @@ def test_ask_is_followed_and_check_reports_the_open_slot_as_redis_cli_does(clust
     try:
         assert compare("check", source.address) == 1
         assert cli(port, stdin=b"incr bar\nmulti\nincr bar\ndel bar\nexec\n").output == b"1\nOK\nQUEUED\nQUEUED\n2\n1\n"
+        for node in (source, target):
+            node.execute("ACL", "SETUSER", "reader", "on", ">pw", "+get", "~*")
+        assert b"ASKING failed: NOPERM" in cli(port, "--user", "reader", "-a", "pw", "get", "bar").errors
     finally:
         for node in (target, source):
             node.execute("CLUSTER", "SETSLOT", 5061, "STABLE")
@@ -139,6 +181,7 @@ def test_create_forms_a_cluster_of_host_names_with_a_password_once_confirmed(cli
         assert_same_report(checked := cli(*check[:-1], is_redis_cli=True), real_cli(*check[:-1]))
         assert checked.output.count(b"1 additional replica(s)") == 3
         assert cli(*check, is_redis_cli=True).output.endswith(b"[OK] No multiple owners found.\n")
+        assert cli(addresses[0], "monitor")[:2] == (1, b"")  # The error must not go into the log.
         cluster.kill(2, 5)
         lost = cli(*check[:-1], is_redis_cli=True)
         assert lost.status == real_cli(*check[:-1]).status == 1 and b"[ERR] Not all 16384 slots" in lost.output
