@@ -68,7 +68,7 @@ def info(connect_options: ConnectOptions, entry: HostPort, as_json: bool) -> Non
 
     \b
       hashslot cluster info 127.0.0.1:7000
-      hashslot cluster info 127.0.0.1:7000 --json | jq '.nodes[] | select(.role == "primary") | .keys'
+      hashslot cluster info 127.0.0.1:7000 --json > nodes.json
     """
     from hashslot.admin import display
     from hashslot.admin.remote_cluster import RemoteCluster

@@ -82,7 +82,7 @@ def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path |
       hashslot lab --terminal --load zipf:1.4,rate=2000   in the terminal
       hashslot lab shop.log --tag 'user:{*}:*'            your own traffic, from `hashslot cli monitor`
       hashslot lab --load reads=1,fill=yes                a cache, with its hit rate
-      hashslot lab --json | jq .figures                   metrics for plotting
+      hashslot lab --json > metrics.jsonl                 metrics for plotting
       hashslot lab --record failover.jsonl                record, to play back later with --replay
     """
     from hashslot.lab.load_spec import InvalidLoadError, escape_commas

@@ -1,6 +1,6 @@
 """Runs the commands of a page as a reader would: in order, on a terminal, in an empty directory.
 
-- The programs of Redis and Valkey are not on the PATH.
+- The programs of Redis and Valkey, jq, curl, wget and nc are not on the PATH.
 - A command fails if its status is not 0, or if `hashslot cli` prints an error that the page does not show.
 - In a `console` block, the output must equal the lines below the command, in which `...` stands for any text.
 - A command with a comment such as `# after a few seconds` is repeated until it passes.
@@ -34,7 +34,6 @@ TIMEOUT_S = 60
 UNTIL_CTRL_C = {
     r"hashslot up(?!.* --(detach|help))": re.escape(READY),
     r"hashslot node(?!.* --(daemonize|help))": r"Ready to accept connections",
-    r"hashslot lab .*--json": r'^[\d{"]',
     r"hashslot lab .*--terminal": r"Shard|primary",
     r"hashslot lab": r"http://",
     r"hashslot cluster rebalance .*--watch": r"\S",
@@ -87,11 +86,11 @@ def matches_shown_output(output: str, shown: str) -> bool:
     return re.fullmatch(".*".join(parts), " ".join(output.split())) is not None
 
 
-def link_programs_other_than_redis(directory: Path) -> Path:
-    """Fill `directory` with links to the programs on PATH, apart from those of Redis and Valkey, and return it."""
+def link_common_programs(directory: Path) -> Path:
+    """Fill `directory` with links to the programs on PATH, apart from those that readers may lack, and return it."""
     folders = [Path(folder).absolute() for folder in reversed(os.get_exec_path()) if os.path.isdir(folder)]
     for name, program in {program.name: program for folder in folders for program in folder.iterdir()}.items():
-        if not re.match(REDIS_PROGRAM, name):
+        if not re.match(REDIS_PROGRAM, name) and name not in ("jq", "curl", "wget", "nc"):
             (directory / name).symlink_to(program)
     return directory
 

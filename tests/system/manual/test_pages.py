@@ -10,8 +10,8 @@ import pytest
 
 from tests.support.manual import ABOUT_REDIS_PROGRAMS, REDIS_PROGRAM, USER_PAGES, ShellBlock, shell_blocks
 from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
-from tests.support.tools import require_tool, skip_or_fail
-from tests.system.manual.terminal import Terminal, link_programs_other_than_redis
+from tests.support.tools import skip_or_fail
+from tests.system.manual.terminal import Terminal, link_common_programs
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]
 
@@ -35,14 +35,13 @@ GIVEN = {
 
 @pytest.fixture(scope="module")
 def system_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return link_programs_other_than_redis(tmp_path_factory.mktemp("bin"))
+    return link_common_programs(tmp_path_factory.mktemp("bin"))
 
 
 @pytest.fixture
 def terminal(tmp_path_factory: pytest.TempPathFactory, system_programs: Path) -> Iterator[Terminal]:
     if reason := missing_requirement():
         skip_or_fail(reason)
-    require_tool("jq", "jq")
     with NamespaceHosts(1) as hosts, Terminal(hosts, tmp_path_factory.mktemp("page"), system_programs) as opened:
         yield opened
 
