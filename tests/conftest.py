@@ -1,7 +1,9 @@
 """Shared by all test directories: common fixtures, parallel runs, and checks of which engine is being tested."""
 
 import gc
+import os
 import sys
+import tempfile
 import time
 from functools import cache
 from pathlib import Path
@@ -37,6 +39,8 @@ def pytest_configure() -> None:
     """Refuse to run if the compiled native engine is older than its sources."""
     if NATIVE and is_outdated():
         raise pytest.UsageError("the native engine is older than its sources: python deploy/build_native.py")
+    # The servers that tests start must not record themselves in the user's home.
+    os.environ.setdefault("HASHSLOT_RUN_DIR", os.path.join(tempfile.gettempdir(), f"hashslot.test.{os.getuid()}"))
     gc.set_threshold(20_000, 10, 10)
     # redis-py parses its own package metadata for each new client, which costs as much as connecting does.
     redis.utils.get_lib_version = cache(redis.utils.get_lib_version)

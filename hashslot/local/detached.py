@@ -6,6 +6,7 @@ Each has a directory in the user's run directory:
     up.log          its standard error
     arguments       a digest of its arguments, by which a second `up` recognizes it
     lock            locked for as long as the launcher or any node lives
+    hashslot-*      on macOS, the nodes' files unless it has a --dir
 
 The lock shows whether the recorded process ID still belongs to the cluster, so `down` never signals another process.
 """
@@ -17,6 +18,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Sequence
@@ -26,7 +28,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from hashslot.local.run_directory import LocalServerError, is_locked, open_run_directory
+from hashslot.local.run_directory import LocalServerError, is_locked, list_run_files, open_run_directory
 from hashslot.local.supervisor import STOP_TIMEOUT_S
 from hashslot.node.base.files import acquire_lock
 from hashslot.node.base.subprocesses import build_hashslot_command
@@ -40,7 +42,7 @@ class DetachedCluster:
     def __init__(self, directory: Path) -> None:
         """Use the files in `directory`."""
         self._directory = directory
-        self.log_path = directory / "up.log"
+        self.log_path, self.lock_path = directory / "up.log", directory / "lock"
 
     def read_description(self) -> dict[str, Any]:
         """Return the output of `hashslot up --json`, or {} if the cluster is not ready yet."""
@@ -52,7 +54,7 @@ class DetachedCluster:
 
     def is_running(self) -> bool:
         """Return whether the launcher or any node is alive."""
-        return is_locked(self._directory / "lock")
+        return is_locked(self.lock_path)
 
     def has_arguments(self, arguments: Sequence[str]) -> bool:
         """Return whether the cluster was started with `arguments`."""
@@ -67,8 +69,10 @@ class DetachedCluster:
         Raises: LocalServerError with the launcher's output if it fails.
         """
         command, environment = build_hashslot_command(["up", "--json", *arguments])
+        if sys.platform == "darwin":  # It would delete the nodes' files from the temporary directory after three days.
+            environment = {**environment, "TMPDIR": str(self._directory)}
         with (
-            acquire_lock(self._directory / "lock") as lock,
+            acquire_lock(self.lock_path) as lock,
             open(self._directory / "cluster.json", "wb") as output,
             open(self.log_path, "wb") as log,
         ):
@@ -121,14 +125,14 @@ def start_detached(arguments: Sequence[str]) -> DetachedCluster:
 def find_detached() -> dict[DetachedCluster, dict[str, Any]]:
     """Return this user's running background clusters with their descriptions, and remove the files of the others."""
     found = {}
-    for cluster in map(DetachedCluster, sorted(open_run_directory().iterdir())):
+    for cluster in map(DetachedCluster, list_run_files()):
         description = cluster.read_description()
         # It may be starting, or be the user's own directory: a --dir has a cluster.json too.
         if not description or not cluster.log_path.exists() or "pid" not in description:
             continue
         if cluster.is_running():
             found[cluster] = description
-        else:
+        elif cluster.lock_path.exists():  # If it has been deleted, the cluster may still run.
             cluster.remove()
     return found
 

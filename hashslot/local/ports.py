@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import sys
@@ -10,6 +11,7 @@ from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 
 _AIRPLAY = (5000, 7000)
 """Ports on which the AirPlay receiver of macOS listens."""
+_CONNECT_TIMEOUT_S = 0.2
 
 
 def _bind_socket(ip: str, port: int) -> socket.socket:
@@ -28,11 +30,28 @@ def _bind_socket(ip: str, port: int) -> socket.socket:
     return sock
 
 
+def _check_for_wildcard_listener(ip: str, port: int) -> None:
+    """Raise OSError if another program answers on `port`, on a system that lets a node bind `ip` beside it.
+
+    macOS and the BSDs do that if the program listens on all addresses. The node would take over some of its clients, and
+    the program would get those of the node's clients that connect to `localhost` over IPv6.
+    """
+    if os.name != "posix" or sys.platform == "linux" or not port:
+        return
+    for host in ("127.0.0.1", "::1") if ip in ("127.0.0.1", "::1", "0.0.0.0", "::") else (ip,):
+        try:
+            socket.create_connection((host, port), _CONNECT_TIMEOUT_S).close()
+        except OSError:
+            continue
+        raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
+
+
 def find_bind_problem(address: Address, *, with_bus: bool = True) -> str:
     """Return why the client port of `address`, or `with_bus` its bus port, cannot be bound, with a remedy, or else ""."""
     for port in (address.port, address.bus_port) if with_bus else (address.port,):
         try:
             _bind_socket(address.ip, port).close()
+            _check_for_wildcard_listener(address.ip, port)
         except OSError as error:
             cause = ""
             if sys.platform == "darwin" and port in _AIRPLAY:

@@ -2,12 +2,15 @@
 
 A process keeps its record locked, so a record without a lock is stale, however the process has ended. Records have no
 passwords. `hashslot node` imports this module at its start, so it must import little.
+
+The directory is in the user's home, because macOS deletes temporary files after three days, and shells differ in TMPDIR.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -34,7 +37,52 @@ def open_run_directory() -> Path:
         raise LocalServerError(
             "This system cannot run or find a cluster in the background. Run `hashslot up` in another terminal."
         )
-    path = Path(os.environ.get(RUN_DIRECTORY_VARIABLE) or Path(_find_temporary_directory(), f"hashslot.run.{os.getuid()}"))
+    if chosen := os.environ.get(RUN_DIRECTORY_VARIABLE):
+        return _open_private_directory(Path(chosen))
+    if (state := _find_state_directory()) is not None:
+        with suppress(LocalServerError):
+            return _open_private_directory(state)
+    return _open_private_directory(_name_temporary_run_directory(_find_temporary_directory()))
+
+
+def list_run_files() -> list[Path]:
+    """Return the entries of the run directory, and of those that earlier versions have left in the temporary directory.
+
+    Raises: LocalServerError if there is no usable run directory.
+    """
+    directories = {open_run_directory().resolve()}
+    for parent in () if os.environ.get(RUN_DIRECTORY_VARIABLE) else (_find_temporary_directory(), "/tmp"):
+        with suppress(LocalServerError, OSError):
+            if (earlier := _name_temporary_run_directory(parent)).is_dir():
+                directories.add(_open_private_directory(earlier).resolve())
+    return sorted(path for directory in directories for path in directory.iterdir())
+
+
+def _find_state_directory() -> Path | None:
+    """Return the run directory in the user's home, or None if that is missing or another user's, as under `sudo`.
+
+    Except on macOS, whose host name follows the network, it is named after the machine, because machines may share a home.
+    """
+    home, state = Path(os.environ.get("HOME", "")), Path(os.environ.get("XDG_STATE_HOME", ""))
+    try:
+        if not home.is_absolute() or home.stat().st_uid != os.getuid():
+            return None
+    except OSError:
+        return None
+    name = "run" if sys.platform == "darwin" else f"run-{os.uname().nodename}"
+    return (state if state.is_absolute() else home / ".local" / "state") / "hashslot" / name
+
+
+def _name_temporary_run_directory(parent: str) -> Path:
+    """Return the path of this user's run directory in the temporary directory `parent`."""
+    return Path(parent, f"hashslot.run.{os.getuid()}")
+
+
+def _open_private_directory(path: Path) -> Path:
+    """Return the absolute `path` of a directory that only this user can write to, creating it if necessary.
+
+    Raises: LocalServerError if it is unusable or others can write to it.
+    """
     remedy = f"Set {RUN_DIRECTORY_VARIABLE} to a private directory."
     try:
         path.mkdir(0o700, parents=True, exist_ok=True)
@@ -43,6 +91,8 @@ def open_run_directory() -> Path:
         raise LocalServerError(f"Cannot create {path}: {error.strerror}. {remedy}") from None
     if status.st_uid != os.getuid() or status.st_mode & 0o022:
         raise LocalServerError(f"Other users can write to {path}. {remedy}")
+    if not os.access(path, os.W_OK):
+        raise LocalServerError(f"Cannot write to {path}. {remedy}")
     return path.absolute()
 
 
@@ -83,7 +133,7 @@ def read_records() -> list[dict[str, Any]]:
 
     Raises: LocalServerError if there is no usable run directory.
     """
-    paths = [path for path in open_run_directory().iterdir() if path.suffix == _SUFFIX]
+    paths = [path for path in list_run_files() if path.suffix == _SUFFIX]
     records = []
     for path in paths:
         with suppress(OSError, ValueError):

@@ -7,8 +7,8 @@ import errno
 import os
 import socket
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from hashslot.node.settings.config import Config
@@ -108,6 +108,19 @@ def get_source_address(config: Config) -> tuple[str, int] | None:
     return (config.bind_source_addr, 0) if config.bind_source_addr else None
 
 
+@contextmanager
+def tolerate_reset() -> Iterator[None]:
+    """Ignore the error of setting an option on a connection that its peer has reset. The next read reports the reset.
+
+    That error is EINVAL on macOS and ECONNRESET on the BSDs. Linux has none.
+    """
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.ECONNRESET):
+            raise
+
+
 def enable_keepalive(sock: socket.socket, interval_s: int) -> None:
     """Make the kernel probe the peer after `interval_s` seconds of silence (`tcp-keepalive`). 0 leaves keepalive off."""
     if not interval_s:
@@ -122,8 +135,9 @@ def enable_keepalive(sock: socket.socket, interval_s: int) -> None:
 
 def set_nagle(sock: socket.socket | None, enabled: bool) -> None:
     """Enable or disable Nagle's algorithm on `sock`, if there is a socket (`repl-disable-tcp-nodelay`)."""
-    if sock is not None and bool(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)) is enabled:
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, not enabled)
+    with tolerate_reset():
+        if sock is not None and bool(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)) is enabled:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, not enabled)
 
 
 def is_output_sent(transport: asyncio.Transport) -> bool:
@@ -165,11 +179,12 @@ def shut_down_socket(descriptor: int) -> None:
 
 def set_client_options(sock: socket.socket, config: Config) -> None:
     """Enable TCP_NODELAY and apply `tcp-keepalive`. On Linux, a listening socket passes both on to its connections."""
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if config.tcp_keepalive:
-        enable_keepalive(sock, config.tcp_keepalive)
-    else:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
+    with tolerate_reset():
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if config.tcp_keepalive:
+            enable_keepalive(sock, config.tcp_keepalive)
+        else:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
 
 
 def init_client_socket(client: Client, transport: asyncio.Transport, config: Config) -> None:

@@ -6,6 +6,7 @@ not that of the operating system, so its name includes the identity of the curre
 
 from __future__ import annotations
 
+import sys
 import time
 from functools import cache
 from pathlib import Path
@@ -21,14 +22,29 @@ _BOOT_TIME_STEP_S = 10
 def get_written_aof_storage() -> str:
     """Return the name of an AOF that has everything that the node has acknowledged, unless the machine restarts.
 
-    Outside Linux, the time of the boot stands for its identity. If the wall clock is changed, it may look like another
-    boot, which errs on the safe side.
+    Outside Linux and macOS, the time of the boot stands for its identity. If the wall clock is changed, it may look
+    like another boot, which errs on the safe side.
     """
     try:
         boot = _BOOT_ID_PATH.read_text(encoding="ascii").strip()
     except OSError:
-        boot = str(int(time.time() - time.monotonic()) // _BOOT_TIME_STEP_S)
+        boot = _read_macos_boot_id() or str(int(time.time() - time.monotonic()) // _BOOT_TIME_STEP_S)
     return f"aof-{boot}"
+
+
+def _read_macos_boot_id() -> str:
+    """Return `kern.bootsessionuuid`, or "" if the system lacks it. The monotonic clock of macOS stops during sleep."""
+    if sys.platform != "darwin":
+        return ""
+    import ctypes
+
+    value = ctypes.create_string_buffer(64)
+    size = ctypes.c_size_t(len(value))
+    try:
+        status = ctypes.CDLL(None).sysctlbyname(b"kern.bootsessionuuid", value, ctypes.byref(size), None, ctypes.c_size_t(0))
+    except (AttributeError, OSError):
+        return ""
+    return "" if status else value.value.decode("ascii")
 
 
 def get_rdb_storage(offset: int) -> str:

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from hashslot.cli.main import main
 from hashslot.local.cluster_dir import ClusterManifest, read_manifest, write_manifest
+from hashslot.local.run_directory import open_run_directory
 from hashslot.node.base.hidden_passwords import mask_passwords
 from tests.support.processes.forked import fork
 from tests.support.processes.polling import until
@@ -149,3 +150,36 @@ def test_simulated_shards_include_their_replicas():
 @pytest.mark.parametrize("text", ["rediss://u:{}@db:1", "of=redis://:{}@db", "requirepass={}", "--setting=masterauth {}"])
 def test_password_in_a_url_or_setting_is_hidden_from_the_process_list(text):
     assert mask_passwords([text.format("se@cret")]) == [text.format("PASSWORD")]
+
+
+@pytest.mark.real
+@pytest.mark.filterwarnings("ignore:subprocess .* is still running")
+def test_cluster_that_an_earlier_version_recorded_in_the_temporary_directory_is_found(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / f"hashslot.run.{os.getuid()}"))
+        url = json.loads(run("up", "--detach", "--standalone", "--port", free_port(), "--json"))["url"]
+        patch.delenv("HASHSLOT_RUN_DIR")
+        for name in ("HOME", "XDG_STATE_HOME", "TMPDIR"):
+            patch.setenv(name, str(tmp_path))
+        try:
+            assert "healthy" in run("status", url) and "Ready to accept" in run("logs", url)
+        finally:
+            assert "Stopped" in run("down", url)
+
+
+def test_run_directory_is_in_the_home_unless_that_is_unusable(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.delenv("HASHSLOT_RUN_DIR")
+        patch.delenv("XDG_STATE_HOME", raising=False)
+        patch.setenv("TMPDIR", str(tmp_path))
+        patch.setenv("HOME", str(tmp_path))
+        assert open_run_directory().parent == tmp_path / ".local/state/hashslot"
+        patch.setenv("HOME", str(tmp_path / "missing"))
+        assert open_run_directory() == tmp_path / f"hashslot.run.{os.getuid()}"
+
+
+def test_files_of_a_cluster_whose_lock_was_deleted_are_kept(run_directory):
+    (cluster := run_directory / "cluster").mkdir(parents=True)
+    (cluster / "cluster.json").write_text('{"pid": null}')
+    (cluster / "up.log").touch()
+    assert list_running() == [] and cluster.exists()

@@ -7,19 +7,26 @@ engine against macOS's headers and libraries.
 from __future__ import annotations
 
 import contextlib
+import ctypes
+import errno
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
+import time
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
 from hashslot.cli.main import main
-from hashslot.local import certificates, supervisor
+from hashslot.gossip.ids import Address
+from hashslot.local import certificates, ports, supervisor
 from hashslot.node.native.choice import NATIVE
-from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit
+from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit, set_client_options, set_nagle
+from hashslot.node.persistence import storage
 from hashslot.node.runtime.process import read_config
 from hashslot.node.settings.config_file import ConfigFileError
 from tests.support.processes.polling import until
@@ -84,6 +91,37 @@ def test_macos_daemon_is_a_new_process_with_the_same_configuration(macos, tmp_pa
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
+
+
+def test_macos_connection_that_was_reset_before_its_options_were_set_is_no_error():
+    class ResetSocket(socket.socket):
+        def setsockopt(self, *_):
+            raise OSError(errno.EINVAL, "Invalid argument")
+
+    with ResetSocket() as sock:
+        set_client_options(sock, read_config([]))
+        set_nagle(sock, False)
+
+
+def test_macos_port_is_taken_if_a_program_answers_there_although_it_can_be_bound(monkeypatch):
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(ports, "_bind_socket", lambda ip, port: socket.socket())
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        address = Address("127.0.0.1", other.getsockname()[1], 0)
+        assert "Address already in use" in ports.find_bind_problem(address)
+    assert not ports.find_bind_problem(address)
+
+
+def test_macos_sleep_does_not_look_like_a_reboot(monkeypatch, tmp_path):
+    def sysctlbyname(name, value, *_):
+        value.value = {b"kern.bootsessionuuid": b"BOOT-1"}[name]
+        return 0
+
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(storage, "_BOOT_ID_PATH", tmp_path / "missing")
+    monkeypatch.setattr(ctypes, "CDLL", lambda _: SimpleNamespace(sysctlbyname=sysctlbyname))
+    monkeypatch.setattr(storage, "time", SimpleNamespace(time=lambda: time.time() + 60, monotonic=time.monotonic))
+    assert storage.get_written_aof_storage.__wrapped__() == "aof-BOOT-1"
 
 
 def test_open_file_limit_stops_at_a_maximum_that_the_system_does_not_report(monkeypatch):

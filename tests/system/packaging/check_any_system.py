@@ -10,6 +10,8 @@ It imports nothing from `tests`, so a copy runs on a machine with only hashslot 
 """
 
 import json
+import os
+import socket
 import subprocess
 import sys
 import time
@@ -17,6 +19,8 @@ from contextlib import contextmanager
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from hashslot import Cluster, Server
 
@@ -24,6 +28,26 @@ pytestmark = pytest.mark.real
 
 LINE_ENDS = b"a\nb\r\nc\x1a"
 """Bytes that Windows changes, or takes for the end, in a file that was opened as text."""
+
+
+posix_only = pytest.mark.skipif(os.name != "posix", reason="Windows lacks this feature")
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path, monkeypatch):
+    """Give the programs that a test starts a home of their own, in which they keep their run directory."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    for name in ("XDG_STATE_HOME", "HASHSLOT_RUN_DIR"):
+        monkeypatch.delenv(name, raising=False)
+    return tmp_path
+
+
+def run_module(*args, status=0, **options):
+    """Run `python -m ARGS`, which must exit with `status`, and return its output."""
+    command = [sys.executable, "-m", *map(str, args)]
+    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300, **options)
+    assert result.returncode == status, result.stdout + result.stderr
+    return result.stdout
 
 
 def wait_until(holds):
@@ -126,3 +150,40 @@ def test_fixtures_reset_the_cluster_and_move_its_clock(redis_cluster, redis_clus
 def test_tls_cluster_generates_its_certificates():
     with Cluster(nodes=1, tls=True) as cluster, cluster.get_client() as client:
         assert client.set("a", 1) and client.get("a") == b"1"
+
+
+def test_exploration_finds_a_write_that_is_repeated_after_a_lost_reply():
+    with Server() as server, pytest.raises(AssertionError, match="closed before its reply"):
+        for run in server.explore_runs():
+            with run, redis.Redis(server.host, server.port, retry=Retry(NoBackoff(), 1)) as client:
+                with server.explore(faults="lost-reply"):
+                    client.incr("visits")
+                assert client.get("visits") == b"1"
+
+
+def test_plan_of_a_test_suite_reports_a_request_that_a_cluster_refuses(tmp_path):
+    (tmp_path / "test_app.py").write_text("def test_union(redis_node):\n    redis_node.sunion('a', 'b')\n")
+    output = run_module("pytest", "--hashslot-plan-check", "test_app.py", status=1, cwd=tmp_path)
+    assert "1 passed" in output and "test_app.py:2" in output
+
+
+@posix_only
+def test_connecting_to_a_vanished_server_times_out():
+    with Server() as server:
+        server.partition(vanish=True)
+        with pytest.raises(TimeoutError):
+            socket.create_connection((server.host, server.port), 0.5)
+        server.heal()
+        assert is_listening(server.port)
+
+
+@posix_only
+def test_background_cluster_is_found_and_stopped_from_a_shell_with_another_temporary_directory(home, monkeypatch):
+    up = json.loads(run_module("hashslot", "up", "--detach", "--nodes", 1, "--port", 0, "--json"))
+    try:
+        monkeypatch.setenv("TMPDIR", str(home))
+        assert "healthy" in run_module("hashslot", "status", up["url"])
+        assert "Ready to accept connections" in run_module("hashslot", "logs", up["url"], "-n", 100)
+    finally:
+        assert "Stopped" in run_module("hashslot", "down", up["url"])
+    assert not is_listening(up["port"]) and not os.path.exists(up["directory"])
