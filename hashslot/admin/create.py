@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
+from hashslot.admin.membership import require_compatible_servers
 from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree, query_node
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.admin.checks import Problem, find_zone_problems
@@ -45,6 +46,7 @@ class ClusterCreator:
         self.zones = {node: member.zone for node, member in self._members.items()}
         self.shards: list[PlannedShard] = plan_layout(nodes, replicas, allow_few=allow_few, zones=self.zones)
         self._check_nodes_are_unused()
+        require_compatible_servers(self._members.values())
 
     def find_zone_problems(self) -> list[Problem]:
         """Return the warnings about availability zones that `check` would give for the planned cluster."""

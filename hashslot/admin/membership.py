@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 
 from hashslot.admin.connection import AdminError, ErrorReply, NodeUnreachable
@@ -40,7 +41,30 @@ def require_empty_node(cluster: RemoteCluster, node: HostPort) -> ObservedNode:
         raise AdminError(
             f"{node} holds {member.keys:,} keys: run FLUSHALL on it if they are not needed, or choose another node"
         )
+    require_compatible_servers([member], cluster.observed.members.values())
     return member
+
+
+def require_compatible_servers(joining: Collection[ObservedNode], members: Collection[ObservedNode] = ()) -> None:
+    """Check that the nodes `joining` can share a cluster with each other and with its `members`.
+
+    Raises: AdminError if that would bring Redis and Valkey together, both in version 8 or later.
+    """
+    for new in filter(_get_conflicting_family, joining):
+        for other in (*members, *joining):
+            if _get_conflicting_family(other) not in ("", _get_conflicting_family(new)):
+                raise AdminError(
+                    f"{new.name} ({new.server}) cannot share a cluster with {other.name} ({other.server}): Valkey takes a "
+                    "field of Redis 8's pings for an address, and would send clients there. To change between them, "
+                    "first replace all nodes with hashslot nodes"
+                )
+
+
+def _get_conflicting_family(node: ObservedNode) -> str:
+    """Return "redis" or "valkey" if `node` is that server in version 8 or later, and otherwise ""."""
+    name, _, version = node.server.partition(" ")
+    major = version.partition(".")[0]
+    return name if name in ("redis", "valkey") and major.isdigit() and int(major) >= 8 else ""
 
 
 def format_owned_slots(member: ObservedNode) -> str:
@@ -142,16 +166,25 @@ def _is_known_to_all(observed: ObservedCluster, node: NodeId) -> bool:
 
 
 def _copy_functions(cluster: RemoteCluster, member: ObservedNode) -> None:
-    """Copy the cluster's function libraries to the new node `member`, since they are stored per node."""
+    """Copy the cluster's function libraries to the new node `member`, since they are stored per node.
+
+    They are copied as source code, because a server rejects even an empty FUNCTION DUMP of a later RDB version.
+    A library of the same name is replaced, so that an interrupted run can be repeated.
+    """
     source = next((other for other in cluster.observed.primaries if other.is_reachable), None)
     if source is None:
         raise AdminError("no primary of the cluster answers")
     try:
-        dump = cluster.execute(source.id, "FUNCTION", "DUMP")
-        cluster.connection_to_address(member.host).execute("FUNCTION", "RESTORE", dump)
+        libraries = cluster.execute(source.id, "FUNCTION", "LIST", "WITHCODE")
     except ErrorReply as error:
-        if "nknown" in error.text or "already exists" in error.text:
-            return  # The server has no functions, or an interrupted earlier run copied them.
+        if "unknown command" in error.text:
+            return  # The server is too old to have functions.
+        raise
+    try:
+        for fields in libraries:
+            code = dict(zip(fields[::2], fields[1::2], strict=True))[b"library_code"]
+            cluster.connection_to_address(member.host).execute("FUNCTION", "LOAD", "REPLACE", code)
+    except ErrorReply as error:
         raise AdminError(f"cannot copy functions to {member.host}: {error.text}") from None
 
 
