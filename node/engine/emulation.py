@@ -27,14 +27,13 @@ from hashslot.node.protocol.registry import (
 )
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.syntax_matching import match_request
+from hashslot.node.text.syntax_matching import is_token, match_request
 
 SUBCOMMAND_ERROR_OF_6_2 = "ERR Unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."
 
 _GO_REDIS_VERSIONS = (((9, 7), (7, 2)), ((9, 18), (7, 4)), ((9, 19), (8, 6)))
 """Before 9.19, go-redis fails on reply fields that it does not know. Before each release, it knows those of this Redis."""
 _MAJOR_AND_MINOR = re.compile(rb"(\d{1,4})\.(\d{1,4})")
-_MARKER_LENGTH_MAX = 64
 
 
 # The version that applies to a client ---------------------------------------------------------------------------------
@@ -111,7 +110,7 @@ def _format_error(template: str, args: Args, option: bytes = b"") -> CommandErro
 
 def _reject_later_arguments(command: Command, changes: list[NewOptions | NewUsage], args: Args) -> None:
     """Raise CommandError, with an older server's text, if the request `args` uses one of the `changes` of `command`."""
-    matches = match_request(command.syntax, 1 + command.name.count("|"), args, set(command.find_key_positions(args)))
+    matches = match_request(command.syntax, command.name_length, args, set(command.find_key_positions(args)))
     for change in changes:
         if isinstance(change, NewUsage):
             if change.is_used(matches):
@@ -132,7 +131,7 @@ def _add_argument_check(command: Command, changes: list[NewOptions | NewUsage]) 
     @wraps(handler)
     def check_and_handle(ctx: Context, args: Args) -> Reply:
         for arg in args:
-            if (len(arg) <= _MARKER_LENGTH_MAX and arg.upper() in words) or arg.endswith(endings):
+            if is_token(arg, words) or arg.endswith(endings):
                 if get_client_version(ctx) is not None:
                     _reject_later_arguments(command, changes, args)
                 break

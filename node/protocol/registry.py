@@ -261,6 +261,11 @@ class Command:
             return Reveals.WRITE
         return Reveals.READ if self.keys or self.find_keys is not None else Reveals.NOTHING
 
+    @property
+    def name_length(self) -> int:
+        """The number of arguments that name the command: 2 for a subcommand, and otherwise 1."""
+        return 1 + self.name.count("|")
+
     def get_or_create_histogram(self) -> LatencyHistogram:
         """Return this command's latency histogram, creating it on first use."""
         if self.histogram is None:

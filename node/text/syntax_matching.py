@@ -17,10 +17,27 @@ Matches = dict[str, list[bytes]]
 
 def match_request(syntax: str, words: int, args: Sequence[bytes], key_positions: Container[int]) -> Matches:
     """Return the arguments of the request `args` by their place in `syntax`, whose first `words` words name the command."""
+    return _run_matcher(syntax, words, args, key_positions).matches
+
+
+def trim_tokens(syntax: str, words: int, args: Sequence[bytes], key_positions: Container[int]) -> list[bytes]:
+    """Return `args` with each token ending before its first NUL byte. The parameters are those of `match_request`."""
+    positions = _run_matcher(syntax, words, args, key_positions).token_positions
+    return [arg.partition(b"\0")[0] if index in positions else arg for index, arg in enumerate(args)]
+
+
+def has_tokens(syntax: str, words: int) -> bool:
+    """Return whether `syntax` has a token after the `words` words that name the command."""
+    arguments = "".join(syntax.split(maxsplit=words)[words:])
+    return arguments != arguments.lower()
+
+
+def _run_matcher(syntax: str, words: int, args: Sequence[bytes], key_positions: Container[int]) -> _RequestMatcher:
+    """Match the request `args` with `syntax`, and return the matcher with its results."""
     arguments = parse_syntax(syntax, words)
     matcher = _RequestMatcher(args, key_positions, {token.encode() for token in list_tokens(arguments)})
     matcher.match_sequence(arguments, words)
-    return matcher.matches
+    return matcher
 
 
 def list_tokens(arguments: Iterable[Argument]) -> list[str]:
@@ -52,6 +69,7 @@ class _RequestMatcher:
         """Prepare to match `args`. A list of keys ends with `key_positions`, and any other list at one of `tokens`."""
         self._args, self._key_positions, self._tokens = args, key_positions, tokens
         self.matches: Matches = {}
+        self.token_positions: set[int] = set()
 
     def match_sequence(self, arguments: Iterable[Argument], index: int) -> int:
         """Match `arguments`: the positional ones in order, and the options between them in any order."""
@@ -80,9 +98,10 @@ class _RequestMatcher:
         """Match the token of `argument` and its value, with the repetitions of that."""
         args = self._args
         if argument.token:
-            if index >= len(args) or not _is_token(args[index], (argument.token.encode(),)):
+            if index >= len(args) or not is_token(args[index], (argument.token.encode(),)):
                 return 0
             self.matches.setdefault(argument.token, []).append(args[index])
+            self.token_positions.add(index)
             index += 1
         if argument.type == "pure-token":
             return index
@@ -95,7 +114,11 @@ class _RequestMatcher:
         """Return whether the request has another value of the repeatable `argument` at `index`."""
         if argument.type == "key":
             return index in self._key_positions
-        return index < len(self._args) and not _is_token(self._args[index], self._tokens)
+        if index >= len(self._args):
+            return False
+        if argument.type == "block" and not argument.token and (first := argument.arguments[0].token):
+            return is_token(self._args[index], (first.encode(),))
+        return not is_token(self._args[index], self._tokens)
 
     def _match_value(self, argument: Argument, index: int) -> int:
         """Match what follows the token of `argument`: one value, a block, or the longest of its alternatives."""
@@ -109,6 +132,6 @@ class _RequestMatcher:
         return index + 1
 
 
-def _is_token(arg: bytes, tokens: Container[bytes]) -> bool:
-    """Return whether `arg` is one of the upper-case `tokens`, ignoring case. A long value is not copied."""
-    return arg[:64].upper() in tokens
+def is_token(arg: bytes, tokens: Container[bytes]) -> bool:
+    """Return whether `arg` is one of the upper-case `tokens`, ignoring case and anything from a NUL byte on."""
+    return arg[:64].partition(b"\0")[0].upper() in tokens

@@ -127,3 +127,15 @@ def test_fix_keeps_all_keys_of_a_half_moved_slot(nodes, client, kind, moved):
         until(lambda: run("restore-discarded", source.address, "--yes"), "restored", 30, interval_s=0.2)
         run("dismiss-discarded", source.address, "--yes")
     check(nodes, kind, client, values)
+
+
+def test_valkey_cli_reshards_and_rebalances_atomically(nodes, client):
+    source, target = (nodes.nodes[index].execute("CLUSTER", "MYID").decode() for index in (0, 1))
+    slots, flag = list_slots(nodes, 0), "--cluster-use-atomic-slot-migration"
+    values = fill(client, slots[:3])
+    with incrementing(client, values):
+        run_tool(nodes, "valkey", "reshard", "--cluster-from", source, "--cluster-to", target, "--cluster-slots", 500, flag)
+        assert list_slots(nodes, 0) == slots[500:]
+        run_tool(nodes, "valkey", "rebalance", flag)
+    assert all(len(list_slots(nodes, index)) in (5461, 5462) for index in range(3))
+    assert {key: int(client.get(key)) for key in values} == values

@@ -1,0 +1,59 @@
+"""Accept a token that ends at a NUL byte, as Redis and Valkey do, because they compare tokens as C strings.
+
+valkey-cli relies on that: it sends SLOTSRANGE with its terminator. Handlers compare whole arguments, so such a request
+fails at first. It is then run again without the terminators, which leaves all other requests and all values as they are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import wraps
+
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.key_flags import find_keys_and_flags
+from hashslot.node.protocol.registry import Args, Command, CommandGroup
+from hashslot.node.protocol.resp import Reply
+from hashslot.node.state.context import Context
+from hashslot.node.text.syntax_matching import has_tokens, trim_tokens
+
+
+def accept_terminated_tokens(groups: Iterable[CommandGroup]) -> None:
+    """Make each core command in `groups` that has tokens accept them with a NUL byte and anything after it."""
+    for group in groups:
+        for parent in group.commands:
+            for command in (parent, *parent.subcommands.values()):
+                if command.group != "module" and has_tokens(command.syntax, command.name_length):
+                    _add_second_attempt(command)
+
+
+def _add_second_attempt(command: Command) -> None:
+    """Make `command` run again with trimmed tokens if it fails without having changed anything."""
+    handler = command.handler
+
+    @wraps(handler)
+    def handle_or_trim(ctx: Context, args: Args) -> Reply:
+        dirty = ctx.dirty
+        try:
+            return handler(ctx, args)
+        except CommandError:
+            if ctx.dirty != dirty or ctx.effects is not None or (trimmed := _trim_request(command, args)) is None:
+                raise
+        args[:] = trimmed  # So that MONITOR and the slow log recognize AUTH, and hide the password after it.
+        reply = handler(ctx, args)
+        if ctx.dirty != dirty and ctx.effects is None:
+            ctx.propagate(*args)  # An older replica would reject the request as it was sent.
+        return reply
+
+    command.handler = handle_or_trim
+
+
+def _trim_request(command: Command, args: Args) -> Args | None:
+    """Return `args` with each token ending before its NUL byte, or None if no token has one.
+
+    Also returns None if that changes the keys or their use, because the request has been routed and authorized already.
+    """
+    if not any(0 in arg for arg in args):
+        return None
+    trimmed = trim_tokens(command.syntax, command.name_length, args, set(command.find_key_positions(args)))
+    is_usable = trimmed != args and find_keys_and_flags(command, trimmed) == find_keys_and_flags(command, args)
+    return trimmed if is_usable else None
