@@ -22,6 +22,7 @@ from hashslot.node.commands.json import commands as json_commands
 from hashslot.node.commands.json import values as json_values
 from hashslot.node.commands.lists import blocking as list_blocking
 from hashslot.node.commands.lists import commands as list_commands
+from hashslot.node.commands.lists import moves as list_moves
 from hashslot.node.commands.probabilistic import bloom, count_min, cuckoo, tdigest, top_k
 from hashslot.node.commands.pubsub import commands as pubsub_commands
 from hashslot.node.commands.repeat_checks import add_repeat_checks
@@ -59,6 +60,7 @@ from hashslot.node.commands.streams import info as stream_info
 from hashslot.node.commands.streams import reading as stream_reading
 from hashslot.node.commands.strings import commands as string_commands
 from hashslot.node.commands.strings import conditional, counters, increx, substrings
+from hashslot.node.commands.terminated_tokens import accept_terminated_tokens
 from hashslot.node.commands.time_series import commands as time_series_commands
 from hashslot.node.commands.time_series import queries as time_series_queries
 from hashslot.node.commands.transactions import commands as transaction_commands
@@ -82,6 +84,7 @@ GROUPS = [
     hyperloglog_commands.group,
     list_commands.group,
     list_blocking.group,
+    list_moves.group,
     set_commands.group,
     sorted_set_commands.group,
     sorted_set_ranges.group,
@@ -142,6 +145,7 @@ GROUPS = [
     search_internal.group,
 ]
 add_repeat_checks(GROUPS)
+accept_terminated_tokens(GROUPS)
 add_reply_changes(GROUPS)
 
 TEST_ONLY_GROUPS = [rehearse.group, sentinel.group]

@@ -71,7 +71,7 @@ _COUNT_CHECKED_MAX = 1 << 23
 """The handlers refuse higher counts themselves."""
 _READING_WHOLE_KEYS = """
     mget json.mget xread xreadgroup bitop pfcount pfmerge cms.merge tdigest.merge
-    sdiff sdiffstore sinter sintercard sinterstore sunion sunionstore
+    sdiff sdiffcard sdiffstore sinter sintercard sinterstore sunion sunioncard sunionstore
     zdiff zdiffstore zinter zintercard zinterstore zunion zunionstore
 """
 _CHECKS: dict[str, Check] = {

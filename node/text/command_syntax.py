@@ -56,6 +56,7 @@ _INTEGER_NAMES = (
     " startslot endslot"
     " cluster-bus-port version replicationid-offset samples stop rank num-matches limit ms entries-read entries-added"
     " numids numranges num-vertices numfields integer idmp-duration idmp-maxsize ifdeq-digest ifdne-digest index size bits"
+    " exactly maxcount maxsize"
 )
 _SYMBOL_NAMES = {"=": "equal", "~": "approximately", "*": "auto-id", "$": "new-id"}
 """Tokens that are symbols, and their names in COMMAND DOCS."""
@@ -63,7 +64,7 @@ _EMPTY = '""'
 """The empty string as an alternative to an argument (MIGRATE)."""
 _INTEGERS = frozenset(_INTEGER_NAMES.split())
 _INTEGER_INCREMENTS = frozenset(("INCRBY", "HINCRBY"))
-_BLOCKING_COMMANDS = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
+_BLOCKING_COMMANDS = ("BLPOP", "BRPOP", "BLMOVE", "BLMOVEM", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
 """Their timeout is a number of seconds with an optional fraction."""
 _BY_SCORE = ("ZCOUNT", "ZRANGEBYSCORE", "ZREVRANGEBYSCORE", "ZREMRANGEBYSCORE")
 

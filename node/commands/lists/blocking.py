@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from hashslot.node.commands.arguments import parse_timeout_ms
 from hashslot.node.commands.lists.commands import (
+    KEYS_MOVE,
     move_element,
     parse_direction,
     parse_lmpop_arguments,
@@ -23,7 +24,6 @@ group = CommandGroup("list")
 
 _BLOCKING_WRITE = Flag.WRITE | Flag.BLOCKING
 _KEYS = (KeySpec("RW access delete", last=-2),)
-_KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 _KEYS_COUNTED = (KeySpec("RW access delete", begin=2, count_at=0),)
 _TIMEOUT_HISTORY = (("6.0.0", "`timeout` can be fractional."),)
 
@@ -77,7 +77,7 @@ def brpop(ctx: Context, args: Args) -> Reply:
     "BLMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
     arity=6,
     flags=_BLOCKING_WRITE | Flag.DENYOOM,
-    keys=_KEYS_MOVE,
+    keys=KEYS_MOVE,
     since="6.2.0",
     summary="Works like LMOVE, but blocks while the source list is empty.",
 )
@@ -99,7 +99,7 @@ def blmove(ctx: Context, args: Args) -> Reply:
     "BRPOPLPUSH source destination timeout",
     arity=4,
     flags=_BLOCKING_WRITE | Flag.DENYOOM,
-    keys=_KEYS_MOVE,
+    keys=KEYS_MOVE,
     since="2.2.0",
     summary="Works like RPOPLPUSH, but blocks while the source list is empty.",
     history=_TIMEOUT_HISTORY,

@@ -26,7 +26,7 @@ group = CommandGroup("list")
 _READ = Flag.READONLY
 _WRITE = Flag.WRITE | Flag.DENYOOM
 _FAST_WRITE = Flag.WRITE | Flag.DENYOOM | Flag.FAST
-_KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
+KEYS_MOVE = (KeySpec("RW access delete"), KeySpec("RW insert", begin=2))
 KEYS_COUNTED = (KeySpec("RW access delete", begin=1, count_at=0),)
 """Key specs for `numkeys key [key ...]`, where elements are popped from the first non-empty list."""
 
@@ -34,7 +34,7 @@ _PUSH_COMPLEXITY = "O(1) for one element, O(N) for N."
 _MULTIPLE_ELEMENTS_HISTORY = "Accepts more than one `element`."
 _IS_HEAD_BY_DIRECTION = {b"LEFT": True, b"RIGHT": False}
 _POP_EVENTS = {True: "lpop", False: "rpop"}
-_PUSH_EVENTS = {True: "lpush", False: "rpush"}
+PUSH_EVENTS = {True: "lpush", False: "rpush"}
 _RANK_ZERO = (
     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from"
     " the end of the list"
@@ -75,7 +75,7 @@ def _execute_push(ctx: Context, args: Args, head: bool, create: bool = True) -> 
     values = args[2:]
     list_value.push(values, head, ctx.node.config)
     ctx.dirty += len(values)
-    ctx.notify(_PUSH_EVENTS[head], key)
+    ctx.notify(PUSH_EVENTS[head], key)
     return list_value.count
 
 
@@ -115,7 +115,7 @@ def move_element(ctx: Context, source: bytes, destination: bytes, from_head: boo
         destination_list = List()
         ctx.set(destination, destination_list)
     destination_list.push([value], to_head, limits)
-    ctx.notify(_PUSH_EVENTS[to_head], destination)
+    ctx.notify(PUSH_EVENTS[to_head], destination)
     record_pop(ctx, source, source_list, from_head, 1)
     return value
 
@@ -294,7 +294,7 @@ def pop_for_lmpop(ctx: Context, key: bytes, list_value: List, head: bool, count:
     "LMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT>",
     arity=5,
     flags=_WRITE,
-    keys=_KEYS_MOVE,
+    keys=KEYS_MOVE,
     since="6.2.0",
     summary="Pops an element from one end of a list and pushes it onto one end of another.",
 )
@@ -308,7 +308,7 @@ def lmove(ctx: Context, args: Args) -> Reply:
     "RPOPLPUSH source destination",
     arity=3,
     flags=_WRITE,
-    keys=_KEYS_MOVE,
+    keys=KEYS_MOVE,
     since="1.2.0",
     summary="Pops the last element of a list and pushes it onto the head of another.",
     deprecated_since="6.2.0",

@@ -342,6 +342,24 @@ def _compute_union(ctx: Context, keys: list[bytes]) -> list[bytes]:
     return union([set_value for set_value in _lookup_sets(ctx, keys) if set_value is not None])
 
 
+def _parse_cardinality_request(args: Args, *, allows_approx: bool = False) -> tuple[list[bytes], int]:
+    """Return the keys of SINTERCARD, SUNIONCARD or SDIFFCARD, and its LIMIT, which is 0 if there is none.
+
+    Raises: CommandError if an argument is invalid.
+    """
+    count = parse_numkeys(args, 1)
+    if count > len(args) - 2:
+        raise CommandError("ERR Number of keys can't be greater than number of args")
+    limit = 0
+    options = OptionReader(args, 2 + count)
+    for option in options:
+        if option == b"LIMIT":
+            limit = parse_integer(options.next_value(), "ERR LIMIT can't be negative", low=0)
+        elif option != b"APPROX" or not allows_approx:
+            raise CommandError(SYNTAX)
+    return args[2 : 2 + count], limit
+
+
 def _store_result(ctx: Context, key: bytes, event: str, result: Set) -> int:
     """Store the set `result` at `key`, send the keyspace notification `event`, and return the set's size.
 
@@ -381,16 +399,7 @@ def sinter(ctx: Context, args: Args) -> Reply:
 )
 def sintercard(ctx: Context, args: Args) -> Reply:
     """Handle SINTERCARD: reply with the number of members that all given sets share, counting at most up to LIMIT."""
-    count = parse_numkeys(args, 1)
-    if count > len(args) - 2:
-        raise CommandError("ERR Number of keys can't be greater than number of args")
-    limit: int | None = 0
-    options = OptionReader(args, 2 + count)
-    for option in options:
-        if option != b"LIMIT":
-            raise CommandError(SYNTAX)
-        limit = parse_integer(options.next_value(), "ERR LIMIT can't be negative", low=0)
-    return len(_compute_intersection(ctx, args[2 : 2 + count], limit or 0))
+    return len(_compute_intersection(ctx, *_parse_cardinality_request(args)))
 
 
 @group.command(
@@ -434,6 +443,28 @@ def sunion(ctx: Context, args: Args) -> Reply:
 
 
 @group.command(
+    "SUNIONCARD numkeys key [key ...] [APPROX] [LIMIT limit]",
+    arity=-3,
+    flags=_READ,
+    keys=_KEYS_COUNTED,
+    since="8.10.0",
+    summary="Counts the members in the union of sets. LIMIT stops counting early.",
+    complexity=_ALL_SETS_COMPLEXITY,
+)
+def sunioncard(ctx: Context, args: Args) -> Reply:
+    """Handle SUNIONCARD: reply with the number of distinct members, at most LIMIT. It is exact even with APPROX."""
+    keys, limit = _parse_cardinality_request(args, allows_approx=True)
+    sets = sorted((set_value for set_value in _lookup_sets(ctx, keys) if set_value is not None), key=len, reverse=True)
+    count = len(sets[0]) if sets else 0
+    others: set[bytes] = set()
+    for set_value in sets[1:]:
+        if 0 < limit <= count + len(others):
+            break
+        others.update(difference(set_value, sets[:1]))
+    return min(count + len(others), limit or LONG_MAX)
+
+
+@group.command(
     "SUNIONSTORE destination key [key ...]",
     arity=-3,
     flags=_WRITE,
@@ -463,6 +494,22 @@ def sdiff(ctx: Context, args: Args) -> Reply:
     return OrderedSet(
         () if first is None else difference(first, [set_value for set_value in others if set_value is not None])
     )
+
+
+@group.command(
+    "SDIFFCARD numkeys key [key ...] [LIMIT limit]",
+    arity=-3,
+    flags=_READ,
+    keys=_KEYS_COUNTED,
+    since="8.10.0",
+    summary="Counts the members of the first set that are in none of the others, at most up to LIMIT.",
+    complexity=_ALL_SETS_COMPLEXITY,
+)
+def sdiffcard(ctx: Context, args: Args) -> Reply:
+    keys, limit = _parse_cardinality_request(args)
+    first, *others = _lookup_sets(ctx, keys)
+    members = [] if first is None else difference(first, [set_value for set_value in others if set_value is not None])
+    return min(len(members), limit or LONG_MAX)
 
 
 @group.command(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from msgspec import Struct, field
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_timeout_ms
@@ -16,6 +18,7 @@ from hashslot.node.commands.streams.common import (
     propagate_group_position,
     propagate_new_consumer,
 )
+from hashslot.node.commands.streams.reply_limit import ReplyLimit
 from hashslot.node.protocol.changes import NewOptions, NewUsage
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
@@ -36,6 +39,8 @@ _UNDELIVERED_NEEDS_GROUP = (
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
 )
 
+_LIMIT_OPTIONS = NewOptions("8.10.0", "MAXCOUNT MAXSIZE")
+
 _RETRY_MS = 10
 """The shortest polling interval for a blocked XREADGROUP with CLAIM; it applies when min-idle-time is lower."""
 
@@ -48,6 +53,7 @@ class StreamReadRequest(Struct):
 
     - `args` is the request with "$" replaced by an actual ID, to be run again after blocking.
     - `count` limits the entries per stream; 0 means no limit.
+    - `limit` applies MAXCOUNT and MAXSIZE to this attempt, and is None without them.
     - `block_ms` is None if the request does not block, and 0 if it blocks without a timeout.
     - `claim_idle_ms` is the min-idle-time of the CLAIM option, or None without it.
     - `after_ids` holds, for each of `keys`, the ID after which to read.
@@ -57,6 +63,7 @@ class StreamReadRequest(Struct):
     group: bytes | None = None
     consumer: bytes = b""
     count: int = 0
+    limit: ReplyLimit | None = None
     block_ms: int | None = None
     claim_idle_ms: int | None = None
     no_ack: bool = False
@@ -96,18 +103,27 @@ def _parse_options(ctx: Context, request: StreamReadRequest, args: Args, is_grou
     Return the index in `args` of the first key, or 0 if STREAMS is missing.
     """
     options = OptionReader(args, 1)
+    limits: dict[bytes, int] = {}
     for option in options:
         remaining = options.count_remaining()
         if option == b"BLOCK" and remaining:
             request.block_ms = parse_integer_timeout_ms(options.next_value(), ctx.now_ms)
         elif option == b"COUNT" and remaining:
             request.count = max(0, options.next_integer())
+        elif option in (b"MAXCOUNT", b"MAXSIZE") and remaining:
+            limits[option] = options.next_integer()
+            if limits[option] <= 0:
+                raise CommandError(f"ERR {option.decode()} must be a positive integer")
         elif option == b"STREAMS" and remaining:
             if remaining & 1:
                 name, sign = ("xreadgroup", ">") if is_group_read else ("xread", "$")
                 raise CommandError(
                     f"ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."
                 )
+            if limits:
+                if limits.get(b"MAXCOUNT", request.count) < request.count:
+                    raise CommandError("ERR MAXCOUNT must be greater than or equal to COUNT")
+                request.limit = ReplyLimit(limits.get(b"MAXCOUNT", 0), limits.get(b"MAXSIZE", 0))
             return len(args) - remaining
         elif option == b"GROUP" and remaining >= 2:
             if not is_group_read:
@@ -175,8 +191,7 @@ def _resolve_start_id(ctx: Context, request: StreamReadRequest, key: bytes, inde
 def read_streams(ctx: Context, request: StreamReadRequest) -> NamedPairs | None:
     """Try an XREAD or XREADGROUP `request` once, and return (key, entries) pairs, or None if there is no data.
 
-    Streams with nothing to deliver are left out. Keeps no state between attempts, so a blocked client is served by
-    calling this again.
+    Streams with nothing to deliver are left out. So are those after the one in which MAXCOUNT or MAXSIZE is reached.
     """
     results = NamedPairs()
     for key, after_id in zip(request.keys, request.after_ids, strict=True):
@@ -186,12 +201,24 @@ def read_streams(ctx: Context, request: StreamReadRequest) -> NamedPairs | None:
         if request.group is not None:
             encoded = _read_for_group(ctx, request, key, after_id)
         elif stream.length and stream.last_valid_id() > after_id:
-            encoded = encode_range(stream, after_id + 1, ID_MAX, request.count)
+            encoded = encode_range(stream, after_id + 1, ID_MAX, _limit_count(request, stream, after_id + 1, request.count))
         else:
             encoded = None
         if encoded is not None:
             results.append((key, encoded))
+            if request.limit is not None:
+                request.limit.add_stream(key)
+                if request.limit.is_reached:
+                    break
     return results or None
+
+
+def _limit_count(request: StreamReadRequest, stream: Stream, low: int, count: int) -> int:
+    """Return `count` (0: all), lowered to the entries of `stream` from the ID `low` on that fit into the reply.
+
+    There must be such an entry, and the limit must not have been reached yet.
+    """
+    return count if request.limit is None else request.limit.admit_range(stream, low, count)
 
 
 def _read_for_group(
@@ -213,13 +240,14 @@ def _read_for_group(
         propagate_new_consumer(ctx, key_and_group, consumer)
     if after_id != UNDELIVERED_ID:
         ctx.dirty += 1
-        return _read_consumer_history(ctx, stream, group, consumer, after_id, request.count)
+        return _read_consumer_history(ctx, stream, group, consumer, after_id, request)
     if request.claim_idle_ms is not None:
         return _claim_and_read(ctx, request, key_and_group, stream, group, consumer)
     if not has_new_entries:
         return None
     ctx.dirty += 1
-    low, count = group.last_id + 1, request.count
+    low = group.last_id + 1
+    count = _limit_count(request, stream, low, request.count)
     encoded = stream.render_range(low, ID_MAX, count, encode_entry)
     _deliver_new_entries(ctx, key_and_group, stream, group, consumer, stream.list_ids(low, ID_MAX, count), request.no_ack)
     return join_encoded_array(encoded)
@@ -235,15 +263,17 @@ def _claim_and_read(
     """
     assert request.claim_idle_ms is not None
     results: list[Reply] = []
-    for entry_id in group.pop_longest_idle(ctx.now_ms - request.claim_idle_ms, request.count, stream.__contains__):
+    admit = None if request.limit is None else partial(request.limit.admit_entry, stream)
+    for entry_id in group.pop_longest_idle(ctx.now_ms - request.claim_idle_ms, request.count, stream.__contains__, admit):
         delivery = group.get_delivery(entry_id)
         idle_and_count = max(0, ctx.now_ms - delivery.reported_ms), delivery.deliveries
         delivery = group.assign(entry_id, consumer, ctx.now_ms, delivery.deliveries + 1)
         propagate_delivery(ctx, key_and_group, group, format_id(entry_id), delivery)
         results.append(_encode_entry_with_delivery(stream, entry_id, *idle_and_count))
     low, remaining = group.last_id + 1, request.count - len(results)
-    if stream.length and stream.last_valid_id() >= low and (remaining > 0 or not request.count):
-        entry_ids = stream.list_ids(low, ID_MAX, max(0, remaining))
+    has_room = (remaining > 0 or not request.count) and not (request.limit is not None and request.limit.is_reached)
+    if stream.length and stream.last_valid_id() >= low and has_room:
+        entry_ids = stream.list_ids(low, ID_MAX, _limit_count(request, stream, low, max(0, remaining)))
         results += [_encode_entry_with_delivery(stream, entry_id, 0, 0) for entry_id in entry_ids]
         _deliver_new_entries(ctx, key_and_group, stream, group, consumer, entry_ids, request.no_ack)
     if not results:
@@ -287,21 +317,23 @@ def _deliver_new_entries(
 
 
 def _read_consumer_history(
-    ctx: Context, stream: Stream, group: ConsumerGroup, consumer: Consumer, after_id: int, count: int
+    ctx: Context, stream: Stream, group: ConsumerGroup, consumer: Consumer, after_id: int, request: StreamReadRequest
 ) -> list[Reply]:
-    """Return up to `count` (0: all) of the consumer's pending entries after `after_id`, and count them as redelivered.
+    """Return the consumer's pending entries after `after_id`, within the limits of `request`, and redeliver them.
 
     An entry that was deleted from the stream is returned as its ID and nil.
     """
     results: list[Reply] = []
     for entry_id in consumer.pending.iter_ids_from(after_id + 1):
+        if request.limit is not None and not request.limit.admit_entry(stream, entry_id):
+            break
         encoded = stream.render_entry(entry_id, encode_entry)
         if encoded is None:
             results.append([format_id(entry_id), NULL_ARRAY])
         else:
             group.assign(entry_id, consumer, ctx.now_ms, group.get_delivery(entry_id).deliveries + 1)
             results.append(EncodedArray(encoded))
-        if len(results) == count:
+        if len(results) == request.count:
             break
     return results
 
@@ -341,12 +373,12 @@ def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: in
 
 
 @group.command(
-    "XREAD [COUNT count] [BLOCK milliseconds] STREAMS <key [key ...] id [id ...]>",
+    "XREAD [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] STREAMS <key [key ...] id [id ...]>",
     arity=-4,
     flags=Flag.READONLY | Flag.BLOCKING | Flag.MOVABLEKEYS,
     keys=(KeySpec("RO access", begin=1, keyword="STREAMS", last=-1, limit=2),),
     since="5.0.0",
-    changes=(NewUsage("7.4.0", lambda used: b"+" in used.get("id", ()), INVALID_ID, marker="+"),),
+    changes=(NewUsage("7.4.0", lambda used: b"+" in used.get("id", ()), INVALID_ID, marker="+"), _LIMIT_OPTIONS),
     summary="Reads the entries after an ID from one or more streams. BLOCK waits for new entries.",
     complexity=(
         "O(N) per stream for N returned entries, so O(1) with a small COUNT. Each XADD costs O(M) for M blocked clients."
@@ -358,13 +390,13 @@ def xread(ctx: Context, args: Args) -> Reply:
 
 
 @group.command(
-    "XREADGROUP GROUP <group consumer> [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK]"
-    " STREAMS <key [key ...] id [id ...]>",
+    "XREADGROUP GROUP <group consumer> [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds]"
+    " [CLAIM min-idle-time] [NOACK] STREAMS <key [key ...] id [id ...]>",
     arity=-7,
     flags=Flag.WRITE | Flag.BLOCKING | Flag.MOVABLEKEYS,
     keys=(KeySpec("RO access", begin=4, keyword="STREAMS", last=-1, limit=2),),
     since="5.0.0",
-    changes=(NewOptions("8.4.0", "CLAIM"),),
+    changes=(NewOptions("8.4.0", "CLAIM"), _LIMIT_OPTIONS),
     summary="Delivers new entries to a consumer, or redelivers its pending ones. BLOCK waits for new entries.",
     complexity=(
         "O(M) per stream for M returned entries, so O(1) with a small COUNT. Each XADD costs O(N) for N blocked clients."

@@ -116,13 +116,15 @@ class ConsumerGroup:
             heappush(self._idle_heap, (time_ms, entry_id))
         return delivery
 
-    def pop_longest_idle(self, latest_ms: int, count: int, exists: Callable[[int], bool]) -> list[int]:
+    def pop_longest_idle(
+        self, latest_ms: int, count: int, exists: Callable[[int], bool], admit: Callable[[int], bool] | None = None
+    ) -> list[int]:
         """Return the IDs of up to `count` (0 for all) pending entries delivered at or before `latest_ms`, longest idle
         first.
 
         An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream. The returned entries stay
         pending, but are popped off the group's heap of idle times, so the caller must `assign` each to a consumer
-        again. Takes O(log N) each once the heap is built.
+        again. Takes O(log N) each once the heap is built. The list ends before the first ID that `admit` refuses.
         """
         ids: list[int] = []
         while (
@@ -131,8 +133,12 @@ class ConsumerGroup:
             and (not count or len(ids) < count)
         ):
             assert self._idle_heap is not None
-            _, entry_id = heappop(self._idle_heap)
-            if not ids or ids[-1] != entry_id:  # An entry assigned twice in one millisecond appears twice.
+            entry_id = oldest[1]
+            is_new = not ids or ids[-1] != entry_id  # An entry assigned twice in one millisecond appears twice.
+            if is_new and admit is not None and not admit(entry_id):
+                break
+            heappop(self._idle_heap)
+            if is_new:
                 ids.append(entry_id)
         return ids
 

@@ -83,6 +83,7 @@ def process_stream(client: Client) -> None:
 
 BLOCKING_COMMANDS = (
     ("BLPOP q 0", "RPUSH q a b"), ("BRPOP r q 0", "LPUSH q a"), ("BLMOVE q r LEFT RIGHT 0", "RPUSH q a"),
+    ("BLMOVEM q r LEFT LEFT 0 EXACTLY 2 BULK", "RPUSH q a b c"),
     ("BRPOPLPUSH q r 0", "RPUSH q a"), ("BLMPOP 0 2 r q LEFT COUNT 2", "RPUSH q a b c"), ("BZPOPMIN q 0", "ZADD q 1 a 2 b"),
     ("BZPOPMAX q r 0", "ZADD q 1 a"), ("BZMPOP 0 1 q MAX", "ZADD q 1 a 2 b"), ("XREAD BLOCK 0 STREAMS q 0", "XADD q 1 a b"),
     ("XREADGROUP GROUP g c BLOCK 0 STREAMS q >", "XADD q 1 a b"),

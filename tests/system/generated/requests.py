@@ -14,8 +14,12 @@ from tests.support.engines.request_templates import GENERATORS, Args, Template, 
 
 _MORE_TEMPLATES = {
     "h": "HEXPIRE {h} {ttl} {fields}|HPEXPIRE {h} {ttl_ms} {fields}|HPERSIST {h} {fields}",
+    "l": """LMOVEM {l} {l} {end} {end}|LMOVEM {l} {l} {end} {end} COUNT {count} OBO
+        LMOVEM {l} {l} {end} {end} EXACTLY {count} BULK""",
+    "t": "SUNIONCARD 2 {t} {t} APPROX LIMIT {count}|SDIFFCARD 2 {t} {t}",
     "p": "PFDEBUG TODENSE {p}",
-    "x": "XCFGSET {x} IDMP-DURATION 3600|XIDMPRECORD {x} p {member} {id}|XADD {x} IDMP p {member} * a 1",
+    "x": """XCFGSET {x} IDMP-DURATION 3600|XIDMPRECORD {x} p {member} {id}|XADD {x} IDMP p {member} * a 1
+        XREAD MAXCOUNT {count} STREAMS {x} {x} 0 0|XREADGROUP GROUP {group} c MAXSIZE 60 STREAMS {x} >""",
     "j": """JSON.MSET {j} $ {json} {j} $ {json}|JSON.MERGE {j} $ {json}|JSON.FORGET {j} $.k1|JSON.CLEAR {j} $.k0
         JSON.SET {j} $ [1,[2,3.5],true,"a"]|JSON.ARRINSERT {j} $ 0 {small}|JSON.ARRPOP {j}|JSON.ARRTRIM {j} $ 0 {small}
         JSON.NUMINCRBY {j} $..* 0.1|JSON.NUMMULTBY {j} $[0] 3|JSON.NUMPOWBY {j} $[0] 2|JSON.TOGGLE {j} $..*

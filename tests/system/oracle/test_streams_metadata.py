@@ -66,6 +66,7 @@ def _normalize_argument(argument: Any) -> tuple[Any, ...]:
 
 _ADDED = {
     ("pure-token", "KEEPREF", (), ()), ("integer", "CLAIM", ("optional",), ()), ("string", "IDMPAUTO", (), ()),
+    ("integer", "MAXCOUNT", ("optional",), ()), ("integer", "MAXSIZE", ("optional",), ()),
 }  # fmt: skip
 """The arguments that Redis 8 added."""
 
@@ -78,4 +79,4 @@ def test_arguments_match_valkey(servers: ReferenceServers, name: str) -> None:
     ours = reply_to_python(parse_single_reply(Harness().wire(*request, protocol=3)))[name].get("arguments", [])
     shapes = [shape for shape in map(_normalize_argument, ours) if not ({shape, *shape[3]} & _ADDED)]
     assert shapes == list(map(_normalize_argument, theirs))
-    assert (len(shapes) < len(ours)) == (name in ("xadd", "xtrim", "xreadgroup"))
+    assert (len(shapes) < len(ours)) == (name in ("xadd", "xtrim", "xread", "xreadgroup"))
