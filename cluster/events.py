@@ -54,7 +54,7 @@ class SlotsClosed(Struct, frozen=True):
 
 
 class DataDropped(Struct, frozen=True):
-    """CLUSTER RESET was run on a replica: delete all keys."""
+    """A replica has left its shard by CLUSTER RESET or CLUSTER REPLICATE NO ONE: delete all keys and functions."""
 
 
 class StateChanged(Struct, frozen=True):

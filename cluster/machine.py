@@ -550,7 +550,7 @@ class ClusterMachine(ClusterCore):
         roles.update_role(self, sender, header)
         claims.on_verified_ping(self, sender, header, current, now_ms)
         handovers.on_status(self, sender, status, current, now_ms)
-        roles.step_down_if_replaced(self, sender)
+        roles.follow_successor_without_slots(self, sender, now_ms)
         if self.sync.is_in_use:
             self.sync.must_announce |= sender.verified_header is None  # It has not been sent a status yet.
         if self.votes:

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.catalog import Stamp
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.events import ClusterError, DataDropped, Effect, Level
+from hashslot.cluster.events import ClusterError, Effect, Level
 from hashslot.cluster.failover import manual_failover
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.ownership import handovers, setslot
@@ -22,12 +22,16 @@ from hashslot.cluster.resharding.migration import CANNOT_CLAIM_ERROR
 from hashslot.cluster.resharding.migration_events import OwnershipStatus
 from hashslot.cluster.resharding.migration_job import MigrationJob
 from hashslot.cluster.slotmap import ALL_SLOTS, SlotGrant, bits_to_slots, slots_to_bits
-from hashslot.cluster.synchronous import sync_epochs
+from hashslot.cluster.synchronous import sync_epochs, sync_queries
 from hashslot.gossip import handshake
 from hashslot.gossip.ids import Address, NodeId, ShardId, is_id, random_id
-from hashslot.gossip.members import FAIL, Member
+from hashslot.gossip.members import FAIL, PFAIL, Member
 
 _PORT_MAX = 65_535
+_LAST_COPY_ERROR = (
+    "ERR This replica is in the in-sync set and has lost its primary, so it may have the last copy of acknowledged writes. "
+    "Promote it with CLUSTER FAILOVER FORCE, or delete its data with CLUSTER RESET"
+)
 
 
 class ClusterOperations:
@@ -111,6 +115,23 @@ class ClusterOperations:
         roles.replicate(core, primary)
         return self._finish_step(now_ms)
 
+    def leave_shard(self, now_ms: int) -> list[Effect]:
+        """CLUSTER REPLICATE NO ONE: make this replica an empty primary in a new shard. A primary stays as it is.
+
+        Raises: ClusterError if this replica may have the last copy of a synchronous shard's acknowledged writes.
+        """
+        core = self._core
+        if core.myself.is_primary:
+            return []
+        is_member = sync_queries.get_required_epoch(core, core.myself) and sync_queries.is_in_sync(core, core.myself)
+        primary = core.shard_primary(core.myself)
+        if is_member and primary.slot_count and (primary.flags & (PFAIL | FAIL) or not core.replication_link.connected):
+            raise ClusterError(_LAST_COPY_ERROR)
+        core.outbox.log(Level.NOTICE, "Leaving the shard to become an empty primary (user request).")
+        roles.leave_shard(core)
+        core.gossip.broadcast_pong(now_ms)
+        return self._finish_step(now_ms)
+
     def failover(self, mode: FailoverMode, now_ms: int) -> list[Effect]:
         """CLUSTER FAILOVER: start replacing this node's primary. `mode` is the default, FORCE or TAKEOVER.
 
@@ -160,9 +181,10 @@ class ClusterOperations:
             raise ClusterError("ERR CLUSTER RESET can't be called with master nodes containing keys")
         self._assign(ALL_SLOTS, None)
         if myself.is_replica:
-            roles.become_primary(core)
-            core.outbox.put(DataDropped())
-        myself.shard_id, core.handovers = ShardId(random_id(core.random)), Handovers()
+            roles.leave_shard(core)
+        else:
+            myself.shard_id = ShardId(random_id(core.random))
+        core.handovers = Handovers()
         core.slotmap.close_all_slots()
         for member in list(core.gossip.members.others()):
             core.gossip.remove_member(member)

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
-from hashslot.cluster.events import Level, RoleChanged
+from hashslot.cluster.events import DataDropped, Level, RoleChanged
 from hashslot.cluster.failover.failover_state import (
     Challenge,
     DataHistory,
     DataOrigin,
+    Election,
     RecoveryStage,
     RestartRecovery,
     Succession,
 )
 from hashslot.cluster.synchronous import sync_epochs
-from hashslot.gossip.ids import ShardId
+from hashslot.gossip.ids import ShardId, random_id
 from hashslot.gossip.members import MIGRATE_TO, MYSELF, PRIMARY, REPLICA, Member
 from hashslot.gossip.messages import BusHeader
 from hashslot.gossip.sync_status import SyncStage
@@ -94,8 +96,10 @@ def follow_new_primary(core: ClusterCore) -> None:
     The demotion may be the first news of a failover. The slots have then been reassigned already, so the successor's
     own claim would not make this replica switch.
     """
-    successor = core.myself.primary and core.myself.primary.primary
-    if successor is not None and successor is not core.myself and successor.is_voter:
+    former = core.myself.primary
+    if former is None or (successor := former.primary) is None or successor is core.myself:
+        return
+    if successor.is_voter or _has_replaced(successor, former):
         core.outbox.log(
             Level.NOTICE, f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {successor.display_name}"
         )
@@ -189,12 +193,28 @@ def replicate(core: ClusterCore, primary: Member) -> None:
     core.outbox.mark_changed()
 
 
-def become_primary(core: ClusterCore) -> None:
+def become_primary(core: ClusterCore, *, changes_shard: bool = False) -> None:
     """Turn this replica into a primary."""
     set_primary_role(core, core.myself)
     core.history = DataHistory(DataOrigin.LIVE)
-    _end_previous_role(core, changes_shard=False)
+    _end_previous_role(core, changes_shard=changes_shard)
     core.outbox.put(RoleChanged(None))
+
+
+def leave_shard(core: ClusterCore) -> None:
+    """Turn this replica into the empty primary of a new shard.
+
+    It keeps nothing that it held in case it would replace its primary. Under the old shard ID it could be given that shard's
+    slots, and as a primary it would commit that shard's pending handovers.
+    """
+    set_shard(core.myself, ShardId(random_id(core.random)))
+    core.slotmap.close_all_slots()
+    core.slotmap.imports.clear()
+    core.handovers.pending.clear()
+    core.election = Election()
+    core.end_manual_failover()
+    become_primary(core, changes_shard=True)
+    core.outbox.put(DataDropped())
 
 
 def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
@@ -206,12 +226,26 @@ def _end_previous_role(core: ClusterCore, *, changes_shard: bool) -> None:
     sync_epochs.on_role_changed(core, changes_shard=changes_shard)
 
 
-def step_down_if_replaced(core: ClusterCore, sender: Member) -> None:
-    """Replicate `sender` if it has replaced this primary, which owns no slots that it could have lost to `sender`."""
-    myself, status = core.myself, sender.sync
-    if myself.slot_count or myself.is_replica or sender.is_replica or sender.shard_id != myself.shard_id:
+def _has_replaced(successor: Member, former: Member) -> bool:
+    """Return whether `successor` has been promoted in the shard of `former`, and has the higher config epoch."""
+    is_promoted = successor.is_primary and successor.was_promoted and successor.shard_id == former.shard_id
+    return is_promoted and successor.config_epoch > former.config_epoch
+
+
+def follow_successor_without_slots(core: ClusterCore, sender: Member, now_ms: int) -> None:
+    """Replicate `sender` if it has replaced the primary of this node's shard, which owns no slots that it could have lost.
+
+    If `sender` is instead this primary's predecessor, and has taken a higher epoch unheard, outbid it. Otherwise the shard
+    would keep two primaries, and its first slots would go to the one that has not imported their keys.
+    """
+    myself, status, head = core.myself, sender.sync, core.shard_primary(core.myself)
+    if head.slot_count or head is sender or sender.is_replica or sender.shard_id != myself.shard_id:
         return
     is_serving = status is not None and status.stage in (SyncStage.PENDING, SyncStage.ACTIVE)
-    is_elected = sender.slot_count and sender.was_promoted and sender.config_epoch > myself.config_epoch
-    if is_elected or (core.sync.stage is SyncStage.FENCED and is_serving):
+    is_predecessor = sender.id == core.succession.predecessor and not sender.slot_count
+    if is_predecessor and sender.config_epoch >= myself.config_epoch and epochs.may_bump(core, now_ms):
+        core.succession.predecessor = None  # Only once, in case it has the same belief about this node.
+        epochs.bump_config_epoch(core, f"{sender.display_name} has been replaced by this node")
+        core.gossip.broadcast_pong(now_ms)
+    elif _has_replaced(sender, head) or (core.sync.stage is SyncStage.FENCED and is_serving):
         replicate(core, sender)

@@ -80,7 +80,7 @@ def route(
     reads_here = (readonly and not writes) or sharded_pubsub
     serves = owner is myself or (reads_here and myself.is_replica and myself.primary is owner)
     migrating = serves and slot in cluster.slotmap.migrating
-    importing = not migrating and myself.is_primary and slot in cluster.slotmap.importing
+    importing = not migrating and (myself.is_primary or reads_here) and slot in cluster.slotmap.importing
     down = None if cluster.ok else _error_while_down(cluster, writes, sharded_pubsub)
     if down is not None:
         return down

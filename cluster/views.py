@@ -265,8 +265,9 @@ def build_slots_reply(cluster: ClusterView, viewer: ClientProfile) -> list[list[
 
 
 def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict[bytes, object]]:
-    """Return the CLUSTER SHARDS reply: each shard's `slots` (a flat list of range bounds) and `nodes`, with the primary
-    first.
+    """Return the CLUSTER SHARDS reply: each shard's `slots` (a flat list of range bounds), `nodes` and `id`.
+
+    The primary is the first of the nodes.
     """
     shards: dict[str, list[NodeView]] = {}
     by_id = {node.id: node for node in cluster.nodes}
@@ -274,7 +275,7 @@ def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict
         if not node.flags & NodeFlag.HANDSHAKE:
             shards.setdefault(_shard_key(node, by_id), []).append(node)
     replies: list[dict[bytes, object]] = []
-    for members in shards.values():
+    for shard, members in shards.items():
         members.sort(key=lambda node: (bool(node.flags & NodeFlag.REPLICA), node.id))
         ranges = sorted(slots for node in members for slots in node.slots)
         entries = [_build_shard_node(cluster, node, viewer) for node in members]
@@ -282,7 +283,7 @@ def build_shards_reply(cluster: ClusterView, viewer: ClientProfile) -> list[dict
             for node, entry in zip(members, entries, strict=True):
                 alone = b"primary" if in_sync else b"only-copy"
                 entry[b"sync"] = alone if node is members[0] else b"in-sync" if node.id in in_sync else b"out-of-sync"
-        replies.append({b"slots": [slot for slots in ranges for slot in slots], b"nodes": entries})
+        replies.append({b"slots": [slot for slots in ranges for slot in slots], b"nodes": entries, b"id": shard.encode()})
     return replies
 
 
@@ -320,18 +321,22 @@ def _build_shard_node(cluster: ClusterView, node: NodeView, viewer: ClientProfil
 def format_state_fields(cluster: ClusterView) -> bytes:
     """Return the first part of CLUSTER INFO, which describes the cluster's state."""
     assigned = {node.id: sum(end - start + 1 for start, end in node.slots) for node in cluster.nodes}
-    failed = sum(assigned[node.id] for node in cluster.nodes if node.flags & NodeFlag.FAIL)
-    suspected = sum(
+    failed = [assigned[node.id] for node in cluster.nodes if node.flags & NodeFlag.FAIL]
+    suspected = [
         assigned[node.id] for node in cluster.nodes if node.flags & NodeFlag.PFAIL and not node.flags & NodeFlag.FAIL
-    )
+    ]
     total = sum(assigned.values())
     own_epochs = [node.config_epoch for node in cluster.nodes if node.flags & NodeFlag.MYSELF]
     lines = [
         f"cluster_state:{'ok' if cluster.cluster_ok else 'fail'}",
         f"cluster_slots_assigned:{total}",
-        f"cluster_slots_ok:{total - failed - suspected}",
-        f"cluster_slots_pfail:{suspected}",
-        f"cluster_slots_fail:{failed}",
+        f"cluster_slots_ok:{total - sum(failed) - sum(suspected)}",
+        f"cluster_slots_pfail:{sum(suspected)}",
+        f"cluster_slots_fail:{sum(failed)}",
+        f"cluster_nodes_pfail:{len(suspected)}",
+        f"cluster_nodes_fail:{len(failed)}",
+        f"cluster_voting_nodes_pfail:{sum(1 for slots in suspected if slots)}",
+        f"cluster_voting_nodes_fail:{sum(1 for slots in failed if slots)}",
         f"cluster_known_nodes:{len(cluster.nodes)}",
         f"cluster_size:{sum(1 for slots in assigned.values() if slots)}",
         f"cluster_current_epoch:{cluster.current_epoch}",

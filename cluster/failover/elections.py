@@ -56,14 +56,15 @@ def advance_election(core: ClusterCore, now_ms: int) -> None:
     """Drive this replica's failover election: schedule it, request votes when due, or retry. Called after every event.
 
     An election runs if the primary has failed, if a manual failover may start, or if the primary has restarted with
-    less data or is isolated. Otherwise the election state is reset.
+    less data or is isolated. A primary without slots is replaced only on request, or if it is fenced. Otherwise
+    the election state is reset.
     """
     election, myself, manual = core.election, core.myself, core.manual_failover
     primary = myself.primary
-    if primary is None or not myself.is_replica or not (primary.slot_count or restarts.is_fenced(primary)):
+    is_manual = manual.can_start
+    if primary is None or not myself.is_replica or not (primary.slot_count or is_manual or restarts.is_fenced(primary)):
         reset_election(core)
         return
-    is_manual = manual.can_start
     overrides_lease = isolated_primary.should_replace(core, primary, now_ms) or core.challenge.is_open
     if not (primary.is_failed or is_manual or overrides_lease):
         reset_election(core)

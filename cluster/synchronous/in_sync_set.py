@@ -18,7 +18,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease
 from hashslot.cluster.synchronous import sync_queries, sync_state
-from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, CountedReplica, Membership
+from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, CountedReplica, Membership, RoundPhase
 from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, Member
@@ -69,10 +69,13 @@ def get_committed_offset(core: ClusterCore) -> int:
 def is_synchronous(core: ClusterCore) -> bool:
     """Return whether this node's replies must wait for the committed offset.
 
-    A new primary without slots has no voters to confirm it yet, but must accept the cluster's functions before it joins.
+    Those of a new shard without slots do not, until its first sync epoch is confirmed and it can have an in-sync set. Its
+    primary must accept the cluster's functions before it joins, and answer the CLUSTER REPLICATE NO ONE that has created it.
     """
+    sync = core.sync
     if core.myself.is_primary:
-        return core.sync.stage is not SyncStage.OFF and bool(core.sync.won or sync_queries.may_have_keys(core))
+        is_new = not sync.won or (sync.phase is RoundPhase.CONFIRMATION and not sync.preceding)
+        return sync.stage is not SyncStage.OFF and (not is_new or sync_queries.may_have_keys(core))
     return bool(sync_queries.get_required_epoch(core, core.myself))
 
 

@@ -324,10 +324,14 @@ class Node:
 
     # Clients ------------------------------------------------------------------------------------------------------
 
-    def new_client(self) -> Client:
-        """Create and register the `Client` for a new connection, with the next client ID."""
-        client = Client(self._next_client_id, self.databases[0], self.context.now_ms)
+    def create_unregistered_client(self) -> Client:
+        """Return a `Client` with the next client ID."""
         self._next_client_id += 1
+        return Client(self._next_client_id - 1, self.databases[0], self.context.now_ms)
+
+    def new_client(self) -> Client:
+        """Create and register the `Client` for a new connection."""
+        client = self.create_unregistered_client()
         self.users.assign_default_user(client)
         self.clients[client.id] = client
         return client

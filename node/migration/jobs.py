@@ -132,6 +132,8 @@ class SlotMigrations:
         """The monotonic clock on which all job times are based."""
         self.import_bytes = self.export_bytes = 0
         """Total bytes transferred over migration connections (INFO stats)."""
+        self.export_clients: dict[int, Client] = {}
+        """The connections to the targets of exports, by client ID. They are clients only for CLIENT LIST and KILL."""
         self._senders: dict[ExportJob, ExportSender] = {}
         self._imports_by_client: dict[int, ImportJob] = {}
         self._client_seen_ms: dict[int, int] = {}
@@ -264,6 +266,7 @@ class SlotMigrations:
         """
         self._imports_by_client[client.id] = job
         client.mark_as_primary()
+        client.migration_flag = "i"
 
         def discard_reply(value: resp.Reply) -> bytes:
             """Encode every reply to a slot import's source as b"", so that the source receives no replies.
@@ -403,9 +406,13 @@ class SlotMigrations:
         cluster = self._core.cluster
         if cluster is not None and (cluster.slotmap.migrating or cluster.slotmap.importing):
             self._core.io.apply_effects(cluster.operations.close_open_slots(self._core.io.monotonic_ms()))
+        self.end_mirrored_imports("Full resynchronization occurred")
+
+    def end_mirrored_imports(self, reason: str) -> None:
+        """Mark as failed, for `reason`, the jobs with which this node mirrors its primary's slot imports."""
         for job in self.active_jobs(ImportJob):
             assert isinstance(job, ImportJob)
-            self.on_primary_finished_import(job, Stage.FAILED, "Full resynchronization occurred")
+            self.on_primary_finished_import(job, Stage.FAILED, reason)
 
     def on_source_message(self, client: Client, message: SyncSlotsMessage) -> None:
         """Advance the slot import that `client` is sending, on a CLUSTER SYNCSLOTS `message` such as SNAPSHOT-EOF or

@@ -29,6 +29,7 @@ from hashslot.gossip.codec import (
 from hashslot.gossip.fields import CodecError
 from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import Message
+from hashslot.gossip.outbox import message_type
 from hashslot.node.assembly.node import Node
 from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.base.logs import NOTICE, log
@@ -255,8 +256,7 @@ class ClusterBus:
         )
         self._custody = node.migrations.cleaner.custody
         self._custody.attach_config_file(self._persist_if_possible)
-        for name in _WATCHED_SETTINGS:
-            node.config.on_change(name, self._on_setting_changed)
+        node.config.after_change(_WATCHED_SETTINGS, self._apply_settings)
 
     def attach_native(self, native: NativeBus) -> None:
         """Let the native engine deliver the pub/sub messages that arrive on new links."""
@@ -478,8 +478,7 @@ class ClusterBus:
         """
         self._cluster.outbox.count_bytes(message, size, received=True)
         debug = self._node.debug
-        kind = getattr(message, "type", None)
-        if debug.drop_packet_filter >= 0 and kind is not None and int(kind) == debug.drop_packet_filter:
+        if debug.drop_packet_filter >= 0 and message_type(message) == debug.drop_packet_filter:
             self._cluster.outbox.count_received(message)
             if debug.close_link_on_drop:
                 link.abort()
@@ -606,11 +605,14 @@ class ClusterBus:
         self._node.blocking.recheck_routing()
 
     def _on_data_dropped(self, effect: events.DataDropped) -> None:
-        """Delete all keys in all databases, because CLUSTER RESET was run on this replica."""
+        """Delete all keys and functions, and end the imports of the shard that this replica has left."""
         node = self._node
+        node.migrations.end_mirrored_imports("This node has left the target's shard")
         node.flush_databases(node.databases)
         node.replication.change_id()  # A partial resync with the former primary would not bring the keys back.
         node.propagator.propagate_within_shard(node.databases[0], [b"FLUSHALL"])  # Nor may the AOF, as it does in Redis.
+        node.libraries.clear()
+        node.propagator.propagate_within_shard(node.databases[0], [b"FUNCTION", b"FLUSH"])
 
     def _pause_writes(self, effect: events.PauseWrites) -> None:
         """Pause client writes until `effect.until_ms` for a manual failover.
@@ -677,21 +679,12 @@ class ClusterBus:
         """Deliver a pub/sub message from the bus to local subscribers."""
         self._node.deliver_message(effect.channel, effect.message, effect.sharded)
 
-    def _on_setting_changed(self, value: object) -> str | None:
-        """Schedule passing the new settings to the cluster state machine, after CONFIG SET has changed one of them.
-
-        Always returns None, which accepts the new `value`.
-        """
-        # The new value is final only after all listeners have accepted it.
-        self._loop.call_soon(self._apply_settings)
-        return None
-
     def _apply_settings(self) -> None:
         """Pass the current cluster settings to the state machine."""
         settings = build_cluster_settings(self._node.config)
         # The bus port stays when the client port changes.
         updated = replace(settings, bus_port=self._cluster.settings.bus_port)
-        self.apply_effects(self._cluster.reconfigure(updated, monotonic_ms()))
+        self._run_machine(lambda now_ms: self._cluster.reconfigure(updated, now_ms))
 
 
 _WATCHED_SETTINGS = (

@@ -24,11 +24,13 @@ from hashslot.node.net import clock
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.connection import Connection
 from hashslot.node.net.peer_pool import PeerPool, build_auth_request, find_peer_address
+from hashslot.node.net.sockets import init_client_socket, tolerate_reset
 from hashslot.node.net.transports import NodeConnection, TransportFactory
 from hashslot.node.net.unread import UnreadInput
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY
+from hashslot.node.state.client import Client
 from hashslot.node.state.core import NodeCore
 from hashslot.node.state.node_io import CONTROL_TIMEOUT_S, PeerFailure, PeerReply
 from hashslot.node.state.scheduler import BUDGET_NS, Scheduler
@@ -58,13 +60,14 @@ class MigrationLinks:
         peers: PeerPool,
         connections: dict[int, Connection],
         is_stream_congested: Callable[[], bool],
+        create_client: Callable[[], Client],
     ) -> None:
         """Register this object with `migrations` as the opener of the connections that atomic slot migrations need.
 
-        `connections` maps client IDs to their connections.
+        `connections` maps client IDs to their connections. `create_client` returns a client that the node does not serve.
         """
         self._core, self._transports, self._peers = core, transports, peers
-        self._loop = transports.loop
+        self._loop, self._create_client = transports.loop, create_client
         self._connections, self._is_stream_congested = connections, is_stream_congested
         self._migrations = migrations
         self._migrations.network = self
@@ -79,7 +82,7 @@ class MigrationLinks:
 
     def connect_to_target(self, job: ExportJob) -> None:
         """Start connecting, in the background, to the node that receives the slots of the outgoing migration `job`."""
-        link, config = _ExportLink(self._core, self._migrations, job), self._core.config
+        link, config = _ExportLink(self._core, self._migrations, job, self._create_client()), self._core.config
         if (address := find_peer_address(self._core, job.target)) is None:
             self._loop.call_soon(link.abort, OSError("target node not found"))
             return
@@ -99,7 +102,8 @@ class MigrationLinks:
             transport = connection.transport
             sock = transport.get_extra_info("socket")
             if sock is not None:
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
+                with tolerate_reset():
+                    sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
             transport.set_protocol(
                 _ImportLink(connection, self._core.io.scheduler, self._migrations, self._is_stream_congested, self._native)
             )
@@ -218,9 +222,9 @@ class _ExportLink(NodeConnection):
     It reads the handshake replies, then the target's CLUSTER SYNCSLOTS messages.
     """
 
-    def __init__(self, core: NodeCore, migrations: SlotMigrations, job: ExportJob) -> None:
-        """Create the protocol for the connection over which the migration `job` sends its slots to the target node."""
-        self._core = core
+    def __init__(self, core: NodeCore, migrations: SlotMigrations, job: ExportJob, client: Client) -> None:
+        """Create the protocol with which the migration `job` sends its slots. `client` stands for it in CLIENT LIST."""
+        self._core, self._client = core, client
         self._job = job
         self._migrations = migrations
         self._parser = hiredis.Reader()
@@ -244,6 +248,7 @@ class _ExportLink(NodeConnection):
         if not self._job.in_progress:
             self._close()
             return
+        self._list_as_client()
         self._migrations.on_export_connected(
             self._job, self.write, self.transport.get_write_buffer_size, self._close, self._target
         )
@@ -253,6 +258,13 @@ class _ExportLink(NodeConnection):
             self._step(migration.StageReached(Stage.READING_AUTH))
         else:
             self._query_features()
+
+    def _list_as_client(self) -> None:
+        """Show this connection in CLIENT LIST, and let CLIENT KILL close it, which fails the migration."""
+        client = self._client
+        init_client_socket(client, self.transport, self._core.config)
+        client.migration_flag, client.user, client.close = "E", "(superuser)", self.transport.abort
+        self._migrations.export_clients[client.id] = client
 
     def _query_features(self) -> None:
         """Offer the extensions, and ask whether the target has idempotent producers. ESTABLISH follows that answer."""
@@ -275,12 +287,15 @@ class _ExportLink(NodeConnection):
     def _close(self) -> None:
         """Abort the connection to the slot migration's target, without notifying the migration."""
         self._closed = True
+        self._migrations.export_clients.pop(self._client.id, None)
+        self._client.detach()
         self._unread.close()
         self.abandon()
 
     def data_received(self, data: bytes) -> None:
         """Parse and handle each complete RESP message from the migration's target. Invalid RESP fails the migration."""
         self._core.io.clock_ms()
+        self._client.last_seen_ms = self._core.now_ms
         self._parser.feed(data)
         try:
             while not self._closed and (reply := self._parser.gets()) is not False:

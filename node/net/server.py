@@ -100,7 +100,13 @@ class NodeServer:
         self._migrate_pool = MigrateConnectionPool(node.core, node.key_transit, node.memory.transfers, transports)
         self._peer_pool = PeerPool(node.core, node.memory.working, transports)
         migration_links = MigrationLinks(
-            node.core, node.migrations, transports, self._peer_pool, self.connections, self._is_stream_congested
+            node.core,
+            node.migrations,
+            transports,
+            self._peer_pool,
+            self.connections,
+            self._is_stream_congested,
+            node.create_unregistered_client,
         )
         self._debug_sessions = DebugSessions(self.node, self.connections)
         self.restart = False

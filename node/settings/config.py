@@ -57,6 +57,7 @@ class Config(
     def __init__(self, directory: str = "") -> None:
         """Create a configuration with every setting at its default, and `dir` set to `directory` or the current one."""
         self._listeners: dict[str, list[Listener]] = {}
+        self._callbacks: list[tuple[frozenset[str], Callable[[], None]]] = []
         self.user_lines: list[tuple[str, ...]] = []
         self.renamed_commands: list[tuple[str, str]] = []
         self.module_lines: list[tuple[str, ...]] = []
@@ -101,6 +102,10 @@ class Config(
         name = BY_NAME[setting.lower()].name if isinstance(setting, str) else setting.name
         self._listeners.setdefault(name, []).append(listener)
 
+    def after_change(self, names: Iterable[str], callback: Callable[[], None]) -> None:
+        """Call `callback` once after each CONFIG SET that has changed any of the settings `names`, and was not vetoed."""
+        self._callbacks.append((frozenset(BY_NAME[name].attribute for name in names), callback))
+
     def set_many(self, values: Mapping[str, str] | Sequence[tuple[str, str]], *, local: bool = True) -> None:
         """Set all of `values` or none of them, as CONFIG SET does.
 
@@ -122,6 +127,10 @@ class Config(
         except ConfigError:
             self.__dict__.update(old_values)
             raise
+        changed = [attribute for attribute, old in old_values.items() if self.__dict__[attribute] != old]
+        for attributes, callback in self._callbacks:
+            if not attributes.isdisjoint(changed):
+                callback()
 
     def _resolve_names(self, pairs: Sequence[tuple[str, str]], local: bool) -> list[tuple[str, AnySetting, str]]:
         """Look up the name in each (name, value) pair and return (lower-case name, setting, value) triples.

@@ -190,6 +190,7 @@ class Client:
 
     While the client is blocked, `blocked_key_count` is the number of keys it waits for, and `arg_bytes` is the size of
     its request. `is_controller` says whether it has logged in with the launcher's secret (`node/access/launcher_login.py`).
+    `migration_flag` marks the connection of an atomic migration in CLIENT LIST: "E" on the source, and "i" on the target.
     """
 
     __slots__ = (
@@ -221,6 +222,7 @@ class Client:
         "lib_name",
         "lib_version",
         "local_address",
+        "migration_flag",
         "name",
         "native_safe_flags",
         "native_transport",
@@ -254,7 +256,7 @@ class Client:
         self.id = client_id
         self.database = database
         self.created_ms = self.last_seen_ms = now_ms
-        self.address = self.local_address = ""
+        self.address = self.local_address = self.migration_flag = ""
         self.ip = ""
         """The peer's IP, or "" for a Unix socket. It can determine which node addresses the client is given."""
         self.fd = -1

@@ -157,6 +157,7 @@ class MachineFuzzer:
             lambda: operations.meet(random.choice(IPS), 7000, 17000, now_ms),
             lambda: operations.forget(node, now_ms),
             lambda: operations.replicate(node, False, now_ms),
+            lambda: operations.leave_shard(now_ms),
             lambda: operations.reset(random.random() < 0.3, False, now_ms),
             lambda: operations.add_slots([slot], now_ms) if self.cluster.slot_owner(slot) is None else [],
             lambda: operations.del_slots([slot], now_ms),

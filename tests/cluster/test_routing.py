@@ -138,9 +138,13 @@ def test_replica_redirects_reads_of_a_migrating_slot_like_its_primary(keys: KeyP
     assert route_request(cluster, THEIRS, sharded=True) == "here"
 
 
-def test_replica_does_not_serve_an_importing_slot() -> None:
+def test_replica_serves_an_importing_slot_only_to_reads_after_readonly_and_asking() -> None:
     cluster = replica_with_open_slots(importing={2 * THIRD: B})
     assert route_request(cluster, 2 * THIRD, ALL, asking=True).startswith("MOVED ")
+    assert route_request(cluster, 2 * THIRD, ALL, readonly=True).startswith("MOVED ")
+    assert route_request(cluster, 2 * THIRD, ALL, readonly=True, asking=True, writes=True).startswith("MOVED ")
+    assert route_request(cluster, 2 * THIRD, ALL, readonly=True, asking=True) == "here"
+    assert route_request(cluster, 2 * THIRD, HALF, readonly=True, asking=True).startswith("TRYAGAIN ")
 
 
 @pytest.mark.parametrize("way", ["importing", "migrating"])

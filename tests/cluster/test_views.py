@@ -203,6 +203,7 @@ def test_cluster_shards_reply() -> None:
                     b"health": b"online",
                 },
             ],
+            b"id": NODE_A.shard_id.encode(),
         },
         {
             b"slots": [11, 12],
@@ -217,6 +218,7 @@ def test_cluster_shards_reply() -> None:
                     b"health": b"online",
                 },
             ],
+            b"id": (NODE_B.shard_id or B).encode(),
         },
     ]
     assert list(nodes_of(build_shards_reply(CLUSTER, IP)[0])[0]) == [
@@ -295,6 +297,10 @@ def test_info_of_a_node_alone() -> None:
         "cluster_slots_ok:1",
         "cluster_slots_pfail:0",
         "cluster_slots_fail:0",
+        "cluster_nodes_pfail:0",
+        "cluster_nodes_fail:0",
+        "cluster_voting_nodes_pfail:0",
+        "cluster_voting_nodes_fail:0",
         "cluster_known_nodes:1",
         "cluster_size:1",
         "cluster_current_epoch:0",
@@ -317,7 +323,7 @@ def test_info_counts_messages_by_type_and_slots_by_health() -> None:
     received = {MessageType.PING: 16, MessageType.PUBLISHSHARD: 1, MessageType.FAILOVER_AUTH_REQUEST: 3}
     suspected = replace(NODE_B, flags=NodeFlag.PRIMARY | NodeFlag.PFAIL)
     dead = NodeView(NodeId("1" * 40), Address("1.1.1.1", 1, 2), NodeFlag.PRIMARY | NodeFlag.FAIL, slots=((100, 109),))
-    view = make_view(NODE_A, suspected, dead, NODE_C, cluster_ok=True)
+    view = make_view(NODE_A, suspected, dead, replace(NODE_C, flags=NodeFlag.REPLICA | NodeFlag.FAIL), cluster_ok=True)
     counters = BusCounters(sent, received, 7, {MessageType.PING: 2300}, {MessageType.PUBLISHSHARD: 70})
     assert format_info_reply(view, counters).decode().split("\r\n") == [
         "cluster_state:ok",
@@ -325,6 +331,10 @@ def test_info_counts_messages_by_type_and_slots_by_health() -> None:
         "cluster_slots_ok:23",
         "cluster_slots_pfail:2",
         "cluster_slots_fail:10",
+        "cluster_nodes_pfail:1",
+        "cluster_nodes_fail:2",
+        "cluster_voting_nodes_pfail:1",
+        "cluster_voting_nodes_fail:1",
         "cluster_known_nodes:4",
         "cluster_size:3",
         "cluster_current_epoch:3",

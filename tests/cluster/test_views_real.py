@@ -117,9 +117,9 @@ def test_cluster_slots_and_shards_match_a_real_server(reference: ReferenceServer
     assert reference.execute("CONFIG", "SET", "cluster-preferred-endpoint-type", kind.value) == b"OK"
     assert build_slots_reply(reference.view, ClientProfile(kind)) == reference.execute("CLUSTER", "SLOTS")
     theirs = reference.execute("CLUSTER", "SHARDS")
-    for shard in theirs:
-        shard.pop(b"id", None)  # Valkey 9 includes the shard ID, and Redis 7.2 does not.
     ours = build_shards_reply(reference.view, ClientProfile(kind))
+    for shard in () if b"id" in theirs[0] else ours:
+        del shard[b"id"]  # Valkey 9 includes the shard ID, and Redis does not.
     # Servers list shards in hash table order. Compare them as text, because field order is visible in RESP2.
     assert sorted(map(repr, ours)) == sorted(map(repr, theirs))
 

@@ -16,11 +16,12 @@ from hashslot.cluster.events import ClusterError, Effect
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId
+from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.topology_cache import build_cached
 from hashslot.node.commands.help import container_help
 from hashslot.node.migration.setslot_batch import format_save_error
-from hashslot.node.protocol.changes import NewReply
+from hashslot.node.protocol.changes import NewArity, NewOptions, NewReply
 from hashslot.node.protocol.errors import NOT_CLUSTERED, SYNTAX, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, Handler
 from hashslot.node.protocol.resp import OK, Reply, Verbatim
@@ -171,6 +172,7 @@ def slots(ctx: Context, args: Args) -> Reply:
     summary="Describes every shard: its slots, and its nodes with their state.",
     complexity="O(N) for N nodes.",
     hints=NONDETERMINISTIC,
+    changes=(NewReply(NOT_IN_REDIS, lambda shards: [{b"slots": one[b"slots"], b"nodes": one[b"nodes"]} for one in shards]),),
 )
 def shards(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTER SHARDS: reply with the slots and the nodes of each shard."""
@@ -328,15 +330,25 @@ def forget(ctx: Context, args: Args) -> Reply:
 
 
 @subcommand(
-    "CLUSTER REPLICATE node-id",
-    arity=3,
+    "CLUSTER REPLICATE <node-id | NO ONE>",
+    arity=-3,
     flags=ADMIN_FLAGS,
     since="3.0.0",
-    summary="Makes this node a replica of a primary.",
+    summary="Makes this node a replica of a primary. NO ONE makes a replica an empty primary.",
+    changes=(NewArity(NOT_IN_REDIS, before=3), NewOptions(NOT_IN_REDIS, "NO ONE")),
 )
 def replicate(ctx: Context, args: Args) -> Reply:
-    """Handle CLUSTER REPLICATE: make this node a replica of the given primary. Fails on a primary with slots or keys."""
+    """Handle CLUSTER REPLICATE: make this node a replica of the given primary. Fails on a primary with slots or keys.
+
+    With NO ONE, a replica deletes its data and becomes the primary of a new shard, as in Valkey.
+    """
     cluster = require_cluster(ctx)
+    if len(args) > 4:
+        raise subcommand_arity_error(args)
+    if len(args) == 4:
+        if (args[2].upper(), args[3].upper()) != (b"NO", b"ONE"):
+            raise CommandError(SYNTAX)
+        return run_cluster_operation(ctx, lambda: cluster.operations.leave_shard(ctx.node.io.monotonic_ms()))
     return run_cluster_operation(
         ctx, lambda: cluster.operations.replicate(parse_node_id(args[2]), has_keys(ctx), ctx.node.io.monotonic_ms())
     )

@@ -7,6 +7,7 @@ slot from its beginning.
 
 from __future__ import annotations
 
+import re
 from functools import cache, lru_cache
 
 from hashslot.cluster.slots import key_slot
@@ -28,6 +29,8 @@ _NO_LAYOUT = b"0"
 _SLOT_BITS = 14
 _MAX_SLOTS_PER_CALL = 2048
 """The most slots, including empty ones, that one call visits."""
+_GLOB_SPECIAL = re.compile(rb"[*?\[\\]")
+_FIRST_HASH_TAG = re.compile(rb"[^{]*\{[^}]+\}")
 
 
 def _encode_tag(bits: int) -> bytes:
@@ -76,6 +79,12 @@ def _format_cursor(layout: bytes, slot: int, position: int) -> bytes:
     return b"%b-{%b}-%d" % (layout, find_tag_for_slot(slot), position)
 
 
+def _find_pattern_slot(pattern: bytes) -> int | None:
+    """Return the slot of all keys that match the glob `pattern`, or None if they can be in several slots."""
+    literal = _GLOB_SPECIAL.split(pattern, maxsplit=1)[0]
+    return key_slot(literal) if literal == pattern or _FIRST_HASH_TAG.match(literal) else None
+
+
 @group.command(
     "CLUSTERSCAN cursor [MATCH match-pattern] [COUNT count] [TYPE type] [SLOT slot]",
     arity=-2,
@@ -91,15 +100,21 @@ def clusterscan(ctx: Context, args: Args) -> Reply:
     """Handle CLUSTERSCAN: reply with the next cursor and a batch of keys, like SCAN but across the whole cluster.
 
     Slots are scanned in order. The cursor's hash tag routes the client's next call to the owner of the slot to scan.
+    If the pattern fixes the hash tag, only its slot is scanned.
     """
     require_cluster(ctx)
     options = parse_scan_options(ctx, args, allow_slot=True)
-    only_slot = options.slot
-    if args[1] == b"0":
-        return [_format_cursor(_NO_LAYOUT, only_slot or 0, 0), []]
-    layout, slot, position = _parse_cursor(args[1])
-    if only_slot is not None and slot != only_slot:
+    is_start = args[1] == b"0"
+    layout, slot, position = (_NO_LAYOUT, options.slot or 0, 0) if is_start else _parse_cursor(args[1])
+    if options.slot not in (None, slot):
         raise CommandError("ERR Cursor slot mismatch with SLOT argument")
+    only_slot = _find_pattern_slot(options.pattern)
+    if only_slot is None:
+        only_slot = options.slot
+    elif only_slot < slot or options.slot not in (None, only_slot):
+        return [b"0", []]
+    if is_start or only_slot not in (None, slot):
+        return [_format_cursor(_NO_LAYOUT, only_slot or 0, 0), []]
     own_layout = ctx.node.identity.run_id[:8].encode()
     position, keys = position if layout == own_layout else 0, list[bytes]()
     database, last = ctx.database, slot + _MAX_SLOTS_PER_CALL

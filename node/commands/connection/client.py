@@ -15,6 +15,7 @@ from hashslot.node.commands.connection.client_filters import (
     FILTER_SYNTAX,
     VALKEY_FILTERS,
     format_client_flags,
+    get_listed_clients,
     select_clients,
 )
 from hashslot.node.commands.connection.commands import validate_client_name
@@ -322,8 +323,8 @@ def client_list(ctx: Context, args: Args) -> Reply:
     """Handle CLIENT LIST: reply with one line of text for each connection that matches the optional filters."""
     ctx.client.last_request = args[:2]
     if len(args) == 2:
-        return Verbatim(_format_client_list(ctx.node.clients.values(), ctx))
-    clients, client_ids = ctx.node.clients, [parse_int(text) for text in args[3:]]
+        return Verbatim(_format_client_list(get_listed_clients(ctx).values(), ctx))
+    clients, client_ids = get_listed_clients(ctx), [parse_int(text) for text in args[3:]]
     if client_ids and args[2].lower() == b"id" and client_ids[0] is None:
         raise CommandError("ERR Invalid client ID")
     if client_ids and args[2].lower() == b"id" and None not in client_ids:
@@ -364,7 +365,7 @@ def client_kill(ctx: Context, args: Args) -> Reply:
     """
     if len(args) == 3:
         address = args[2].decode("utf-8", "surrogateescape")
-        victims = [client for client in ctx.node.clients.values() if client.address == address]
+        victims = [client for client in get_listed_clients(ctx).values() if client.address == address]
         if not victims:
             raise CommandError(errors.CLIENT_GONE)
         _disconnect_clients(ctx, victims)

@@ -44,7 +44,7 @@ def format_client_flags(client: Client) -> str:
     tracking, transaction = client.tracking, client.transaction
     letters = (
         f"{'O' if client.is_monitor else 'S' if client.is_replica else ''}"
-        f"{'M' if client.is_primary else ''}"
+        f"{client.migration_flag or ('M' if client.is_primary else '')}"
         f"{'P' if client.slow_path_flags & _SUBSCRIBED else ''}"
         f"{'x' if transaction is not None and transaction.requests is not None else ''}"
         f"{'b' if client.blocked_on is not None or client.postponed else ''}"
@@ -60,7 +60,9 @@ def format_client_flags(client: Client) -> str:
 
 
 def get_client_type(client: Client) -> str:
-    """Return the client's type as the TYPE filter names it: master, replica, pubsub or normal."""
+    """Return the client's type as the TYPE filter names it: master, replica, pubsub or normal. An export has none."""
+    if client.migration_flag == "E":
+        return ""
     if client.is_primary:
         return "master"
     if client.is_replica and not client.is_monitor:
@@ -78,6 +80,12 @@ def _parse_client_type(text: bytes) -> str:
     if kind not in _CLIENT_TYPES:
         raise CommandError(f"ERR Unknown client type '{text.decode('utf-8', 'surrogateescape')}'")
     return kind
+
+
+def get_listed_clients(ctx: Context) -> dict[int, Client]:
+    """Return the connections that CLIENT LIST and CLIENT KILL apply to, by client ID."""
+    exports = ctx.node.migrations.export_clients
+    return ctx.node.clients | exports if exports else ctx.node.clients
 
 
 def select_clients(ctx: Context, args: Args, *, skip_me: bool) -> list[Client]:
@@ -106,7 +114,7 @@ def select_clients(ctx: Context, args: Args, *, skip_me: bool) -> list[Client]:
         else:
             filters.append(_build_filter(ctx, name, args[index]))
         index += 1
-    matching = [client for client in ctx.node.clients.values() if all(matches(client) for matches in filters)]
+    matching = [client for client in get_listed_clients(ctx).values() if all(matches(client) for matches in filters)]
     return [client for client in matching if client is not ctx.client] if skip_me else matching
 
 

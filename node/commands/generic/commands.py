@@ -175,6 +175,7 @@ class ScanOptions(Struct):
     count: int = _SCAN_COUNT
     type_filter: str | None = None
     slot: int | None = None
+    pattern: bytes = b"*"
 
 
 def parse_scan_options(ctx: Context, args: Args, *, allow_slot: bool = False) -> ScanOptions:
@@ -191,7 +192,7 @@ def parse_scan_options(ctx: Context, args: Args, *, allow_slot: bool = False) ->
         if option == b"count":
             options.count = parse_scan_count(value)
         elif option == b"match":
-            options.matches = parse_scan_pattern(value)
+            options.pattern, options.matches = value, parse_scan_pattern(value)
         elif option == b"type":
             options.type_filter = value.lower().decode("latin-1")
         elif option == b"slot" and allow_slot:

@@ -221,6 +221,28 @@ class Operations(Operator):
     def add_used_primary(self) -> bool:
         return self.add_primary(was_used=True)
 
+    def detach_replica(self) -> bool:
+        """Make a replica an empty primary, which may get a replica and fail over. Then give it slots, or send it back."""
+        self.start_stopped_nodes()
+        if (primary := self._choose_replicated_primary()) is None:
+            return False
+        world, host = self.world, self.random.choice(self.list_replicas(primary))
+        world.note(f"CLUSTER REPLICATE NO ONE on {host.name}")
+        world.begin_absence(host)
+        world.call(host, "CLUSTER", "REPLICATE", "NO", "ONE")
+        if left := world.call(host, "DBSIZE"):
+            raise Finding("keys left behind", f"{host.name} has {left} keys")
+        self.wait_until_healthy()
+        if self.random.random() < 0.3:
+            world.call(host, "CLUSTER", "REPLICATE", primary.node_id)
+            return True
+        world.call(host, "FUNCTION", "RESTORE", world.call(world.oracle, "FUNCTION", "DUMP"))
+        if self.random.random() < 0.5:
+            self._promote([self._add_node("--replica-of", host)])
+            self.wait_until_healthy()
+        self.run_tool("rebalance", host, "--use-empty-primaries", "--method", "atomic")
+        return True
+
     def remove_node(self) -> bool:
         self.start_stopped_nodes()
         world, primaries = self.world, self.list_primaries()

@@ -174,6 +174,8 @@ def generate_plan(seed: int, *, native: bool = True, processes: bool = False, up
         client_steps += to_steps(["write_under_other_defaults"])
     if flip(0.3) and not upgrade_from:
         steps += to_steps(["move_there_and_back"])
+    if flip(0.3) and features.replicas and not upgrade_from:
+        steps += to_steps(["detach_replica"])
     return Plan(seed, features, client_steps, steps)
 
 

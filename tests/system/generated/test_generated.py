@@ -104,6 +104,11 @@ def test_write_may_be_uncommitted_while_one_of_two_synchronous_primaries_restart
     assert any(require_success(runner, plan).counts.get("UNCOMMITTED") for plan in plans)
 
 
+def test_replica_that_leaves_a_synchronous_shard_answers_while_its_new_shard_wins_an_epoch(runner: Runner) -> None:
+    plan = generate_plan(2262, native=NATIVE)
+    assert require_success(runner, replace(plan, operations=plan.operations[-1:])).counts["detach_replica"]
+
+
 def test_node_joins_an_only_member_that_has_changed_its_address(runner: Runner) -> None:
     plan = generate_plan(662610944, native=NATIVE)
     steps = tuple(step for step in plan.operations if step.name in ("remove_node", "change_addresses", "add_used_primary"))

@@ -145,6 +145,8 @@ def test_replies_of_a_fresh_node_match_real_servers(real: ServerProcess, protoco
         got = execute_in_process(redis, protocol, *[{"ME": our_id, "NOBODY": NOBODY}.get(word, word) for word in args])
         if real.kind == "valkey" and request in VALKEY_DIFFERS:
             continue
+        if (real.kind, request) == ("redis", "INFO"):  # Only Valkey counts failed nodes.
+            got = re.sub(r"cluster_(voting_)?nodes_p?fail:0\r\n", "", normalize_reply(got, our_id))
         if request in ("RESET", "RESET hard"):
             assert resp.OK.encode() in (expected, got) and expected == got
             continue
@@ -236,7 +238,7 @@ def test_subcommand_metadata_matches_real_servers(real: ServerProcess) -> None:
         flags = {item.name.lower() for item in command.flags}  # type: ignore[union-attr]
         if real.kind == "redis" and name.decode() in LATER_FLAGS:
             flags.discard("loading")
-        if (real.kind, name) != ("valkey", b"replicate"):  # It has REPLICATE NO ONE.
+        if (real.kind, name) != ("redis", b"replicate"):  # It lacks REPLICATE NO ONE.
             assert command.arity == metadata[1], name
         assert flags == {item.decode() for item in metadata[2]}, name
         assert list(metadata[3:6]) == [0, 0, 0] and not command.keys, name

@@ -1,0 +1,94 @@
+"""CLUSTER REPLICATE NO ONE, and failovers in shards without slots."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.cluster import epochs
+from hashslot.cluster.events import ClusterError
+from hashslot.cluster.failover.manual_failover import FailoverMode
+from hashslot.cluster.ownership.setslot import SlotAction
+from hashslot.cluster.synchronous import in_sync_set
+from hashslot.gossip.handover_status import Record
+from tests.support.fakes.setslot import run_setslot
+from tests.system.simulation.fault_migrations import SLOTS
+from tests.system.simulation.shards import TIMEOUT_MS, Shard
+
+MODES = pytest.mark.parametrize("is_synchronous", [False, True])
+
+
+def leave_shard(host) -> None:
+    host.apply_effects(host.cluster.operations.leave_shard(host.now_ms))
+
+
+def build_empty_shard(is_synchronous: bool):
+    """Return a cluster, and a primary without slots with its two replicas."""
+    shard = Shard(replicas=2, sync_eligible=is_synchronous)
+    head, *replicas = [hosts[0] for hosts in shard.list_replicas()]
+    leave_shard(head)
+    shard.world.run(500)
+    for replica in replicas:
+        replica.apply_effects(replica.cluster.operations.replicate(head.id, True, replica.now_ms))
+    shard.world.run(TIMEOUT_MS)
+    return shard, head, *replicas
+
+
+@MODES
+def test_replica_that_has_left_is_in_a_new_shard_and_is_not_waited_for(is_synchronous: bool) -> None:
+    shard = Shard(sync_eligible=is_synchronous)
+    leave_shard(shard.replica)
+    name = shard.replica.cluster.shard_name
+    assert name != shard.primary.cluster.shard_name and not shard.replica.cluster.sync.held
+    assert shard.write(shard.primary, TIMEOUT_MS // 2) and not in_sync_set.list_members(shard.primary.cluster)
+    assert all(host.cluster.find_shard_primary(name).id == shard.replica.id for host in shard.world.hosts)
+    shard.primary.pause()
+    shard.world.run(4 * TIMEOUT_MS)
+    assert not shard.replica.cluster.myself.slot_count
+
+
+def test_replica_that_leaves_commits_no_handover_of_its_old_shard_and_closes_its_slots() -> None:
+    shard = Shard()
+    cluster, slot = shard.replica.cluster, SLOTS[0]
+    run_setslot(shard.primary, slot, SlotAction.MIGRATING, shard.voters[0])
+    shard.world.run(200)
+    cluster.handovers.pending[Record(slot, slot, 2, shard.voters[0].cluster.shard_name)] = shard.replica.now_ms
+    assert cluster.slotmap.migrating and cluster.handovers.pending
+    leave_shard(shard.replica)
+    assert not cluster.slotmap.migrating and not cluster.saved_state().pending_handovers
+    shard.world.run(TIMEOUT_MS)
+    assert all(host.cluster.slotmap.owner_of(slot) == shard.primary.id for host in shard.world.hosts)
+
+
+def test_member_that_has_lost_its_primary_does_not_leave_and_is_elected() -> None:
+    shard = Shard()
+    shard.primary.kill()
+    shard.world.run(300)
+    with pytest.raises(ClusterError, match="last copy"):
+        leave_shard(shard.replica)
+    shard.world.run(3 * TIMEOUT_MS)
+    assert shard.write(shard.replica) and shard.has_all_acknowledged(shard.replica)
+
+
+@MODES
+@pytest.mark.parametrize("mode", list(FailoverMode))
+def test_failover_without_slots_leaves_one_primary(is_synchronous: bool, mode: FailoverMode) -> None:
+    shard, head, successor, sibling = build_empty_shard(is_synchronous)
+    shard.fail_over(successor, mode)
+    shard.world.run_until(lambda: head.following[0] == sibling.following[0] == successor.id, TIMEOUT_MS)
+    assert shard.write(shard.primary)
+
+
+@MODES
+def test_primary_without_slots_is_replaced_only_on_request_and_returns_as_a_replica(is_synchronous: bool) -> None:
+    shard, head, successor, sibling = build_empty_shard(is_synchronous)
+    shard.isolate(head)
+    shard.world.run(2 * TIMEOUT_MS)
+    assert successor.cluster.myself.is_replica
+    shard.fail_over(successor, FailoverMode.TAKEOVER if is_synchronous else FailoverMode.FORCE)
+    shard.world.run_until(lambda: sibling.following[0] == successor.id, TIMEOUT_MS)
+    while head.cluster.myself.config_epoch < successor.cluster.myself.config_epoch:
+        epochs.bump_config_epoch(head.cluster, "unheard")
+    head.apply_effects(head.cluster.operations.save_config(head.now_ms))
+    shard.world.network.heal()
+    shard.world.run(4 * TIMEOUT_MS)
+    assert head.following[0] == sibling.following[0] == successor.id
