@@ -550,6 +550,7 @@ NOT_MEASURED = {
     "It always fails, because it is not supported": """
         ft.add ft.del ft.get ft.mget ft.synadd ft.hybrid ft.profile ft.spellcheck ft.dictadd ft.dictdel ft.dictdump
     """,
+    "None of the compared servers has it": "lmovem blmovem sunioncard sdiffcard",
     "It is sent by, or waits for, another server": "migrate restore-asking xidmprecord",
     "It ends the connection, which the benchmark of connections measures": "quit",
 }

@@ -36,6 +36,7 @@ _EXCEPTIONS = {
     "only a primary sends it, and idempotent producers are kept in Python": "xidmprecord",
     "it changes the state of a connection, which Python owns": "auth quit reset",
     "its hash function comes from a Python package": "digest",
+    "no native handler yet: no real server is available to compare with": "lmovem blmovem sunioncard sdiffcard",
     "no native handler yet: it belongs to a module type, not to a core type": """
         vsetattr vcard vdim vemb vgetattr vinfo vlinks
     """,

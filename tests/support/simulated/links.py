@@ -121,6 +121,9 @@ class _KernelSocket:
     def __init__(self, transport: Socket) -> None:
         self._transport = transport
 
+    def fileno(self) -> int:
+        return -1
+
     def dup(self) -> _KernelSocket:
         return self
 

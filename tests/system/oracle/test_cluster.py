@@ -145,6 +145,8 @@ def test_replies_of_a_fresh_node_match_real_servers(real: ServerProcess, protoco
         got = execute_in_process(redis, protocol, *[{"ME": our_id, "NOBODY": NOBODY}.get(word, word) for word in args])
         if real.kind == "valkey" and request in VALKEY_DIFFERS:
             continue
+        if (real.kind, request) == ("redis", "SHARDS"):  # Only Valkey has the shard's ID.
+            got = [shard[:4] if protocol == 2 else {key: shard[key] for key in list(shard)[:2]} for shard in got]
         if (real.kind, request) == ("redis", "INFO"):  # Only Valkey counts failed nodes.
             got = re.sub(r"cluster_(voting_)?nodes_p?fail:0\r\n", "", normalize_reply(got, our_id))
         if request in ("RESET", "RESET hard"):
