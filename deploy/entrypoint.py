@@ -19,7 +19,7 @@ from deploy.image import bitnami_start, grokzen, members, network
 from deploy.image.bitnami import read_bitnami_node
 from deploy.image.health_target import write_target
 from deploy.image.modes import Mode, choose_mode, find_directory, find_option
-from deploy.image.users import leave_root
+from deploy.image.users import find_configured_directory, leave_root
 from deploy.image.variables import GROKZEN_VARIABLES, ContainerConfigError, Variables, read_own_settings
 from hashslot.local.node_options import format_arguments, list_option_names
 from hashslot.node.base.hidden_passwords import hide_passwords
@@ -111,7 +111,8 @@ def prepare_command(command: Sequence[str], variables: Variables) -> list[str]:
         case Mode.BITNAMI_NODE:
             return prepare_bitnami_node(arguments, variables)
         case Mode.SERVER:
-            leave_root(find_directory(["node", *arguments]), arguments, variables.remaining)
+            directory = find_option(arguments, "dir") or find_configured_directory(arguments) or "."
+            leave_root(Path(directory), arguments, variables.remaining)
             write_target({"check": "responds", "awaits_server": "yes"})
             return ["redis-server", *arguments]
         case Mode.SUBCOMMAND:

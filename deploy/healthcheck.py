@@ -51,6 +51,21 @@ def read_recorded_target() -> dict[str, str]:
     return {name: value for name, _, value in (field.partition("=") for field in text.split("\0"))}
 
 
+def become_record_owner() -> None:
+    """If this process is root's, switch to the user who wrote the record, because it names files and sockets to open.
+
+    Without CAP_DAC_OVERRIDE, root could not read the record either.
+    """
+    try:
+        status = os.lstat(get_target_path())
+        if os.geteuid() == 0 and status.st_uid != 0:
+            os.setgroups([group for group in os.getgroups() if group])
+            os.setgid(status.st_gid)
+            os.setuid(status.st_uid)
+    except OSError:  # There is no record, or the container may not change its user.
+        return
+
+
 def judge_status(status: str, check: str) -> str:
     """Return why the result of `fetch_status` fails the `check`, or "" if it passes."""
     if check != "usable" and status:
@@ -118,6 +133,7 @@ def fetch_status(target: Mapping[str, str]) -> str:
 
 def main() -> None:
     """Exit with status 0 if the node is usable; otherwise print the reason and exit with status 1."""
+    become_record_owner()
     target = {
         "check": "usable",
         "host": "127.0.0.1",

@@ -3,19 +3,22 @@
 The image starts as root, as the official one does, because Docker creates the directory of a bind mount for root, and
 another image's volume belongs to that image's user. Unlike the official image, this one changes the owner of no file, so the
 previous image can still use the volume. It runs as the user who has the data instead.
+
+The server can change its data directory, so nothing that it can create there may gain it root at the next start.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import shlex
 import stat
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from deploy.image.variables import warn
+from deploy.image.variables import ContainerConfigError, warn
 
 _DATA_FILE = re.compile(r".+\.(rdb|aof|lock)|appendonly.*|nodes.*\.conf|cluster\.json")
 
@@ -31,9 +34,33 @@ IMAGE_USER = SystemUser(10001, 10001)
 
 
 def get_owner(path: Path) -> SystemUser:
-    """Return the owner of `path`. Raises: OSError if it does not exist."""
-    status = path.stat()
+    """Return the owner of `path`, or of the first link on the way to it that is not root's.
+
+    Raises: OSError if it does not exist.
+    """
+    status = (_find_user_link(path) or path.resolve()).lstat()
     return SystemUser(status.st_uid, status.st_gid)
+
+
+def _find_user_link(path: Path) -> Path | None:
+    """Return the first symbolic link on the way to `path` that is not root's, or None. `path` must exist."""
+    for step in (*reversed(path.absolute().parents), path):
+        if step.is_symlink() and (link := step if step.lstat().st_uid else _find_user_link(step.parent / step.readlink())):
+            return link
+    return None
+
+
+def find_configured_directory(arguments: Sequence[str]) -> Path | None:
+    """Return the `dir` in the configuration file of redis-server's `arguments`, if it exists and is not root's.
+
+    The server may be able to rewrite that file, so it must not name a directory for which the server would stay root.
+    """
+    with suppress(OSError, ValueError, IndexError):
+        if os.path.isfile(arguments[0]):
+            text = Path(arguments[0]).read_text(encoding="utf-8-sig", errors="surrogateescape")
+            directory = Path(shlex.split(re.findall(r"(?im)^\s*dir[ \t]+(.+)", text)[-1])[0])
+            return directory if directory.is_dir() and get_owner(directory).uid else None
+    return None
 
 
 def list_needed_access(directory: Path | None, arguments: Sequence[str]) -> dict[Path, int]:
@@ -42,7 +69,7 @@ def list_needed_access(directory: Path | None, arguments: Sequence[str]) -> dict
     if directory is not None and os.access(directory, os.R_OK):
         for entry in directory.iterdir():
             if _DATA_FILE.fullmatch(entry.name) and entry.exists():
-                for path in (entry, *entry.glob("*")):
+                for path in filter(os.path.exists, (entry, *entry.glob("*"))):
                     needed[path] = os.R_OK if path.suffix == ".rdb" else os.R_OK | os.W_OK
     return needed
 
@@ -51,30 +78,59 @@ def leave_root(directory: Path | None, arguments: Sequence[str], environ: Mappin
     """If this process is root's, switch to a user who can run a server with `arguments` and the data `directory`, if any.
 
     That is the image's user if possible, otherwise the owner of the data. If root's `directory` is the only obstacle, the
-    image's user receives it. If no user can run the server, the process stays root's and warns.
+    image's user receives it. If root's files are an obstacle, the process stays root's and warns.
+
+    Raises: ContainerConfigError if the process can neither change its user nor use the data.
     """
     if os.geteuid() != 0 or environ.get("SKIP_DROP_PRIVS"):
         return
-    needed = list_needed_access(directory, arguments)
-    owners = [get_owner(path) for path, mode in needed.items() if mode & os.W_OK or path.suffix == ".rdb"]
-    try:
-        may_take_directory = not environ.get("SKIP_FIX_PERMS") and not _find_denied(IMAGE_USER, needed)
-        if directory is not None:
-            existing = next(path for path in (directory.absolute(), *directory.absolute().parents) if path.exists())
-            needed[existing] = os.R_OK | os.W_OK | os.X_OK
-            owners.append(get_owner(existing))
-        candidates = [user for user in dict.fromkeys([IMAGE_USER, *owners]) if user.uid != 0]
-        user = next((user for user in candidates if not _find_denied(user, needed)), None)
-    except OSError:  # Without CAP_SETUID, or in a user namespace that has only root.
-        warn("Running as root, because the container may not change its user. Set `user: hashslot`.")
+    files = list_needed_access(directory, arguments)
+    needed = dict(files)
+    if directory is not None:
+        existing = next(path for path in (directory.absolute(), *directory.absolute().parents) if path.exists())
+        needed[existing] = os.R_OK | os.W_OK | os.X_OK
+    if not _may_change_user():
+        _stay_root_without_capabilities(needed)
         return
-    if user is None and may_take_directory and directory is not None and directory.exists() and not owners[-1].uid:
+    owners = [get_owner(path) for path, mode in needed.items() if mode & os.W_OK or path.suffix == ".rdb"]
+    for user in dict.fromkeys([IMAGE_USER, *owners]):
+        if user.uid != 0 and not _find_denied(user, needed):
+            become(user)
+            return
+    is_roots_directory = directory is not None and directory.exists() and get_owner(directory).uid == 0
+    if directory and is_roots_directory and not environ.get("SKIP_FIX_PERMS") and not _find_denied(IMAGE_USER, files):
         with suppress(OSError):  # The file system may be read-only.
             os.chown(directory, *IMAGE_USER)
-    if user is None and (denied := _find_denied(IMAGE_USER, needed)):
+    denied = _find_denied(IMAGE_USER, {path: mode for path, mode in needed.items() if get_owner(path).uid == 0})
+    if denied and not any(map(_find_user_link, needed)):
         warn(f"Running as root, because no other user can use {denied}. Give it to user {IMAGE_USER.uid} to change that.")
-    else:
-        become(user or IMAGE_USER)
+        return
+    if denied := _find_denied(IMAGE_USER, needed):
+        warn(f"User {IMAGE_USER.uid} cannot use {denied}. Give it and the server's other files to one user.")
+    become(IMAGE_USER)
+
+
+def _may_change_user() -> bool:
+    """Return false without CAP_SETUID or CAP_SETGID, and in a user namespace that has only root."""
+    try:
+        _find_denied(IMAGE_USER, {})
+    except OSError:
+        return False
+    return True
+
+
+def _stay_root_without_capabilities(needed: Mapping[Path, int]) -> None:
+    """Warn that the process stays root's. Raises: ContainerConfigError if root lacks the `needed` access."""
+    for path, mode in needed.items():
+        if not os.access(path, mode) and (uid := get_owner(path).uid):
+            raise ContainerConfigError(
+                f"Cannot use {path.absolute()}: it belongs to user {uid}, and the container may not change its user. "
+                f'Set `user: "{uid}"` in Compose, `--user {uid}` for docker run, or `runAsUser: {uid}` in Kubernetes.'
+            )
+    warn(
+        "Running as root, because the container may not change its user. "
+        f"Set `user: hashslot`, and give any existing data to user {IMAGE_USER.uid}."
+    )
 
 
 def _find_denied(user: SystemUser, needed: Mapping[Path, int]) -> Path | None:
