@@ -113,6 +113,8 @@ class NodeServer:
         self.exit_status = 0
         self.load_error = ""
         """Why the dataset could not be loaded; "" if loading has not failed."""
+        self.on_listening: Callable[[], None] | None = None
+        """Called when the ports are open, before the dataset loads."""
         self.on_ready: Callable[[], None] | None = None
         """Called when the ports are open and the dataset is loaded."""
         self._listeners = ClientListeners(config, self._create_listener, self._create_unix_listener)
@@ -158,6 +160,8 @@ class NodeServer:
         loader = self._loader = self._create_loader()
         if self.bus is not None:
             await self.bus.start()
+        if self.on_listening is not None:
+            self.on_listening()
         self._cron.start()
         loader.start()
 

@@ -128,7 +128,6 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
     pidfile = _get_pidfile_path(config)
     exclude_imports()
     try:
-        _write_pidfile(pidfile)
         server, _nodes_conf_lock = _create_server(config, arguments)
         if config.aclfile:
             server.node.users.load()
@@ -136,6 +135,8 @@ def run_node(config: Config, arguments: Sequence[str] = (), parent_alive: int | 
         log.warning("%s", error)
         print(f"hashslot: {error}", file=sys.stderr)
         return 1
+    # Only once the ports are open, so that starting a server twice leaves the PID file of the running one alone.
+    server.on_listening = partial(_write_pidfile, pidfile)
     gc.freeze()  # Everything allocated so far is long-lived, so exclude it from garbage collection.
     try:
         server.loop.run_until_complete(_serve(server, parent_alive, waiting_parent))

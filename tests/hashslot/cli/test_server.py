@@ -102,6 +102,9 @@ def test_daemons_in_one_directory_serve_or_have_failed_when_their_command_return
             assert (started.returncode, started.stdout, started.stderr) == (0, "", "")
             with client_of(port) as client:
                 assert client.dbsize() == 0
+        pid = (tmp_path / f"{port}.pid").read_text()
+        assert start("second", port).returncode == 1
+        assert (tmp_path / f"{port}.pid").read_text() == pid
         (tmp_path / "corrupt").mkdir()
         (tmp_path / "corrupt" / "appendonly.aof.manifest").write_text("not a manifest\n")
         failed = start("corrupt", free_port())
