@@ -175,6 +175,7 @@ class Launcher(NodeSupervisor):
             self.settings = self._parse_node_options()
         notices = self._plan_new_cluster() if stored is None else self._load_existing_cluster()
         self._check_ports()
+        notices += filter(None, (ports.warn_of_other_listener(child.address) for child in self.children))
         for child in self.children:
             child.directory.mkdir(exist_ok=True)
         self._set_up_tls()

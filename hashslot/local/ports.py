@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import socket
 import sys
@@ -30,20 +29,32 @@ def _bind_socket(ip: str, port: int) -> socket.socket:
     return sock
 
 
-def _check_for_wildcard_listener(ip: str, port: int) -> None:
-    """Raise OSError if another program answers on `port`, on a system that lets a node bind `ip` beside it.
+def _explain_airplay(port: int) -> str:
+    """Return a parenthesis about AirPlay if that may be the program on `port`, or else ""."""
+    if sys.platform == "darwin" and port in _AIRPLAY:
+        return " (macOS uses this port for AirPlay, which you can turn off in System Settings > AirDrop & Handoff)"
+    return ""
 
-    macOS and the BSDs do that if the program listens on all addresses. The node would take over some of its clients, and
-    the program would get those of the node's clients that connect to `localhost` over IPv6.
+
+def warn_of_other_listener(address: Address) -> str:
+    """Return a warning if another program answers on the client port of `address`, although that can be bound, or else "".
+
+    macOS and the BSDs allow that if the program listens on all addresses. The node then gets the connections to its own
+    address, and the program those to `localhost` over IPv6.
     """
-    if os.name != "posix" or sys.platform == "linux" or not port:
-        return
-    for host in ("127.0.0.1", "::1") if ip in ("127.0.0.1", "::1", "0.0.0.0", "::") else (ip,):
+    ip, port = address.ip, address.port
+    if os.name != "posix" or sys.platform == "linux":
+        return ""
+    for host in ("127.0.0.1", "::1") if ip in ("127.0.0.1", "::1") else (ip,):
         try:
             socket.create_connection((host, port), _CONNECT_TIMEOUT_S).close()
         except OSError:
             continue
-        raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
+        return (
+            f"Warning: another program also listens on port {port}{_explain_airplay(port)}. Connect to {ip} and not to "
+            "localhost, which may lead to that program, or choose other ports with --port."
+        )
+    return ""
 
 
 def find_bind_problem(address: Address, *, with_bus: bool = True) -> str:
@@ -51,13 +62,9 @@ def find_bind_problem(address: Address, *, with_bus: bool = True) -> str:
     for port in (address.port, address.bus_port) if with_bus else (address.port,):
         try:
             _bind_socket(address.ip, port).close()
-            _check_for_wildcard_listener(address.ip, port)
         except OSError as error:
-            cause = ""
-            if sys.platform == "darwin" and port in _AIRPLAY:
-                cause = " (macOS uses this port for AirPlay, which you can turn off in System Settings > AirDrop & Handoff)"
             return (
-                f"Cannot listen on {address.ip}:{port}: {error.strerror}{cause}. "
+                f"Cannot listen on {address.ip}:{port}: {error.strerror}{_explain_airplay(port)}. "
                 "Free the port, or choose another with --port (0 picks free ports)."
             )
     return ""

@@ -24,6 +24,8 @@ from click.testing import CliRunner
 from hashslot.cli.main import main
 from hashslot.gossip.ids import Address
 from hashslot.local import certificates, ports, supervisor
+from hashslot.local.launcher import Launcher
+from hashslot.local.messages import LaunchOptions
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.net.sockets import RESERVED_FDS, raise_open_files_limit, set_client_options, set_nagle
 from hashslot.node.persistence import storage
@@ -103,13 +105,19 @@ def test_macos_connection_that_was_reset_before_its_options_were_set_is_no_error
         set_nagle(sock, False)
 
 
-def test_macos_port_is_taken_if_a_program_answers_there_although_it_can_be_bound(monkeypatch):
-    monkeypatch.setattr(sys, "platform", "darwin")
-    monkeypatch.setattr(ports, "_bind_socket", lambda ip, port: socket.socket())
+def test_macos_port_that_can_be_bound_beside_another_program_is_used_with_a_warning(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as other:
-        address = Address("127.0.0.1", other.getsockname()[1], 0)
-        assert "Address already in use" in ports.find_bind_problem(address)
-    assert not ports.find_bind_problem(address)
+        port = other.getsockname()[1]
+        launcher = Launcher(LaunchOptions(port=port, clustered=False, nodes=1))
+        monkeypatch.setattr(ports, "sys", SimpleNamespace(platform="darwin"))
+        monkeypatch.setattr(ports, "_AIRPLAY", (port,))
+        monkeypatch.setattr(ports, "_bind_socket", lambda ip, port: socket.socket())
+        try:
+            [warning] = launcher.prepare()
+        finally:
+            launcher.shut_down()
+    assert "AirPlay" in warning and "127.0.0.1 and not to localhost" in warning
+    assert not ports.warn_of_other_listener(Address("127.0.0.1", port, 0))
 
 
 def test_macos_sleep_does_not_look_like_a_reboot(monkeypatch, tmp_path):
