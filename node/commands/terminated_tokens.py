@@ -11,10 +11,13 @@ from functools import wraps
 
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.key_flags import find_keys_and_flags
-from hashslot.node.protocol.registry import Args, Command, CommandGroup
+from hashslot.node.protocol.registry import Args, Command, CommandGroup, Handler
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
 from hashslot.node.text.syntax_matching import has_tokens, trim_tokens
+
+_RETRIED_BY_HANDLER = ("set",)
+"""These call `retry_with_trimmed_tokens` themselves, because one more call would slow them noticeably."""
 
 
 def accept_terminated_tokens(groups: Iterable[CommandGroup]) -> None:
@@ -22,7 +25,8 @@ def accept_terminated_tokens(groups: Iterable[CommandGroup]) -> None:
     for group in groups:
         for parent in group.commands:
             for command in (parent, *parent.subcommands.values()):
-                if command.group != "module" and has_tokens(command.syntax, command.name_length):
+                is_wrapped = command.group != "module" and command.name not in _RETRIED_BY_HANDLER
+                if is_wrapped and has_tokens(command.syntax, command.name_length):
                     _add_second_attempt(command)
 
 
@@ -35,16 +39,27 @@ def _add_second_attempt(command: Command) -> None:
         dirty = ctx.dirty
         try:
             return handler(ctx, args)
-        except CommandError:
-            if ctx.dirty != dirty or ctx.effects is not None or (trimmed := _trim_request(command, args)) is None:
+        except CommandError as error:
+            if ctx.dirty != dirty:
                 raise
-        args[:] = trimmed  # So that MONITOR and the slow log recognize AUTH, and hide the password after it.
-        reply = handler(ctx, args)
-        if ctx.dirty != dirty and ctx.effects is None:
-            ctx.propagate(*args)  # An older replica would reject the request as it was sent.
-        return reply
+            return retry_with_trimmed_tokens(ctx, command, args, handler, error)
 
     command.handler = handle_or_trim
+
+
+def retry_with_trimmed_tokens(ctx: Context, command: Command, args: Args, handler: Handler, error: CommandError) -> Reply:
+    """Run the request `args` again with trimmed tokens, after `handler` has raised `error` without changing anything.
+
+    Raises: `error` if there is nothing to trim, or the CommandError of the second attempt.
+    """
+    if ctx.effects is not None or (trimmed := _trim_request(command, args)) is None:
+        raise error
+    args[:] = trimmed  # So that MONITOR and the slow log recognize AUTH, and hide the password after it.
+    dirty = ctx.dirty
+    reply = handler(ctx, args)
+    if ctx.dirty != dirty and ctx.effects is None:
+        ctx.propagate(*args)  # An older replica would reject the request as it was sent.
+    return reply
 
 
 def _trim_request(command: Command, args: Args) -> Args | None:

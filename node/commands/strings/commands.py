@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashslot.node.commands.arguments import EXPIRY_UNITS, parse_expiry_ms
+from hashslot.node.commands.terminated_tokens import retry_with_trimmed_tokens
 from hashslot.node.protocol.changes import NewOptions, NewUsage
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError, arity_error
 from hashslot.node.protocol.registry import (
@@ -192,7 +193,11 @@ def set_(ctx: Context, args: Args) -> Reply:
     With GET, the reply is the previous value instead.
     """
     if len(args) > 3:
-        return _set_with_options(ctx, args)
+        try:
+            return _set_with_options(ctx, args)
+        except CommandError as error:
+            command = next(command for command in group.commands if command.name == "set")
+            return retry_with_trimmed_tokens(ctx, command, args, _set_with_options, error)
     key = args[1]
     value: StringValue = args[2] if args[2] > ABOVE_DIGITS else compact(args[2])
     ctx.set(key, value)
