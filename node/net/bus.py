@@ -43,6 +43,7 @@ from hashslot.node.net.transports import NodeConnection, TransportFactory, get_b
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.config import Config
+from hashslot.node.settings.process import ALL_PACKET_TYPES
 from hashslot.node.state.client import SlowPathFlags
 
 if TYPE_CHECKING:
@@ -478,7 +479,7 @@ class ClusterBus:
         """
         self._cluster.outbox.count_bytes(message, size, received=True)
         debug = self._node.debug
-        if debug.drop_packet_filter >= 0 and message_type(message) == debug.drop_packet_filter:
+        if debug.drop_packet_filter >= 0 and debug.drop_packet_filter in (message_type(message), ALL_PACKET_TYPES):
             self._cluster.outbox.count_received(message)
             if debug.close_link_on_drop:
                 link.abort()

@@ -16,6 +16,10 @@ class ProcessIdentity(Struct):
     arguments: list[str] = field(default_factory=list)
 
 
+ALL_PACKET_TYPES = 1 << 16
+"""The packet filter that matches every bus message. No message has this type, and a negative filter matches none."""
+
+
 class DebugSwitches(Struct):
     """Switches that DEBUG subcommands set, such as SET-ACTIVE-EXPIRE, DROP-CLUSTER-PACKET-FILTER and PAUSE-CRON."""
 

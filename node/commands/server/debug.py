@@ -31,6 +31,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import OK, Attributed, BigNumber, OrderedSet, Push, Reply, Verbatim
 from hashslot.node.settings.config_rewrite import rewrite_config_file
+from hashslot.node.settings.process import ALL_PACKET_TYPES
 from hashslot.node.text.glob import match
 from hashslot.node.text.numbers import INT_MAX, ULLONG_MAX, format_double, parse_memory
 from hashslot.node.text.quoting import quote_bytes
@@ -376,8 +377,9 @@ def _debug_replicate(ctx: Context, args: Args) -> Reply:
 
 
 def _debug_drop_cluster_packet_filter(ctx: Context, args: Args) -> Reply:
-    """Handle DEBUG DROP-CLUSTER-PACKET-FILTER: drop incoming bus packets of one type, or none for -1."""
-    ctx.node.debug.drop_packet_filter = parse_integer(args[2])
+    """Handle DEBUG DROP-CLUSTER-PACKET-FILTER: drop incoming bus packets of one type, none for -1, or all for -2."""
+    kind = parse_integer(args[2])
+    ctx.node.debug.drop_packet_filter = ALL_PACKET_TYPES if kind == -2 else kind if kind < ALL_PACKET_TYPES else -1
     return OK
 
 
@@ -458,7 +460,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, SubcommandHandler, str, str]] = {
         3,
         _debug_drop_cluster_packet_filter,
         "<packet-type>",
-        "Drop bus packets of this type; -1 for none.",
+        "Drop bus packets of this type; -1 for none, -2 for all.",
     ),
     b"ERROR": (3, 3, _debug_error, "<string>", "Reply with this error."),
     b"JMAP": (2, 1 << 30, _debug_no_op, "", "Accepted without effect."),

@@ -33,6 +33,11 @@ def ask(node, *request):
             return str(error).split()[0]
 
 
+def count_published(node):
+    """Return the number of PUBLISH messages that `node` has received on the bus."""
+    return int(node.client.cluster("INFO").get("cluster_stats_messages_publish_received", 0))
+
+
 def test_token_ends_at_a_nul_byte_and_values_keep_theirs(tmp_path):
     with (
         start("hashslot", tmp_path, "--appendonly", "yes", "--appendfsync", "always") as ours,
@@ -146,6 +151,19 @@ def test_status_and_debug_commands_of_a_cluster(trio):
         client.response_callbacks.clear()
         transaction = client.pipeline().config_set("cluster-announce-port", 1234).execute_command("CLUSTER", "SLOTS")
         assert transaction.execute()[1][0][2][1] == 1234
+
+
+def test_packet_filter_minus_2_drops_every_message(trio):
+    owner, empty, replica = trio
+    with empty.connect() as client, client.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=5)["type"] == "subscribe"
+        for packet_filter, text in ((-1, "before"), (-2, "dropped"), (-1, "after")):
+            ask(empty, "DEBUG", "DROP-CLUSTER-PACKET-FILTER", packet_filter)
+            count = count_published(empty)
+            ask(owner, "PUBLISH", "news", text)
+            until(lambda: count_published(empty) > count, "it has arrived")  # noqa: B023
+        assert [subscriber.get_message(timeout=5)["data"] for _ in range(2)] == [b"before", b"after"]
 
 
 def test_add_node_copies_functions_to_an_older_server_and_keeps_redis_8_from_valkey(tmp_path):
