@@ -154,7 +154,7 @@ def test_status_and_debug_commands_of_a_cluster(trio):
 
 
 def test_packet_filter_minus_2_drops_every_message(trio):
-    owner, empty, replica = trio
+    owner, empty, _ = trio
     with empty.connect() as client, client.pubsub() as subscriber:
         subscriber.subscribe("news")
         assert subscriber.get_message(timeout=5)["type"] == "subscribe"
