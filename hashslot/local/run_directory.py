@@ -39,38 +39,49 @@ def open_run_directory() -> Path:
         )
     if chosen := os.environ.get(RUN_DIRECTORY_VARIABLE):
         return _open_private_directory(Path(chosen))
-    if (state := _find_state_directory()) is not None:
+    # A process that was given another HOME, as by a sandbox, must write to neither.
+    if (state := _find_state_directory()) is not None and Path(os.environ.get("HOME", "")) == _find_home():
         with suppress(LocalServerError):
             return _open_private_directory(state)
     return _open_private_directory(_name_temporary_run_directory(_find_temporary_directory()))
 
 
 def list_run_files() -> list[Path]:
-    """Return the entries of the run directory, and of those that earlier versions have left in the temporary directory.
+    """Return the entries of the run directory, and of those that another environment or an earlier version has used.
 
     Raises: LocalServerError if there is no usable run directory.
     """
     directories = {open_run_directory().resolve()}
-    for parent in () if os.environ.get(RUN_DIRECTORY_VARIABLE) else (_find_temporary_directory(), "/tmp"):
+    others = [_find_state_directory(), *map(_name_temporary_run_directory, (_find_temporary_directory(), "/tmp"))]
+    for other in () if os.environ.get(RUN_DIRECTORY_VARIABLE) else others:
         with suppress(LocalServerError, OSError):
-            if (earlier := _name_temporary_run_directory(parent)).is_dir():
-                directories.add(_open_private_directory(earlier).resolve())
+            if other is not None and other.is_dir():
+                directories.add(_open_private_directory(other).resolve())
     return sorted(path for directory in directories for path in directory.iterdir())
 
 
+def _find_home() -> Path | None:
+    """Return the home of this user's account, or None if that is missing or another user's. It does not depend on HOME.
+
+    A service account, which cannot log in, counts as having none: in the container image its home is the data volume.
+    """
+    import pwd  # Every system with a run directory has it.
+
+    with suppress(KeyError, OSError):
+        account = pwd.getpwuid(os.getuid())
+        home, can_log_in = Path(account.pw_dir), not account.pw_shell.endswith(("/nologin", "/false"))
+        if can_log_in and home.is_absolute() and home.stat().st_uid == os.getuid():
+            return home
+    return None
+
+
 def _find_state_directory() -> Path | None:
-    """Return the run directory in the user's home, or None if that is missing or another user's, as under `sudo`.
+    """Return the run directory in the user's home, or None without a home. It is the same in every environment.
 
     Except on macOS, whose host name follows the network, it is named after the machine, because machines may share a home.
     """
-    home, state = Path(os.environ.get("HOME", "")), Path(os.environ.get("XDG_STATE_HOME", ""))
-    try:
-        if not home.is_absolute() or home.stat().st_uid != os.getuid():
-            return None
-    except OSError:
-        return None
     name = "run" if sys.platform == "darwin" else f"run-{os.uname().nodename}"
-    return (state if state.is_absolute() else home / ".local" / "state") / "hashslot" / name
+    return None if (home := _find_home()) is None else home / ".local" / "state" / "hashslot" / name
 
 
 def _name_temporary_run_directory(parent: str) -> Path:

@@ -3,7 +3,9 @@
 import fcntl
 import json
 import os
+import pwd
 import signal
+from types import SimpleNamespace
 
 import pytest
 import redis
@@ -11,7 +13,7 @@ from click.testing import CliRunner
 
 from hashslot.cli.main import main
 from hashslot.local.cluster_dir import ClusterManifest, read_manifest, write_manifest
-from hashslot.local.run_directory import open_run_directory
+from hashslot.local.run_directory import list_run_files, open_run_directory
 from hashslot.node.base.hidden_passwords import mask_passwords
 from tests.support.processes.forked import fork
 from tests.support.processes.polling import until
@@ -159,7 +161,8 @@ def test_cluster_that_an_earlier_version_recorded_in_the_temporary_directory_is_
         patch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / f"hashslot.run.{os.getuid()}"))
         url = json.loads(run("up", "--detach", "--standalone", "--port", free_port(), "--json"))["url"]
         patch.delenv("HASHSLOT_RUN_DIR")
-        for name in ("HOME", "XDG_STATE_HOME", "TMPDIR"):
+        patch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_dir=str(tmp_path), pw_shell="/bin/sh"))
+        for name in ("HOME", "TMPDIR"):
             patch.setenv(name, str(tmp_path))
         try:
             assert "healthy" in run("status", url) and "Ready to accept" in run("logs", url)
@@ -167,14 +170,27 @@ def test_cluster_that_an_earlier_version_recorded_in_the_temporary_directory_is_
             assert "Stopped" in run("down", url)
 
 
-def test_run_directory_is_in_the_home_unless_that_is_unusable(tmp_path, monkeypatch):
+@pytest.mark.parametrize("other_home", ["", "missing", "volume"])
+def test_run_directory_is_in_the_home_and_is_found_under_another_home(tmp_path, monkeypatch, other_home):
+    (volume := tmp_path / "volume").mkdir()
     with monkeypatch.context() as patch:
         patch.delenv("HASHSLOT_RUN_DIR")
-        patch.delenv("XDG_STATE_HOME", raising=False)
+        patch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_dir=str(tmp_path), pw_shell="/bin/sh"))
         patch.setenv("TMPDIR", str(tmp_path))
         patch.setenv("HOME", str(tmp_path))
-        assert open_run_directory().parent == tmp_path / ".local/state/hashslot"
-        patch.setenv("HOME", str(tmp_path / "missing"))
+        (record := open_run_directory() / "record").touch()
+        assert record.parent.parent == tmp_path / ".local/state/hashslot"
+        patch.setenv("HOME", other_home and str(tmp_path / other_home))
+        assert open_run_directory() == tmp_path / f"hashslot.run.{os.getuid()}"
+        assert record in list_run_files() and not any(volume.iterdir())
+
+
+def test_run_directory_of_a_service_account_is_not_in_its_data_volume(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.delenv("HASHSLOT_RUN_DIR")
+        patch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_dir=str(tmp_path), pw_shell="/usr/sbin/nologin"))
+        patch.setenv("TMPDIR", str(tmp_path))
+        patch.setenv("HOME", str(tmp_path))
         assert open_run_directory() == tmp_path / f"hashslot.run.{os.getuid()}"
 
 

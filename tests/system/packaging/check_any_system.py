@@ -34,12 +34,9 @@ posix_only = pytest.mark.skipif(os.name != "posix", reason="Windows lacks this f
 
 
 @pytest.fixture(autouse=True)
-def home(tmp_path, monkeypatch):
-    """Give the programs that a test starts a home of their own, in which they keep their run directory."""
-    monkeypatch.setenv("HOME", str(tmp_path))
-    for name in ("XDG_STATE_HOME", "HASHSLOT_RUN_DIR"):
-        monkeypatch.delenv(name, raising=False)
-    return tmp_path
+def run_directory(tmp_path, monkeypatch):
+    """Give the programs that a test starts a run directory of their own."""
+    monkeypatch.setenv("HASHSLOT_RUN_DIR", str(tmp_path / "run"))
 
 
 def run_module(*args, status=0, **options):
@@ -178,10 +175,13 @@ def test_connecting_to_a_vanished_server_times_out():
 
 
 @posix_only
-def test_background_cluster_is_found_and_stopped_from_a_shell_with_another_temporary_directory(home, monkeypatch):
+def test_background_cluster_is_found_and_stopped_from_a_shell_with_another_temporary_directory(tmp_path, monkeypatch):
+    monkeypatch.delenv("HASHSLOT_RUN_DIR")
+    monkeypatch.delenv("HOME", raising=False)
+    monkeypatch.setenv("HOME", os.path.expanduser("~"))  # The account's home, which alone holds a run directory.
     up = json.loads(run_module("hashslot", "up", "--detach", "--nodes", 1, "--port", 0, "--json"))
     try:
-        monkeypatch.setenv("TMPDIR", str(home))
+        monkeypatch.setenv("TMPDIR", str(tmp_path))
         assert "healthy" in run_module("hashslot", "status", up["url"])
         assert "Ready to accept connections" in run_module("hashslot", "logs", up["url"], "-n", 100)
     finally:
