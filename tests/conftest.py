@@ -1,6 +1,7 @@
 """Shared by all test directories: common fixtures, parallel runs, and checks of which engine is being tested."""
 
 import gc
+import signal
 import os
 import sys
 import tempfile
@@ -72,6 +73,14 @@ def pytest_runtest_setup() -> None:
 def pytest_runtest_teardown() -> None:
     """Give the nodes of later tests the real clocks and sockets again."""
     INSTALLATION.undo()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _restore_sigterm_handler():
+    """Undo what a command that has run in this process, such as `hashslot lab`, has done to SIGTERM."""
+    handler = signal.getsignal(signal.SIGTERM)
+    yield
+    signal.signal(signal.SIGTERM, handler)
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> UnitScheduling | None:

@@ -47,7 +47,11 @@ class Runner:
         worker = self._workers[native]
         worker.stdin.write(msgspec.json.encode(plan) + b"\n")
         worker.stdin.flush()
-        line = worker.stdout.readline()
+        try:
+            line = worker.stdout.readline()
+        except BaseException:  # Such as a test's timeout. The next plan must not get this one's result.
+            self._workers.pop(native).kill()
+            raise
         assert line, "the worker has exited: see its error output"
         return msgspec.json.decode(line, type=Result)
 

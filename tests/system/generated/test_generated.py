@@ -58,6 +58,7 @@ def runner() -> Iterator[Runner]:
 def require_success(runner: Runner, plan: Plan) -> Result:
     result = runner.play(plan)
     if result.kind:
+        print(describe_failure(plan, result))  # Reducing the plan can take longer than the test's timeout.
         pytest.fail(describe_failure(*reduce_plan(plan, result, runner.play)), pytrace=False)
     assert result.counts["requests"] > 100
     return result
