@@ -20,7 +20,7 @@ from tests.support.processes.servers import ServerProcess, start
 pytestmark = pytest.mark.real
 
 PROPAGATED_AS_EFFECTS = {"delex", "xackdel", "xdelex", "hsetex", "hgetex", "hgetdel", "delifeq", "msetex"}
-PROPAGATED_AS_EFFECTS |= {"increx", "xnack", "trimslots"}
+PROPAGATED_AS_EFFECTS |= {"increx", "xnack", "trimslots", "lmovem", "blmovem"}
 """Newer commands that are never propagated themselves. Replicas receive their effects."""
 
 
