@@ -138,7 +138,9 @@ def test_small_set_uses_less_than_twice_the_memory(oracle: Oracle, prefix: str, 
 def test_metadata_matches(servers: ReferenceServers, kind: str, command: Command) -> None:
     theirs = fetch_metadata(servers.get_connection(kind, 3), command.name)
     ours = get_declared_metadata(command)
-    assert theirs is not None
+    assert (theirs is None) == (command.name in ("sunioncard", "sdiffcard"))  # These are new in Redis 8.10.
+    if theirs is None:
+        return
     if kind == "valkey":  # 7.0 names some arguments differently
         assert get_declared_arguments(command.name) == fetch_arguments(servers.get_connection(kind, 3), command.name)
     for field in theirs:

@@ -199,6 +199,15 @@ DISABLED = {
         returning(replica_migration, "_is_needed_in_sync", False)
     ],
     "test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads": [returning(restarts, "on_election_won", None)],
+    "test_replica_that_has_left_is_in_a_new_shard_and_is_not_waited_for": [
+        without(roles, "leave_shard", "set_shard(core.myself, ShardId(random_id(core.random)))", "pass")
+    ],
+    "test_replica_that_leaves_commits_no_handover_of_its_old_shard_and_closes_its_slots": [
+        without(roles, "leave_shard", "core.slotmap.close_all_slots()", "pass")
+    ],
+    "test_member_that_has_lost_its_primary_does_not_leave_and_is_elected": [
+        without(ClusterOperations, "leave_shard", "if is_member and", "if False and")
+    ],
 }
 """By the name of a rule's test, the patches that disable the rule."""
 SELF_CHECKING = {"test_broken_rule_is_detected"}
@@ -235,7 +244,7 @@ def test_fails_without_its_rule(name):
     with ExitStack() as stack:
         for disabled in DISABLED[name]:
             stack.enter_context(disabled)
-        with pytest.raises(AssertionError) as failure:
+        with pytest.raises((AssertionError, pytest.fail.Exception)) as failure:
             run_test(name)
     CheckedWorld.instances.clear()
     module = failure.traceback[-1].frame.f_globals["__name__"]
