@@ -197,9 +197,14 @@ _runs = st.one_of(
 
 
 def _pad_to_all_registers(runs: list[bytes]) -> bytes:
-    """Return a sparse HyperLogLog made of `runs`, padded with a run of zeros if they do not cover all registers."""
-    text = b"HYLL\x01\0\0\0" + bytes(7) + b"\x80" + b"".join(runs)
-    missing = hll.REGISTERS - sum(length for _, length, _ in hll.decode_opcodes(text))
+    """Return a valid sparse HyperLogLog made of those `runs` that fit, padded with a run of zeros.
+
+    A sequence must not use a damaged one: when PFADD fails, Redis keeps its earlier elements, and hashslot does not.
+    """
+    text, missing = b"HYLL\x01\0\0\0" + bytes(7) + b"\x80", hll.REGISTERS
+    for run in runs:
+        if (length := hll.decode_opcodes(text + run)[-1][1]) <= missing:
+            text, missing = text + run, missing - length
     return text + (bytes((0x40 | missing - 1 >> 8, missing - 1 & 255)) if missing > 0 else b"")
 
 
