@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
-from hashslot.gossip.ids import NodeId
+from hashslot.gossip.ids import Address, NodeId
 
 
 class Lease(Struct):
@@ -45,6 +45,20 @@ class ConfirmationBasis(Struct, frozen=True):
     """A majority has answered pings that were sent at this time, and possibly later ones."""
 
 
+class ProbeTerms(Struct, frozen=True):
+    """The conditions under which writes need not be reported, because the caller has the replicas acknowledge them."""
+
+    replicas: list[Address]
+    """All of these must acknowledge each write within `patience_ms`."""
+    interval_ms: int
+    """A write is followed by a REPLCONF GETACK if the last one is this old and has been answered."""
+    delay_ms: int
+    """Writes that have come sooner get theirs when the last one is this old."""
+    patience_ms: int
+    until_ms: int
+    """Writes from this time on must be reported."""
+
+
 class WriteConfirmation(Struct):
     """A primary's record of which of its writes are confirmed. Offsets are replication offsets in bytes."""
 
@@ -70,5 +84,7 @@ class WriteConfirmation(Struct):
     """The end of the stream at `voters_pinged_ms`."""
     round_trips_ms: tuple[int, int, int] = (0, 0, 0)
     """The last three confirmation round-trip times, oldest first."""
+    is_delegated: bool = False
+    """The caller knows of unconfirmed writes, if there are any, and this record does not. See `ProbeTerms`."""
     stalled: bool = False
     """Withheld replies are overdue: this was logged, and no new writes are executed."""

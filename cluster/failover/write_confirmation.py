@@ -35,16 +35,20 @@ a majority without this one (two primaries). Nor is it needed in a synchronous s
 On slow networks the window is three round-trip times, since otherwise every writer would wait. The shortest of the last
 three round trips is used, because the first answers of each kind look slow after a brief outage. In large clusters the
 window grows with the number of voters to ping, which limits those pings to 500 per second.
+
+While the replicas answer in time, the caller may take over the requests (`delegate`), so that a write costs no step.
 """
 
 from __future__ import annotations
 
+from hashslot.cluster import idle
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, RequestReplicaAcks
 from hashslot.cluster.failover import lease
-from hashslot.cluster.failover.lease_state import ConfirmationBasis
+from hashslot.cluster.failover.lease_state import ConfirmationBasis, ProbeTerms
 from hashslot.gossip import cron
 from hashslot.gossip.detector import quorum
+from hashslot.gossip.ids import Address
 from hashslot.gossip.members import HANDSHAKE, NOFAILOVER, Member
 from hashslot.gossip.sync_status import SyncStage
 
@@ -146,7 +150,12 @@ def postponed_request_ms(core: ClusterCore) -> int | None:
     confirmation = core.confirmation
     if confirmation.unconfirmed_since_ms is None or confirmation.required_offset is not None:
         return None
-    return max(confirmation.unconfirmed_since_ms, confirmation.getack_sent_ms) + _base_window_ms(core) * 6 // 10
+    return max(confirmation.unconfirmed_since_ms, confirmation.getack_sent_ms) + _postponement_ms(core)
+
+
+def _postponement_ms(core: ClusterCore) -> int:
+    """Return the longest time between two GETACKs while there are writes that none has followed."""
+    return _base_window_ms(core) * 6 // 10
 
 
 def _voter_fallback_ms(core: ClusterCore) -> int:
@@ -155,6 +164,41 @@ def _voter_fallback_ms(core: ClusterCore) -> int:
     This is 70% of `window_ms`, the time after which write replies are withheld.
     """
     return window_ms(core) * 7 // 10
+
+
+# Delegation -----------------------------------------------------------------------------------------------------------
+
+
+def find_probe_terms(core: ClusterCore, now_ms: int) -> ProbeTerms | None:
+    """Return the terms under which the caller may have the replicas confirm writes, or None if it must report them."""
+    confirmation = core.confirmation
+    if confirmation.required_offset is not None or confirmation.stalled or idle.is_waiting(core):
+        return None
+    basis = confirmation.basis = _build_basis(core, now_ms)
+    if basis is None or window_ms(core) > basis.base_window_ms:  # A slow network needs its round trips measured.
+        return None
+    return ProbeTerms(
+        [replica.address for replica in failover_candidates(core, now_ms)],
+        interval_ms=basis.base_window_ms // 2,
+        delay_ms=_postponement_ms(core),
+        patience_ms=_voter_fallback_ms(core),
+        until_ms=basis.majority_ms + cron.ping_period_ms(core.gossip) + SILENCE_MARGIN_MS,
+    )
+
+
+def delegate(core: ClusterCore) -> tuple[int, int]:
+    """Leave the unconfirmed writes to the caller. Return the time of the oldest, or 0, and that of the last GETACK."""
+    confirmation = core.confirmation
+    since_ms, confirmation.unconfirmed_since_ms, confirmation.is_delegated = confirmation.unconfirmed_since_ms, None, True
+    return since_ms or 0, confirmation.getack_sent_ms
+
+
+def end_delegation(core: ClusterCore, oldest_ms: int, getack_sent_ms: int, now_ms: int) -> None:
+    """Take back the writes that the caller has not seen acknowledged. The oldest ran at `oldest_ms`, which is 0 if none."""
+    confirmation = core.confirmation
+    confirmation.is_delegated, confirmation.getack_sent_ms = False, max(confirmation.getack_sent_ms, getack_sent_ms)
+    if oldest_ms and is_needed(core, now_ms):
+        confirmation.unconfirmed_since_ms = confirmation.first_write_ms = oldest_ms
 
 
 # Events ---------------------------------------------------------------------------------------------------------------
@@ -206,7 +250,7 @@ def request_final_acks(core: ClusterCore, now_ms: int) -> None:
     """Ask the replicas to acknowledge all unconfirmed writes before a manual failover freezes the replication stream."""
     confirmation = core.confirmation
     is_requested = confirmation.required_offset is not None and confirmation.getack_end_offset >= core.stream_end
-    if confirmation.unconfirmed_since_ms is not None and not is_requested:
+    if (confirmation.unconfirmed_since_ms is not None or confirmation.is_delegated) and not is_requested:
         _request_acks(core, now_ms)
 
 
@@ -241,6 +285,11 @@ def _ping_voters_if_late(core: ClusterCore, now_ms: int) -> None:
         )
 
 
+def is_at(address: Address, ip: str, port: int) -> bool:
+    """Return whether the replica that has announced `ip` and `port` to its primary is the member with `address`."""
+    return address.ip == ip and port in (address.port, address.secondary_port)
+
+
 def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: int) -> None:
     """Record that the replica at `ip`:`port` has acknowledged the replication stream up to `offset`.
 
@@ -251,12 +300,7 @@ def on_replica_ack(core: ClusterCore, ip: str, port: int, offset: int, now_ms: i
     if confirmation.required_offset is None or offset < confirmation.required_offset:
         return
     candidates = failover_candidates(core, now_ms)
-    at_address = (
-        replica
-        for replica in candidates
-        if replica.address.ip == ip and port in (replica.address.port, replica.address.secondary_port)
-    )
-    confirmation.acked_replicas.update(replica.id for replica in at_address)
+    confirmation.acked_replicas.update(replica.id for replica in candidates if is_at(replica.address, ip, port))
     if candidates and all(replica.id in confirmation.acked_replicas for replica in candidates):
         confirmation.required_offset = None
         confirmation.round_trips_ms = (*confirmation.round_trips_ms[1:], now_ms - confirmation.getack_sent_ms)

@@ -102,6 +102,13 @@ def on_ack(core: ClusterCore, link: int, offset: int) -> bool:
     return needs_update
 
 
+def list_settled_members(core: ClusterCore) -> list[CountedReplica] | None:
+    """Return the replicas whose lowest offset is committed, or None if there are none or an offset may change the set."""
+    members = list(core.sync.counted.values())
+    is_settled = core.ok and core.sync.stage is SyncStage.ACTIVE and core.myself.is_primary and members
+    return members if is_settled and all(member.membership is not Membership.JOINING for member in members) else None
+
+
 def tick(core: ClusterCore) -> None:
     """Measure for how long each replica that is behind has made no progress.
 

@@ -32,6 +32,7 @@ from hashslot.node.replies.reply_tracker import UNLIMITED
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
+from hashslot.node.text.numbers import LLONG_MAX
 
 _TIMESTAMP_PREFIX = b"#TS:"
 _MULTI, _EXEC = resp.encode_request([b"MULTI"]), resp.encode_request([b"EXEC"])
@@ -86,10 +87,10 @@ class AppendOnlyFile:
         self._measured_size = 0
         """Total size of the files when `writer.written` was `_written_at_measurement`."""
         self._written_at_measurement = 0
-        self._next_position = ("", 0)
-        """The replication ID and offset that a reader of the file expects next."""
+        self._recorded_id = ""
+        """The replication ID that a reader of the file expects next. The offset is `writer.appended_offset`."""
         self._last_timestamp_s = 0
-        for name in ("appendfsync", "no-appendfsync-on-rewrite"):
+        for name in ("appendfsync", "no-appendfsync-on-rewrite", "aof-timestamp-enabled", "latency-monitor-threshold"):
             core.config.on_change(name, self._update_fsync_policy)
         core.config.on_change("appendonly", self._on_appendonly_changed)
 
@@ -104,7 +105,7 @@ class AppendOnlyFile:
         if self._can_record():
             replication = self._replication
             start_offset = replication.offset - len(data)
-            if self._next_position != (replication.id, start_offset):
+            if (self._recorded_id, self.writer.appended_offset) != (replication.id, start_offset):
                 self.writer.append(self._position_annotation(start_offset), replication.offset)
             self._append(data)
 
@@ -135,7 +136,7 @@ class AppendOnlyFile:
         if self._core.config.aof_timestamp_enabled and self._core.now_ms // 1000 != self._last_timestamp_s:
             self._last_timestamp_s = self._core.now_ms // 1000
             tail.append(b"%b%d\r\n" % (_TIMESTAMP_PREFIX, self._last_timestamp_s), offset)
-        self._next_position = replication.id, offset
+        self._recorded_id = replication.id
         tail.append(data, offset)
         tail.flush()
         self._report_progress()
@@ -149,6 +150,10 @@ class AppendOnlyFile:
         replication, offset = self._replication, self.safe_offset
         if self.lacks_synced_data and not replication.is_replica:
             offset = 0
+        if self._is_recording and self._is_complete and self.writer.direct is None:
+            config = self._core.config
+            until_ms = (self._last_timestamp_s + 1) * 1000 if config.aof_timestamp_enabled else LLONG_MAX
+            self.writer.allow_direct_appends(self._recorded_id, until_ms, config.latency_monitor_threshold)
         may_wait_long = bool(self.writer.error) or self.lacks_synced_data
         replication.held_replies.set_on_disk(UNLIMITED if offset is None else offset, spares_readers=may_wait_long)
         if replication.replica_side is not None:
@@ -301,7 +306,7 @@ class AppendOnlyFile:
         """
         replication = self._replication
         offset = replication.offset
-        self._next_position = replication.id, offset
+        self._recorded_id = replication.id
         select = encode_select(replication.stream_database) if increment.is_empty else b""
         self.writer.append(select + self._position_annotation(offset), offset)
         self.writer.flush()
@@ -381,7 +386,7 @@ class AppendOnlyFile:
         if self.writer.policy != "always":
             self._last_lazy_position = self.writer.appended
         self._report_storage()
-        self.writer.policy = "no" if config.no_appendfsync_on_rewrite and busy else config.appendfsync
+        self.writer.set_policy("no" if config.no_appendfsync_on_rewrite and busy else config.appendfsync)
         # After a change to `always`, replies wait for data that the previous policy left unsynced: sync it now.
         self.writer.flush()
         self._report_progress()

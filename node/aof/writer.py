@@ -7,6 +7,9 @@ yet safe are held: `safe_offset` is the limit of the policy "on disk" (`replies/
 With `appendfsync always`, data is safe once it is fsynced, so a power loss takes no acknowledged write. Otherwise it is
 safe once it is written, so a process crash takes none. With `everysec` the disk is at most two seconds behind: if an
 fsync takes longer, replies wait for it.
+
+While nothing is queued or running, the native engine appends by itself (`DirectAppend`). With `always` it also fsyncs on the
+loop, as Redis does, for as long as the disk is quick.
 """
 
 from __future__ import annotations
@@ -19,15 +22,19 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Event
 
-from hashslot.node.base.files import open_descriptor, sync_file
+from msgspec import Struct
+
+from hashslot.node.base.files import HAS_PLAIN_FDATASYNC, open_descriptor, sync_file
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.state.node_io import NodeIO
 
-_FSYNC_INTERVAL_MS = 1000
-"""The fsync interval with `everysec`."""
+_FSYNC_INTERVAL_MS = 950
+"""The fsync interval with `everysec`. Ticks are 100 ms apart, so it comes to a second."""
 _FSYNC_GRACE_MS = 800
 """How long an fsync may take before replies wait for it. With the interval and two 100 ms ticks, this makes two seconds."""
 _RETRY_MS = 1000
+SLOW_FSYNC_MS = 25
+"""After an fsync that took this long, the next ones run in a thread, so that the node keeps answering its peers."""
 
 
 def get_failure_marker(path: Path) -> Path:
@@ -39,14 +46,19 @@ def get_failure_marker(path: Path) -> Path:
     return path.with_name(f"{path.name}.fsync-failed")
 
 
+def mark_failure(path: Path) -> None:
+    """Try to create the failure marker of the AOF file `path`."""
+    with suppress(OSError):
+        get_failure_marker(path).touch()
+
+
 @contextmanager
 def mark_on_failure(path: Path) -> Iterator[None]:
-    """Try to create the failure marker of the AOF file `path` if the block raises OSError, which is then raised again."""
+    """Call `mark_failure` if the block raises OSError, which is then raised again."""
     try:
         yield
     except OSError:
-        with suppress(OSError):
-            get_failure_marker(path).touch()
+        mark_failure(path)
         raise
 
 
@@ -59,39 +71,40 @@ class IncrementFile:
         self.active_jobs = 0
         """The number of thread jobs that are using the file."""
         self._closing = False
-        self._size = path.stat().st_size if path.exists() else 0
-        self._fd = open_descriptor(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+        self.size = path.stat().st_size if path.exists() else 0
+        self.descriptor = open_descriptor(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
     @property
     def is_empty(self) -> bool:
         """Whether the file has no bytes."""
-        return not self._size
+        return not self.size
 
-    def write(self, data: bytes) -> tuple[int, OSError | None]:
+    def write(self, data: bytes, written: int = 0, error: OSError | None = None) -> tuple[int, OSError | None]:
         """Append `data`, and return the number of bytes written and the error, if any.
 
-        After an error the partial write is truncated away if possible, so the count is usually 0.
+        After an error the partial write is truncated away if possible, so the count is usually 0. `written` and `error`
+        are the result of a first system call that the caller has made.
         """
-        written, error = 0, None
         try:
             with memoryview(data) as view:
-                while written < len(data):
-                    written += os.write(self._fd, view[written:])
+                while written < len(data) and error is None:
+                    written += os.write(self.descriptor, view[written:])
         except OSError as write_error:
             error = write_error
+        if error is not None:
             try:
-                os.ftruncate(self._fd, self._size)
+                os.ftruncate(self.descriptor, self.size)
                 written = 0
             except OSError:
                 with suppress(OSError):  # The failed call may have stored some bytes too.
-                    written = os.fstat(self._fd).st_size - self._size
-        self._size += written
+                    written = os.fstat(self.descriptor).st_size - self.size
+        self.size += written
         return written, error
 
     def sync(self) -> None:
         """Fsync the file's data. Raises OSError if that fails."""
         with mark_on_failure(self.path):
-            sync_file(self._fd, data_only=True)
+            sync_file(self.descriptor, data_only=True)
 
     def close(self) -> None:
         """Close the file, or have `on_job_done` close it if a thread is still using it.
@@ -100,9 +113,12 @@ class IncrementFile:
         closes a file only after it has fsynced it or stopped relying on it, so only the next process needs to know.
         """
         self._closing = True
-        if self.active_jobs or self._fd < 0:
+        if self.active_jobs or self.descriptor < 0:
             return
-        descriptor, self._fd = self._fd, -1  # A failed close releases the descriptor too, so it must not be repeated.
+        descriptor, self.descriptor = (
+            self.descriptor,
+            -1,
+        )  # A failed close releases the descriptor too, so it must not be repeated.
         try:
             with mark_on_failure(self.path):
                 os.close(descriptor)
@@ -114,6 +130,23 @@ class IncrementFile:
         self.active_jobs -= 1
         if self._closing:
             self.close()
+
+
+class DirectAppend(Struct, frozen=True):
+    """Permission for the native engine to append the next bytes of the stream by itself (`native/net/aof.pxi`).
+
+    It then advances the file's size, and the positions and offsets of the `AofWriter`.
+    """
+
+    file: IncrementFile
+    descriptor: int
+    must_sync: bool
+    """Whether each write needs an fdatasync."""
+    replication_id: str
+    until_ms: int
+    """The Unix time from which the file needs an annotation. So it does if the stream has another ID."""
+    report_ms: int
+    """An append that takes this long must be reported to `AofWriter.on_slow_direct_append`."""
 
 
 class _DiskJob:
@@ -177,6 +210,11 @@ class AofWriter:
         """Set after a failed fsync, because the kernel may have dropped unknown data, and after the queue was discarded."""
         self.delayed_fsyncs = 0
         """The number of fsyncs that took too long (aof_delayed_fsync)."""
+        self.direct: DirectAppend | None = None
+        """Invariant: None unless all that was appended is safe, and no job, error or change of files is pending."""
+        self.slow_fsync_ms = SLOW_FSYNC_MS
+        self._last_fsync_ms = 0
+        """How long the last fsync took."""
         self._flush_sleep_us = 0
         """Microseconds to block before a write, to simulate a slow disk (DEBUG AOF-FLUSH-SLEEP)."""
         self._io = io
@@ -186,7 +224,7 @@ class AofWriter:
         """Data to write. A tuple marks a file switch: the next file, and the replication offset at which the previous
         one ends.
         """
-        self._appended_offset = self._dequeued_offset = self._written_offset = 0
+        self.appended_offset = self._dequeued_offset = self.written_offset = 0
         self._write_job: _DiskJob | None = None
         self._sync_job: _DiskJob | None = None
         self._sync_target = (0, 0)
@@ -206,7 +244,45 @@ class AofWriter:
 
     def delay_writes(self, duration_us: int) -> None:
         """Block for `duration_us` before each write from now on (DEBUG AOF-FLUSH-SLEEP)."""
-        self._flush_sleep_us = duration_us
+        self._flush_sleep_us, self.direct = duration_us, None
+
+    def set_policy(self, policy: str) -> None:
+        """Fsync according to `policy` from now on."""
+        self.policy, self.direct = policy, None
+
+    # Appends by the native engine -------------------------------------------------------------------------------------
+
+    def allow_direct_appends(self, replication_id: str, until_ms: int, latency_threshold_ms: int) -> None:
+        """Set `direct` if its invariant allows that. Anything that makes the writer busy clears it again."""
+        file, must_sync = self._file, self.policy == "always"
+        is_busy = self._queue or self._write_job or self._sync_job or self._sync_is_late or self._is_flushing_blocking
+        if file is None or is_busy or self.error or self._base_is_missing or self._flush_sleep_us or not self.gates_replies:
+            return
+        is_quick = HAS_PLAIN_FDATASYNC and self._last_fsync_ms < self.slow_fsync_ms
+        if not must_sync or (is_quick and self.synced == self.written):
+            report_ms = min(SLOW_FSYNC_MS, latency_threshold_ms or SLOW_FSYNC_MS)
+            self.direct = DirectAppend(file, file.descriptor, must_sync, replication_id, until_ms, report_ms)
+
+    def finish_direct_write(self, data: bytes, offset: int, written: int, error: OSError | None) -> None:
+        """Take over the engine's write of `data`, which ends at `offset`. It has failed, or stored only `written` bytes."""
+        assert self._file is not None
+        self.append(data, offset)
+        self._record_write(self._dequeue_data(), *self._file.write(data, written, error))
+        self.flush()
+        self.on_progress()
+
+    def fail_direct_fsync(self, error: OSError) -> None:
+        """Handle the `error` of the engine's fsync."""
+        assert self._file is not None
+        mark_failure(self._file.path)
+        self.record_failed_fsync(error)
+
+    def on_slow_direct_append(self, write_ms: int, fsync_ms: int) -> None:
+        """Record how long the engine's write and fsync took."""
+        self.direct, self._last_fsync_ms = None, fsync_ms
+        self._record_latency("aof-write", write_ms)
+        self._record_latency("aof-fsync-always", fsync_ms)
+        self.on_progress()
 
     # Holding replies --------------------------------------------------------------------------------------------------
 
@@ -222,7 +298,7 @@ class AofWriter:
             return self.synced, self.synced_offset
         if self._sync_is_late:
             return self.synced, max(self.synced_offset, self._late_offset)
-        return self.written, self._written_offset
+        return self.written, self.written_offset
 
     @property
     def safe_position(self) -> int:
@@ -254,9 +330,9 @@ class AofWriter:
 
     def start(self, file: IncrementFile, offset: int) -> None:
         """Start appending to `file`. Everything up to replication offset `offset` is taken to be on disk."""
-        self._file = file
+        self._file, self.direct = file, None
         self.written = self.synced = self.appended
-        self._appended_offset = self._written_offset = self.synced_offset = offset
+        self.appended_offset = self.written_offset = self.synced_offset = offset
         self._sync_is_late = self.has_fsync_failed = False
 
     def switch_file(self, file: IncrementFile | None) -> None:
@@ -264,7 +340,8 @@ class AofWriter:
 
         With None, the current file is finished in the same way, and nothing more is written.
         """
-        self._queue.append((file, self._appended_offset))
+        self.direct = None
+        self._queue.append((file, self.appended_offset))
         self.flush()
 
     def start_without_base(self, file: IncrementFile, offset: int) -> None:
@@ -305,7 +382,7 @@ class AofWriter:
         for job in (self._write_job, self._sync_job):
             if job is not None:
                 job.handled = True
-        self._write_job = self._sync_job = self._file = None
+        self._write_job = self._sync_job = self._file = self.direct = None
         self._queue.clear()
         for file in files:
             if file is not None:
@@ -318,7 +395,7 @@ class AofWriter:
         """Queue `data`, which holds complete requests and ends at replication offset `offset`."""
         self.appended += len(data)
         self._queue.append(data)
-        self._appended_offset = offset
+        self.appended_offset, self.direct = offset, None
 
     def flush(self) -> None:
         """Write the queued data to the AOF, and start an fsync if `appendfsync` or `request_sync` calls for one."""
@@ -329,6 +406,7 @@ class AofWriter:
                 self.start_sync()  # A file switch is next. It happens when this fsync completes.
                 return
             if self._sync_job is not None:
+                self._hold_replies_if_late(self._io.monotonic_ms())
                 if self.policy != "always":  # With `always`, the next write and fsync cover all that arrives meanwhile.
                     self._write_job = self._start_job(self._dequeue_data(), self._on_write_done)
                 return
@@ -351,7 +429,7 @@ class AofWriter:
             parts.append(data)
             self._queue.popleft()
         following = self._queue[0] if self._queue else None
-        self._dequeued_offset = following[1] if isinstance(following, tuple) else self._appended_offset
+        self._dequeued_offset = following[1] if isinstance(following, tuple) else self.appended_offset
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     def _start_job(self, data: bytes | None, on_done: Callable[[_DiskJob], None]) -> _DiskJob:
@@ -361,7 +439,7 @@ class AofWriter:
         discarded (`job.handled`).
         """
         assert self._file is not None
-        job = _DiskJob(self._file, data)
+        job, self.direct = _DiskJob(self._file, data), None
         job.file.active_jobs += 1
 
         def on_thread_done() -> None:
@@ -396,7 +474,7 @@ class AofWriter:
             self._queue.appendleft(data[written:])
             self._record_error(error, "written")
             return
-        self._written_offset = self._dequeued_offset
+        self.written_offset = self._dequeued_offset
         if self.error and not self._base_is_missing and not self.needs_new_base:
             self._clear_error()
 
@@ -411,7 +489,7 @@ class AofWriter:
         """Start an fsync in a thread, unless one is running or the AOF must be rewritten first (`needs_new_base`)."""
         if self._sync_job is None and self._file is not None and not self.needs_new_base and not self._is_flushing_blocking:
             self._sync_started_ms = self._io.monotonic_ms()
-            self._sync_target = self.written, self._written_offset
+            self._sync_target = self.written, self.written_offset
             self._sync_job = self._start_job(None, self._on_sync_done)
 
     def _on_sync_done(self, job: _DiskJob) -> None:
@@ -423,8 +501,9 @@ class AofWriter:
         """
         job.handled = True
         self._sync_job = None
+        self._last_fsync_ms = self._io.monotonic_ms() - self._sync_started_ms
         if self.policy == "always":
-            self._record_latency("aof-fsync-always", self._io.monotonic_ms() - self._sync_started_ms)
+            self._record_latency("aof-fsync-always", self._last_fsync_ms)
         if job.error is not None:
             self.record_failed_fsync(job.error)
             return
@@ -441,11 +520,16 @@ class AofWriter:
             self._on_change()
         self.on_progress()
 
-    def tick(self, now_ms: int) -> None:
-        """Start the once-a-second fsync if it is due, and retry a failed AOF write. Called ten times a second.
+    def get_idle_ms(self, now_ms: int) -> int:
+        """Return for how long `tick` can wait, even if there are writes."""
+        if self.error or self._queue or self._sync_is_late:
+            return 0
+        due_in_ms = self._sync_started_ms + _FSYNC_INTERVAL_MS - now_ms
+        has_unsynced = self.policy == "everysec" and self.synced < self.written
+        return max(0, due_in_ms) if has_unsynced or due_in_ms > 0 else _FSYNC_INTERVAL_MS
 
-        If an `everysec` fsync has been running for over 800 ms, client replies are held until it completes.
-        """
+    def tick(self, now_ms: int) -> None:
+        """Start the once-a-second fsync if it is due, and retry a failed AOF write. `get_idle_ms` says when to call it."""
         if (
             self.error
             and not self.needs_new_base
@@ -461,18 +545,23 @@ class AofWriter:
                 and now_ms - self._sync_started_ms >= _FSYNC_INTERVAL_MS
             ):
                 self.start_sync()
-        elif not self._sync_is_late and self.policy == "everysec" and now_ms - self._sync_started_ms > _FSYNC_GRACE_MS:
-            self._sync_is_late, self._late_until, self._late_offset = True, self.appended, self._written_offset
+        else:
+            self._hold_replies_if_late(now_ms)
+        self.on_progress()
+
+    def _hold_replies_if_late(self, now_ms: int) -> None:
+        """Hold the replies to further writes until the running `everysec` fsync ends, if it has taken over 800 ms."""
+        if not self._sync_is_late and self.policy == "everysec" and now_ms - self._sync_started_ms > _FSYNC_GRACE_MS:
+            self._sync_is_late, self._late_until, self._late_offset = True, self.appended, self.written_offset
             self.delayed_fsyncs += 1
             log.log(NOTICE, "AOF fsync is taking too long (disk is busy?); holding replies until it completes.")
-        self.on_progress()
 
     def flush_blocking(self) -> None:
         """Write and fsync everything, blocking until done.
 
         Raises: OSError if the disk fails.
         """
-        self._is_flushing_blocking = True
+        self._is_flushing_blocking, self.direct = True, None
         try:
             self._write_and_sync_all()
         finally:
@@ -502,7 +591,7 @@ class AofWriter:
             except OSError as failure:
                 self.record_failed_fsync(failure)
                 raise
-            self.synced, self.synced_offset = self.written, self._written_offset
+            self.synced, self.synced_offset = self.written, self.written_offset
             if not self._queue:
                 break
             switch = self._queue.popleft()
@@ -521,7 +610,7 @@ class AofWriter:
             log.critical(
                 "The append-only file cannot be %s: %s. Writes are refused until this is resolved.", action, error.strerror
             )
-        self.error = error.strerror or str(error)
+        self.error, self.direct = error.strerror or str(error), None
         self._on_change()
 
     def record_failed_fsync(self, error: OSError) -> None:

@@ -92,6 +92,7 @@ from hashslot.node.stats.command_log import CommandLog
 from hashslot.node.stats.hotkeys import HotKeys
 from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.stats.meters import RequestMeters
+from hashslot.node.stats.python_entries import PythonEntries
 from hashslot.node.stats.slot_stats import SlotStats
 
 _MAY_LACK_DATA = int(SlowPathFlags.MAY_LACK_DATA)
@@ -172,6 +173,7 @@ class Node:
         )  # fmt: skip
 
         self.latency, self.hotkeys = LatencyMonitor(config, context), HotKeys(context, self.meters, random)
+        self.python_entries = PythonEntries()
         self.command_log = CommandLog(config, context, self.commands, self.latency, redact_passwords)
         self.slot_stats = SlotStats(config, databases[0], self.meters)
         self.monitors = Monitors(self.commands, config, context, flags, redact_passwords)

@@ -45,6 +45,10 @@ def open_descriptor(path: Path | str, flags: int, mode: int = 0o644) -> int:
     return os.open(path, flags | getattr(os, "O_BINARY", 0), mode)
 
 
+HAS_PLAIN_FDATASYNC = hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC")
+"""Whether `sync_file` with `data_only` is the same as `os.fdatasync`."""
+
+
 def sync_file(descriptor: int, *, data_only: bool = False) -> None:
     """Block until the open file `descriptor` would survive a power loss. `data_only` skips metadata such as its times.
 

@@ -4,7 +4,8 @@ cimport cython
 
 cdef class ReplyGate:
     cdef readonly dict acknowledged, on_disk
-    cdef readonly object fsynced_offset, next_due_ms
+    cdef public object fsynced_offset
+    cdef readonly object next_due_ms
     cdef list _waiting
     cdef object _io, _on_progress
 

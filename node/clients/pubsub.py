@@ -49,7 +49,7 @@ class PubSub:
         """Shard channels with subscribers, by slot. Used only in a cluster."""
         self.buffering_client: Client | None = None
         """The client whose request is running, if it can receive push messages."""
-        self._buffered: list[EncodedReply] = []
+        self.buffered: list[EncodedReply] = []
         self._woken_client: Client | None = None
         self._held: list[EncodedReply] = []
 
@@ -204,7 +204,7 @@ class PubSub:
         if client.closing:
             return
         if client is self.buffering_client:
-            self._buffered.append(EncodedReply(data))
+            self.buffered.append(EncodedReply(data))
         elif client is self._woken_client:
             self._held.append(EncodedReply(data))
         else:
@@ -232,17 +232,9 @@ class PubSub:
         if self.buffering_client is client:
             yield []
             return
-        before = self.buffering_client, self._buffered
+        before = self.buffering_client, self.buffered
         try:
-            yield self.start_buffering(client)
+            self.buffering_client, self.buffered = client, []
+            yield self.buffered
         finally:
-            self.buffering_client, self._buffered = before
-
-    def start_buffering(self, client: Client) -> list[EncodedReply]:
-        """Collect the push messages for `client` in the returned list, until `stop_buffering`."""
-        self.buffering_client, self._buffered = client, []
-        return self._buffered
-
-    def stop_buffering(self) -> None:
-        """Send all push messages at once again."""
-        self.buffering_client = None
+            self.buffering_client, self.buffered = before

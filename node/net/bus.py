@@ -37,6 +37,7 @@ from hashslot.node.net import clock
 from hashslot.node.net.bus_protection import enforce_bus_protection
 from hashslot.node.net.clock import get_wall_clock_offset_ms, monotonic_ms
 from hashslot.node.net.delayed_input import DelayedInput
+from hashslot.node.net.delegated_confirmation import DelegatedConfirmation
 from hashslot.node.net.hostname_resolver import HostnameResolver
 from hashslot.node.net.sockets import open_listeners
 from hashslot.node.net.transports import NodeConnection, TransportFactory, get_bus_port, get_replication_port
@@ -45,9 +46,10 @@ from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.process import ALL_PACKET_TYPES
 from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.stats.python_entries import EntryCause
 
 if TYPE_CHECKING:
-    from hashslot.node.native.core import NativeBus
+    from hashslot.node.native.core import NativeBus, StreamProbe
 
 _UNKNOWN_PEER_FRAME_MAX = 64 * 1024
 """The maximum frame size on a link that is not yet known to belong to a member. Even a large cluster's pings are smaller."""
@@ -156,6 +158,7 @@ class _BusConnection(NodeConnection):
         An incomplete message stays buffered. A malformed one closes the connection.
         """
         buffer = self._buffer
+        self._bus.python_entries.record(EntryCause.BUS)
         if not buffer:
             if len(data) >= HEADER_BYTES and (ping := self._decoder.recognize(data)) is not None:
                 self._bus.on_message(self, ping, len(data))
@@ -210,7 +213,7 @@ class ClusterBus:
         self._transports = transports
         self._loop = transports.loop
         self._nodes_conf = nodes_conf.absolute()
-        self.faults = node.fault_injection
+        self.faults, self.python_entries = node.fault_injection, node.python_entries
         directory = self.faults.directory
         self._needs_fsync = directory is None or not directory.is_temporary
         self._guard = guard
@@ -219,6 +222,7 @@ class ClusterBus:
         self._links: dict[int, _BusConnection] = {}
         self.gossip_links = self._cluster.gossip.links
         self.native: NativeBus | None = None
+        self.delegation: DelegatedConfirmation | None = None
         self._listeners: list[asyncio.Server] = []
         self._resolver = HostnameResolver(self._loop, self._on_hostname_resolved)
         self._encoded: tuple[Message, bytes] | None = None
@@ -259,9 +263,10 @@ class ClusterBus:
         self._custody.attach_config_file(self._persist_if_possible)
         node.config.after_change(_WATCHED_SETTINGS, self._apply_settings)
 
-    def attach_native(self, native: NativeBus) -> None:
-        """Let the native engine deliver the pub/sub messages that arrive on new links."""
+    def attach_native(self, native: NativeBus, probe: StreamProbe) -> None:
+        """Let the native engine deliver the pub/sub messages that arrive on new links, and confirm writes with `probe`."""
         self.native = native
+        self.delegation = DelegatedConfirmation(self._cluster, self._node.replication, probe, self.report_writes)
 
     async def start(self) -> None:
         """Listen on the cluster bus port, write nodes.conf, and run the cluster state machine's periodic work once.
@@ -368,6 +373,8 @@ class ClusterBus:
 
         Called after clients have written, and before the replies to those writes are sent.
         """
+        if self.delegation is not None:
+            self.delegation.stop()
         self._run_machine(self._cluster.on_writes)
 
     def _run_machine(self, transition: Callable[[int], Sequence[events.Effect]]) -> None:
@@ -405,6 +412,8 @@ class ClusterBus:
     def _update_node(self) -> None:
         """Bring the node up to date with the state machine. After a routine step, only write confirmation can differ."""
         node, cluster = self._node, self._cluster
+        if cluster.step_count != self._applied_step and self.delegation is not None:
+            self.delegation.review()
         state = cluster.confirmation
         confirmation = (
             state.unconfirmed_since_ms,
@@ -656,6 +665,9 @@ class ClusterBus:
         """
         if self._cluster.is_awaiting_replica_acks:
             self._run_machine(lambda now_ms: self._cluster.on_replica_ack(*replica.address, replica.acked_offset, now_ms))
+            if self.delegation is not None and self._failed is None and not self._guard.has_waiters:
+                self.delegation.start_if_possible()
+                self._update_node()
 
     def _can_accept_full_sync(self, offset: int) -> bool:
         """Return whether this replica may replace its data with a full sync from its primary, which is at `offset`.

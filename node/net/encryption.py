@@ -290,7 +290,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.set_write_buffer_limits(high, low)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return the raw transport's information, or the `TlsSession` for the name "encryption"."""
+        """Return the raw transport's information. The name "encryption" gives the `TlsSession`, "raw_transport" itself."""
+        if name == "raw_transport":
+            return self._raw
         return self._tls if name == "encryption" else self._raw.get_extra_info(name, default)
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:

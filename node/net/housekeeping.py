@@ -12,7 +12,7 @@ from hashslot.node.text.numbers import LLONG_MAX
 ROUND_MS = 1000
 """A quiet node does its periodic work once in this time."""
 BUSY_MS = 2000
-"""A node counts as quiet after it has not been busy for this long. By then its AOF is fsynced."""
+"""A node counts as quiet after it has not been busy for this long."""
 FOLLOW_UP_MS = 300
 """A slow-path request gets every tick for this long. Work that it has started for longer is found at the end."""
 LIGHT_BYTES_PER_MS = 80
@@ -63,7 +63,7 @@ class Housekeeping:
         ):
             self._busy_until_ms = now_ms + BUSY_MS
         if self.has_served_in_python:
-            self._follow_up(now_ms + (BUSY_MS if self._has_changes or node.config.appendonly else FOLLOW_UP_MS))
+            self._follow_up(now_ms + (BUSY_MS if self._has_changes else FOLLOW_UP_MS))
         self.has_served_in_python, self._ticked_ms = False, now_ms
         self.is_brief = now_ms < self._brief_until_ms and not node.flags.mask & ~_STEADY_FLAGS
         if has_expired or now_ms - self._changed_ms > BUSY_MS:
@@ -86,16 +86,14 @@ class Housekeeping:
 
     def on_full_tick(self) -> None:
         """Note that the last tick has done all the periodic work, and decide whether the next ones of its round must."""
-        if self._ticked_ms < self._active_until_ms or self._node.config.appendonly:
+        if self._ticked_ms < self._active_until_ms:
             return
         if not self._has_memory_policy() and not self._has_work_in_progress():
             self._brief_until_ms = self._ticked_ms + ROUND_MS - _EARLY_MS
 
     def get_idle_ms(self, now_ms: int) -> int:
         """Return for how long after the last tick no work will be due, unless there is a write or a slow-path request."""
-        node = self._node
-        # A replica is not notified of the writes that it applies in Python, and its AOF must be fsynced in time.
-        if now_ms < self._busy_until_ms or node.config.appendonly or (self._has_changes and self.must_wake_on_write()):
+        if now_ms < self._busy_until_ms or (self._has_changes and self.must_wake_on_write()):
             return 0
         return max(0, self._next_round_ms - now_ms)
 
@@ -111,7 +109,7 @@ class Housekeeping:
 
     def _must_follow_requests(self) -> bool:
         """Return whether the few requests that have taken the fast path since the last tick need every tick."""
-        return self._has_memory_policy() or (self._has_changes and (self._node.config.appendonly or self._has_ttls()))
+        return self._has_memory_policy() or (self._has_changes and self._has_ttls())
 
     def _has_memory_policy(self) -> bool:
         """Return whether memory is limited, or key accesses are recorded."""

@@ -48,7 +48,7 @@ class NativeClients:
         self.applier = core.ReplicationApplier(self._service)
         node.replication.attach_native(self.applier)
         if server.bus is not None:
-            server.bus.attach_native(core.NativeBus(self._service, server.bus.find_publish_transports))
+            server.bus.attach_native(core.NativeBus(self._service, server.bus.find_publish_transports), self._service.probe)
         self.owns_sockets = sys.platform == "linux"
         self._acceptors: list[SocketAcceptor] = []
         if self.owns_sockets:

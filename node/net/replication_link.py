@@ -154,7 +154,9 @@ class _PrimaryConnection(NodeConnection):
     def _read_rest(self) -> bytes:
         """Return the input that has arrived but has not been handled. While a test makes this replica lag, none has."""
         self.leave_fast_path()
-        return b"" if self._link.node.fault_injection.is_lagging else self.delayed_input.take() + self._unread.read()
+        if self._link.node.fault_injection.is_lagging:
+            return b""
+        return self.delayed_input.take() + (b"" if self._stream is None else self._stream.take_rest()) + self._unread.read()
 
     def _refresh_time(self) -> None:
         """Update the node's cached wall-clock time."""
@@ -282,7 +284,7 @@ class _PrimaryConnection(NodeConnection):
             return
         if self._ended or self._applying or self.transport.is_closing():
             return
-        if self._stream is None and (fd := self._unread.plain_fd) is not None:
+        if self._stream is None and (fd := self._unread.descriptor) is not None:
             self.transport.pause_reading()
             self._stream = link.create_stream(self, fd)
             self._stream.resume_reading()

@@ -56,6 +56,7 @@ from hashslot.node.settings.process import ProcessIdentity
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.node_io import PeerReply
 from hashslot.node.state.scheduler import BUDGET_NS, Scheduler
+from hashslot.node.stats.python_entries import EntryCause
 
 _THREADS = 4
 """Threads for blocking disk operations: one can write the AOF while another fsyncs it and a third writes a new base file."""
@@ -427,6 +428,7 @@ class NodeServer:
 
     def _run_unless_busy(self, action: Callable[[], None]) -> None:
         """Run `action` now or, if a Lua script has exceeded `busy-reply-threshold`, when that script has ended."""
+        self.node.python_entries.record(EntryCause.TIMER)
         if self._is_script_busy():
             self.node.script_runner.busy.call_after_script(action)
         else:
@@ -516,10 +518,14 @@ class NodeServer:
         """Run the periodic tasks that are due, and log any exception. Return for how many ms none will be due."""
         if self.node.debug.pause_cron:
             return 0
+        aof = self.node.aof
+        self.node.python_entries.record(EntryCause.TIMER)
         try:
             if self._housekeeping.is_due(monotonic_ms()):
                 run_tasks = self._run_brief_tasks if self._housekeeping.is_brief else self._run_periodic_tasks
                 run_tasks()
+            if aof.is_enabled and not aof.writer.get_idle_ms(monotonic_ms()):
+                aof.tick(self.clock_ms(), monotonic_ms())
             if self.bus is not None and self.bus.is_tick_due():
                 self.bus.tick()
                 self.node.replication.flush()
@@ -527,6 +533,8 @@ class NodeServer:
             log.exception("Internal error in the node's periodic tasks")
             return 0
         idle_ms = self._housekeeping.get_idle_ms(monotonic_ms())
+        if aof.is_enabled:
+            idle_ms = min(idle_ms, aof.writer.get_idle_ms(monotonic_ms()))
         if idle_ms and self._native is not None and self._housekeeping.must_wake_on_write():
             self._native.call_after_next_write(self._cron.wake)
         return min(idle_ms, self.bus.get_idle_ms()) if idle_ms and self.bus is not None else idle_ms
@@ -586,11 +594,16 @@ class NodeServer:
 
         Called before any reply that depends on those writes is sent to a client.
         """
-        guard = self.guard
-        if guard is not None and self.bus is not None and clock.ticks_ns() >= guard.report_writes_at_ns:
-            self.bus.report_writes()
+        guard, bus, watching = self.guard, self.bus, None
+        if guard is not None and bus is not None and clock.ticks_ns() >= guard.report_writes_at_ns:
+            if bus.delegation is not None and bus.delegation.record_writes():
+                watching = bus.delegation
+            else:
+                bus.report_writes()
         self.node.replication.flush()
         self._update_stream_sent()
+        if bus is not None and watching is not None and not watching.can_answer_writes():
+            bus.report_writes()
 
     def _update_stream_sent(self) -> None:
         """Record whether the whole replication stream has left the sockets that lead to the replicas.

@@ -29,9 +29,9 @@ class UnreadInput:
             self._socket.setblocking(False)
 
     @property
-    def plain_fd(self) -> int | None:
-        """The duplicate's descriptor, or None if there is none or its input is encrypted."""
-        return None if self._socket is None or self._encryption is not None else self._socket.fileno()
+    def descriptor(self) -> int | None:
+        """The duplicate's descriptor, or None if there is none."""
+        return None if self._socket is None else self._socket.fileno()
 
     def read(self) -> bytes:
         """Return all input that has arrived and has not been read, decrypted if necessary; b"" if there is none."""

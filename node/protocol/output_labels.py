@@ -49,12 +49,12 @@ class _ReadOutput(bytes):
     reveals: ClassVar = Reveals.READ
 
 
-_OUTPUT_TYPES = (_NeutralOutput, _ReadOutput, bytes)
+OUTPUT_TYPES = (_NeutralOutput, _ReadOutput, bytes)
 
 
 def add_label(output: bytes, reveals: Reveals) -> bytes:
     """Return `output`, which consists of complete RESP frames, with the label `reveals`."""
-    return _OUTPUT_TYPES[reveals](output)
+    return OUTPUT_TYPES[reveals](output)
 
 
 def get_label(output: bytes) -> Reveals:

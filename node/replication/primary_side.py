@@ -488,19 +488,15 @@ class PrimarySide:
     def update_direct_links(self) -> None:
         """Decide whether the native engine may write the replication stream straight to the replicas' sockets.
 
-        Sets `direct_links` to the replicas' transports if all replicas are online with nothing buffered and the AOF is
-        off, otherwise to None. Does nothing unless `invalidate_direct_links` was called. Call this only when the stream
+        Sets `direct_links` to the replicas' transports if all replicas are online with nothing buffered,
+        otherwise to None. Does nothing unless `invalidate_direct_links` was called. Call this only when the stream
         is fully flushed.
         """
         if not self._direct_links_valid:
             all_streaming = all(
                 replica.streaming and replica.phase is ReplicaPhase.ONLINE for replica in self.replicas.values()
             )
-            self.direct_links = (
-                [replica.link for replica in self.replicas.values()]
-                if all_streaming and not self._replication.recorder
-                else None
-            )
+            self.direct_links = [replica.link for replica in self.replicas.values()] if all_streaming else None
             self._direct_links_valid = True
 
     @property

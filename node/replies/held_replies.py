@@ -17,7 +17,7 @@ UNSENT_STREAM_WAIT_MAX_NS = 500_000_000
 """The longest time that replies wait for a replica that is not reading the replication stream."""
 
 
-class _HoldReason(Enum):
+class HoldReason(Enum):
     """Why output was queued."""
 
     POLICY = "a disk or the in-sync set is behind"
@@ -32,9 +32,12 @@ class HeldReplies:
         is_synchronous: The shard replicates synchronously, so all output that reveals data waits for the commit.
         on_wait: Called when output starts to wait, if that is what makes the node ask for progress.
         unsent_since_ns: Since when part of the replication stream has not left this host, or 0 if all of it has.
+        waiting: The held connections, each with its offset. The native engine adds and releases those that only wait
+            for a policy (`native/net/held_replies.pxi`).
+        ticks_stalled: For how many ticks no held output has been released.
     """
 
-    __slots__ = ("_held", "_ticks_stalled", "guard", "is_synchronous", "on_wait", "tracker", "unsent_since_ns")
+    __slots__ = ("guard", "is_synchronous", "on_wait", "ticks_stalled", "tracker", "unsent_since_ns", "waiting")
 
     def __init__(self) -> None:
         """Create an empty queue with no policy in force."""
@@ -43,12 +46,12 @@ class HeldReplies:
         self.is_synchronous = False
         self.on_wait: Callable[[], None] | None = None
         self.unsent_since_ns = 0
-        self._held: dict[HeldConnection, tuple[int, _HoldReason]] = {}
-        self._ticks_stalled = 0
+        self.waiting: dict[HeldConnection, tuple[int, HoldReason]] = {}
+        self.ticks_stalled = 0
 
     def __bool__(self) -> bool:
         """Return whether any output is held."""
-        return bool(self._held)
+        return bool(self.waiting)
 
     def attach_guard(self, guard: LeaseGuard) -> None:
         """Also hold output while `guard` doubts that this cluster node is still the primary."""
@@ -71,9 +74,9 @@ class HeldReplies:
         verdict = GuardVerdict.WAIT if offset > tracker.offset else self._ask_guard(offset)
         if verdict is GuardVerdict.WAIT:
             in_doubt = offset <= tracker.offset or tracker.is_limited_by(ReplyPolicy.SENT, offset)
-            self._held[connection] = offset, _HoldReason.DOUBT if in_doubt else _HoldReason.POLICY
+            self.waiting[connection] = offset, HoldReason.DOUBT if in_doubt else HoldReason.POLICY
             if in_doubt and self.guard is not None:
-                self.guard.recheck_while(lambda: bool(self._held and self.unsent_since_ns))
+                self.guard.recheck_while(lambda: bool(self.waiting and self.unsent_since_ns))
             if self.on_wait is not None:
                 self.on_wait()
         return verdict
@@ -86,13 +89,13 @@ class HeldReplies:
 
     def remove(self, connection: HeldConnection) -> None:
         """Forget `connection`, which has been closed."""
-        self._held.pop(connection, None)
+        self.waiting.pop(connection, None)
 
     # Progress ---------------------------------------------------------------------------------------------------------
 
     def set_limit(self, policy: ReplyPolicy, offset: int) -> None:
         """Let `policy` allow replies up to `offset`, and release the output that no longer has to wait."""
-        if self.tracker.set_limit(policy, offset) and self._held:
+        if self.tracker.set_limit(policy, offset) and self.waiting:
             self._release()
 
     def set_on_disk(self, offset: int, *, spares_readers: bool) -> None:
@@ -122,8 +125,8 @@ class HeldReplies:
 
     def tick(self, ticks_max: int) -> None:
         """In synchronous mode, give up on the held output if none has been released for `ticks_max` calls in a row."""
-        self._ticks_stalled = self._ticks_stalled + 1 if self._held and self.is_synchronous else 0
-        if self._ticks_stalled > ticks_max:
+        self.ticks_stalled = self.ticks_stalled + 1 if self.waiting and self.is_synchronous else 0
+        if self.ticks_stalled > ticks_max:
             self.drop_all()
 
     def on_released(self, kept: bool) -> None:
@@ -135,20 +138,20 @@ class HeldReplies:
 
     def drop_all(self) -> None:
         """End all waits without sending the output, because the writes that it reveals may be lost."""
-        held, self._held, self._ticks_stalled = self._held, {}, 0
+        held, self.waiting, self.ticks_stalled = self.waiting, {}, 0
         for connection in held:
             connection.on_released(False)
 
     def _release(self) -> None:
         """End the wait of each connection whose output may now be sent, or must be dropped."""
-        for connection, (offset, reason) in list(self._held.items()):
-            if offset > self.tracker.offset or connection not in self._held:
+        for connection, (offset, reason) in list(self.waiting.items()):
+            if offset > self.tracker.offset or connection not in self.waiting:
                 continue
             verdict = self._ask_guard(offset)
-            if verdict is GuardVerdict.WAIT or self._held.pop(connection, None) is None:
+            if verdict is GuardVerdict.WAIT or self.waiting.pop(connection, None) is None:
                 continue
-            self._ticks_stalled = 0
-            is_deposed = reason is _HoldReason.DOUBT and self.guard is not None and not self.guard.is_serving_primary()
+            self.ticks_stalled = 0
+            is_deposed = reason is HoldReason.DOUBT and self.guard is not None and not self.guard.is_serving_primary()
             connection.on_released(verdict is GuardVerdict.PROCEED and not is_deposed)
 
     def _ask_guard(self, offset: int) -> GuardVerdict:

@@ -6,18 +6,22 @@ the lowest limit applies. `held_replies.py` queues the replies beyond it.
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import IntEnum
+
+from hashslot.node.native.boundary import shared_constant
 
 UNLIMITED = (1 << 63) - 1
 """The limit of a policy that holds no reply."""
 
 
-class ReplyPolicy(Enum):
+class ReplyPolicy(IntEnum):
     """What must have happened to a write before a reply may reveal it."""
 
-    SENT = "handed to the replicas' sockets"
-    ON_DISK = "on disk"
-    COMMITTED = "acknowledged by the in-sync set"
+    SENT = shared_constant("POLICY_SENT", 0)
+    """It has been handed to the replicas' sockets."""
+    ON_DISK = shared_constant("POLICY_ON_DISK", 1)
+    COMMITTED = shared_constant("POLICY_COMMITTED", 2)
+    """The in-sync set has acknowledged it."""
 
 
 class ReplyTracker:
@@ -27,7 +31,7 @@ class ReplyTracker:
 
     def __init__(self) -> None:
         """Create a tracker that holds no reply."""
-        self.limits = dict.fromkeys(ReplyPolicy, UNLIMITED)
+        self.limits = [UNLIMITED] * len(ReplyPolicy)
         self.offset = UNLIMITED
         """The offset up to which replies may be sent. Invariant: it is the lowest of `limits`."""
         self.spares_readers = False
@@ -38,7 +42,7 @@ class ReplyTracker:
         if self.limits[policy] == offset:
             return False
         self.limits[policy] = offset
-        previous, self.offset = self.offset, min(self.limits.values())
+        previous, self.offset = self.offset, min(self.limits)
         return self.offset > previous
 
     def is_limited_by(self, policy: ReplyPolicy, offset: int) -> bool:

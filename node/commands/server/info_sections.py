@@ -475,8 +475,8 @@ def _format_calls_line(command: Command) -> str:
 
 
 def _format_slowpath_section(node: Node) -> str:
-    """Format INFO slowpath: how many calls of each command Python has completed, and why."""
-    fields = {}
+    """Format INFO slowpath: how often Python has run, and how many calls of each command it has completed, and why."""
+    fields = {"python_entries": node.python_entries.format()}
     for command in node.commands.list_used():
         if command.calls > command.native_calls:
             counts = {

@@ -16,6 +16,8 @@ cdef class NativeCounters:
     def __cinit__(self, node):
         resolve_counter_classes()
         self.node, self.stats = node, node.stats
+        self.entries_view = memoryview(node.python_entries.counts)
+        self.entries = <int64_t *><size_t>node.python_entries.counts.buffer_info()[0]
         self.start_ns, self.start_ticks = clock_ns(CLOCK_MONOTONIC), ticks_now()
         while clock_ns(CLOCK_MONOTONIC) - self.start_ns < 100000:  # 0.1 ms calibrates to one part in a thousand
             pass
@@ -50,7 +52,7 @@ cdef class NativeCounters:
     cdef int flush_changes(self, Engine *engine) except -1:
         """Add the pending number of changes, which decides when to save, to the node's."""
         if engine.changes:
-            self.node.rdb_saver.count_changes(engine.changes)
+            self.node.rdb_saver.unsaved_changes += engine.changes
             engine.changes = 0
             if self.on_change is not None:
                 on_change, self.on_change = self.on_change, None
@@ -67,5 +69,6 @@ cdef class NativeCounters:
             command.histogram = histogram_buckets(histogram)
             if engine.tracks_latency:
                 histogram.add(self.ticks_to_ns(command.ticks) // command.calls, command.calls)
+        self.entries[ENTRY_REQUEST] += command.direct_calls
         command.calls = command.direct_calls = command.ticks = 0
         return 0

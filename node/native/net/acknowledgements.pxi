@@ -51,19 +51,50 @@ cdef class NativeAcknowledgements:
         if index < r.argc or replica is None:
             return False
         fsynced = None if fsynced_offset < 0 else fsynced_offset
-        if sync_link or self.needs_decision(replica):
-            service.needs_event_loop = True
-            service.flush_to_python(False)
+        if self.needs_decision(replica) or (sync_link and not self.can_commit(replica, sync_link)):
+            self.enter_python()
             service.feed.primary_side.on_ack(link.client, offset, fsynced, sync_link)
             service.refresh()
         else:
             replica.acked_ms, replica.acked_offset = service.read_monotonic_ms(), max(<int64_t>replica.acked_offset, offset)
             for waiter in <list>self.gate.record_acknowledgement(link.client.id, replica.acked_offset, fsynced):
                 self.wake(waiter)
+            if sync_link:
+                self.commit(replica, sync_link)
         count_calls(service.engine, r.command, 1, ticks_now() - start_ticks)
         link.total_requests += 1
         link.record_command(r.command)
         return True
+
+    cdef int enter_python(self) except -1:
+        """Prepare for Python to handle an acknowledgement."""
+        self.service.counters.entries[ENTRY_ACKNOWLEDGEMENT] += 1
+        self.service.needs_event_loop = True
+        return self.service.flush_to_python(False)
+
+    cdef bint can_commit(self, replica, link) except -1:
+        """Return whether an acknowledgement of `replica` on the synchronous `link` only advances offsets."""
+        synchronous = self.replication.synchronous
+        if synchronous is None or synchronous.settled_members is None:
+            return False
+        return replica.sync_link == link and link in <dict>self.service.node.cluster.sync.acks
+
+    cdef int commit(self, replica, link) except -1:
+        """Record the offset of `replica` for the in-sync set, and release the replies that all its members now have."""
+        sync, offset = self.service.node.cluster.sync, replica.acked_offset
+        cdef int64_t lowest = NO_LIMIT
+        if self.can_commit(replica, link):  # Waking a client may have run Python.
+            sync.acks[link] = offset
+            for member in <list>self.replication.synchronous.settled_members:
+                if member.link == link and offset > member.acked:
+                    member.acked, member.stalled_ms = offset, 0
+                lowest = min(lowest, <int64_t>member.acked)
+            sync.committed = max(lowest, <int64_t>sync.committed)
+            if self.service.sender.commit(sync.committed):
+                return 0
+        self.enter_python()
+        self.replication.synchronous.on_ack(replica, link)
+        return self.service.refresh()
 
     cdef bint needs_decision(self, replica) except -1:
         """Return whether `PrimarySide.on_ack` has more to do with an offset from `replica` than to record it."""

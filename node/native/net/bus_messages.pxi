@@ -105,7 +105,8 @@ cdef class BusReader:
 
     cdef NativeBus bus
     cdef object receive_in_python, faults, debug
-    cdef object link, link_state
+    cdef object link
+    cdef object member, member_flags  # those of `link` when it was allowed. They decide its state
 
     def __cinit__(self, NativeBus bus, receive_in_python):
         self.bus, self.receive_in_python = bus, receive_in_python
@@ -113,13 +114,17 @@ cdef class BusReader:
 
     def allow(self, link):
         """Note that the connection is between frames, and that the state of its `BusLink` lets it deliver messages."""
-        self.link, self.link_state = link, link.state
+        self.link, self.member, self.member_flags = link, link.member, getattr(link.member, "flags", 0)
+
+    cdef bint is_unchanged(self, link) except -1:
+        """Return whether `link` is still in the state in which it was allowed."""
+        return link.member is self.member and (self.member is None or self.member.flags == self.member_flags)
 
     def __call__(self, bytes data):
         cdef NativeService service = self.bus.service
         cdef Py_ssize_t size = 0
         link, self.link = self.link, None
-        if link is not None and link.state is self.link_state and not self.faults.latency_ms and self.debug.drop_packet_filter < 0:
+        if link is not None and self.is_unchanged(link) and not self.faults.latency_ms and self.debug.drop_packet_filter < 0:
             try:
                 size = self.bus.deliver(data, len(data))
             finally:

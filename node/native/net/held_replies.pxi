@@ -1,5 +1,8 @@
 # The end of an iteration's output: it is sent at once, or waits in the node's queue (node/replies/held_replies.py).
 
+cdef extern from "generated/constants.h":
+    enum: POLICY_SENT, POLICY_ON_DISK, POLICY_COMMITTED
+
 
 cdef class HeldLinks:
     """Links whose output reveals the same offset. They wait as one entry, so that no Python code runs per link."""
@@ -26,11 +29,11 @@ cdef class ReplySender:
 
     def __cinit__(self, NativeService service, replication):
         from hashslot.node.replies.gate import GuardVerdict
-        from hashslot.node.replies.reply_tracker import ReplyPolicy
+        from hashslot.node.replies.held_replies import HoldReason
         self.service, self.replication = service, replication
         self.queue, self.tracker = replication.held_replies, replication.held_replies.tracker
         self.proceed_verdict, self.wait_verdict = GuardVerdict.PROCEED, GuardVerdict.WAIT
-        self.disk_policy = ReplyPolicy.ON_DISK
+        self.policy_reason, self.limits = HoldReason.POLICY, self.tracker.limits
 
     cdef int send_or_hold(self, list links) except -1:
         """Send the output of `links`, except what must wait. The replication stream must have been sent."""
@@ -54,7 +57,7 @@ cdef class ReplySender:
         copy_borrowed_values()
         guard, offset = self.service.guard, self.replication.offset
         cdef bint is_synchronous = self.queue.is_synchronous
-        cdef bint disk_is_behind = self.service.feed.propagates and self.tracker.is_limited_by(self.disk_policy, offset)
+        cdef bint disk_is_behind = self.service.feed.propagates and self.limits[POLICY_ON_DISK] < offset
         cdef bint has_lease = guard is None or now_ns < attr_get_time_ns(guard, &GUARD_CLASS, GUARD_LEASE_END_NS)
         for link in links:
             if link.unbuffered or link.connection is None:  # the replication stream is never held
@@ -79,10 +82,39 @@ cdef class ReplySender:
         for link in links:
             link.is_held, link.held_end = True, link.out.size
             link.has_new_replies = link.needs_confirmation = False
-        verdict = self.queue.decide(entry, offset)
+        queue = self.queue
+        if offset > self.tracker.offset and offset <= self.limits[POLICY_SENT] and queue.on_wait is None:
+            queue.waiting[entry] = offset, self.policy_reason  # all that `HeldReplies.decide` would do
+            return 0
+        self.service.counters.entries[ENTRY_REPLIES] += 1
+        verdict = queue.decide(entry, offset)
         if verdict is not self.wait_verdict:
             entry.on_released(verdict is self.proceed_verdict)
         return 0
+
+    cdef bint commit(self, int64_t offset) except -1:
+        """Do the work of `HeldReplies.set_committed` in a synchronous shard, and return True.
+
+        Return False without a change unless the node has its lease, and all held output is native and waits for a policy.
+        """
+        cdef dict waiting = self.queue.waiting
+        cdef list released = []
+        cdef int64_t limit = min(offset, <int64_t>self.limits[POLICY_SENT], <int64_t>self.limits[POLICY_ON_DISK])
+        if self.service.read_guard_clock() >= attr_get_time_ns(self.service.guard, &GUARD_CLASS, GUARD_REPLY_UNTIL_NS):
+            return False
+        for entry, wait in waiting.items():
+            if type(entry) is not HeldLinks or (<tuple>wait)[1] is not self.policy_reason:
+                return False
+            if <int64_t>(<tuple>wait)[0] <= limit:
+                released.append(entry)
+        self.limits[POLICY_COMMITTED], self.tracker.offset = offset, limit
+        if released:
+            copy_borrowed_values()
+            self.queue.ticks_stalled = 0
+        for entry in released:
+            if waiting.pop(entry, None) is not None:
+                entry.on_released(True)
+        return True
 
     cdef int send(self, NativeTransport link) except -1:
         """Send all output of a link that is not held."""

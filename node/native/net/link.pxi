@@ -199,7 +199,7 @@ cdef class NativeTransport:
             if label_start < label_end:
                 if start < label_start:
                     parts.append(self.out.data[start:label_start])
-                parts.append(self.service.add_label(self.out.data[label_start:label_end], labels[i].reveals))
+                parts.append(self.service.output_types[labels[i].reveals](self.out.data[label_start:label_end]))
                 start = label_end
         if start < end:
             parts.append(self.out.data[start:end])

@@ -3,6 +3,7 @@
 cdef enum:
     UNREAD_MS = 500  # a stall lasts at least as long as a cluster's primary holds the replies to unsent writes
     WAITING_MS = 125  # the newest input has then waited this long. TCP's probes can still add some after 200 ms
+    STREAM_READ_SIZE = 1 << 16  # about half a millisecond of work. A node that fsyncs after each read takes READ_SIZE
 
 
 @cython.final
@@ -10,14 +11,18 @@ cdef class PrimaryStream:
     """Reads the replication stream, and applies and acknowledges it without Python while `client` is set.
 
     `connection.data_received` gets all other input: from the first request that is incomplete or has no fast path, and
-    everything while an AOF or a sub-replica needs the stream.
+    everything while the AOF is busy or a sub-replica needs the stream.
     """
 
     cdef SocketPoller poller
     cdef NativeService service
     cdef ReplicationApplier applier
-    cdef object connection, transport, replication, replica_side
+    cdef object connection, replication, replica_side
+    cdef object transport  # that of the socket, below any TLS
+    cdef object tls, session  # the `TlsSession` of node/net/encryption.py and its SSL object, or None
+    cdef bint has_tls_ended  # the primary has ended the session, or has sent invalid data
     cdef public object client  # that of the primary, or None while Python has earlier input or must see the next
+    cdef bytes rest  # input that has been read but not applied. More input is waiting in the socket
     cdef int fd  # -1 after `close`
     cdef bint is_reading
     cdef int64_t read_ms  # when the socket was last read
@@ -27,6 +32,9 @@ cdef class PrimaryStream:
         from hashslot.node.state.client import SlowPathFlags
         self.poller, self.service, self.applier, self.fd = poller, poller.service, applier, fd
         self.connection, self.transport = connection, connection.transport
+        self.rest, self.tls = b"", self.transport.get_extra_info("encryption")
+        if self.tls is not None:
+            self.transport, self.session = self.transport.get_extra_info("raw_transport"), get_ssl_object(self.tls)
         self.replication, self.paused_flag = self.service.node.replication, SlowPathFlags.PAUSED
         self.replica_side, self.read_ms = self.replication.replica_side, self.service.read_monotonic_ms()
 
@@ -47,6 +55,11 @@ cdef class PrimaryStream:
         """Stop using the socket. Call this before it is closed."""
         self.pause_reading()
         self.fd, self.client, self.connection = -1, None, None
+
+    def take_rest(self):
+        """Return and forget the input that has been read, but neither applied nor passed on."""
+        rest, self.rest = self.rest, b""
+        return rest
 
     def can_measure_stalls(self):
         """Return whether the kernel has been seen to report the age of input, which `measure_stall_ms` needs."""
@@ -77,29 +90,55 @@ cdef class PrimaryStream:
         if self.measure_stall_ms():
             self.enter_python().catch_up_if_stalled()
             self.service.refresh()
-        cdef ssize_t size = recv(self.fd, chunk, READ_SIZE, 0)
-        cdef int error = errno if size < 0 else 0
-        if size <= 0:
+        direct = self.service.feed.aof.writer.direct
+        cdef bint is_direct = self.can_apply()
+        cdef size_t size_max = STREAM_READ_SIZE if is_direct and (direct is None or not direct.must_sync) else READ_SIZE
+        cdef size_t size = len(self.rest)
+        cdef ssize_t received = recv(self.fd, chunk + size, size_max, 0)
+        cdef int error = errno if received < 0 else 0
+        if received <= 0:
             if error != EAGAIN and error != EINTR:
                 self.enter_python().on_read_failed(error)
             return 0
+        if size:
+            memcpy(chunk, PyBytes_AS_STRING(self.rest), size)
+            self.rest = b""
+        size += received if self.tls is None else self.decrypt(chunk + size, received)
         self.read_ms = self.service.read_monotonic_ms()
-        if self.can_apply():
+        if is_direct:
             applied = self.apply(chunk, size)
-        if applied < <size_t>size and self.connection is not None:
-            self.enter_python().data_received(chunk[applied:size])
+        if applied < size and self.connection is not None:
+            if applied and <size_t>received == size_max and size - applied <= CARRY_MAX and has_input(self.fd):
+                self.rest = chunk[applied:size]  # probably the start of a request or transaction
+            else:
+                self.enter_python().data_received(chunk[applied:size])
+        if self.has_tls_ended and self.connection is not None:
+            self.enter_python().on_read_failed(0)
         return 0
+
+    cdef Py_ssize_t decrypt(self, char *data, size_t size) except -1:
+        """Replace the received `data` with its plaintext, and return that size. It can be larger by one TLS record."""
+        cdef list parts = []
+        cdef Py_ssize_t read_size = SHORT_READ if size < SHORT_READ else TLS_RECORD_MAX
+        self.tls.incoming.write(data[:size])
+        self.has_tls_ended = not read_records(self.tls.incoming, self.session, self.tls.WANT_READ, read_size, parts)
+        cdef bytes plaintext = b"".join(parts)
+        memcpy(data, PyBytes_AS_STRING(plaintext), len(plaintext))
+        return len(plaintext)
 
     cdef object enter_python(self):
         """Prepare for a call of the connection, and return it."""
+        self.service.counters.entries[ENTRY_PRIMARY] += 1
         self.service.needs_event_loop = True
         self.service.flush_to_python()
         return self.connection
 
     cdef bint can_apply(self) except -1:
-        """Return whether commands may be applied now, and then only have to be added to the backlog."""
-        if self.client is None or self.service.is_primary_selected:
-            return self.client is not None
+        """Return whether commands may be applied now, and then only have to be added to the backlog and the AOF."""
+        if self.client is None or not self.service.feed.aof.is_ready():
+            return False
+        if self.service.is_primary_selected:
+            return True
         if not self.applier.is_allowed(self.client, self.paused_flag):
             return False
         cdef list sub_replicas = self.service.feed.primary_side.direct_links
@@ -109,9 +148,11 @@ cdef class PrimaryStream:
         """Apply the first commands of `chunk` like `ReplicaSide.on_data`, and return their size."""
         cdef NativeService service = self.service
         cdef bint is_ack_requested = False
+        cdef size_t applied = 0, start = size
         client, replication = self.client, self.replication
-        cdef size_t applied = self.applier.apply(client, chunk, size, 0, &is_ack_requested)
-        service.is_primary_selected = True
+        while start != applied and applied < size and not (service.engine.has_ready_keys and applied):
+            start, applied = applied, self.applier.apply(client, chunk, size, applied, &is_ack_requested)
+            service.is_primary_selected = True
         if not applied:
             return 0
         cdef int64_t offset = <int64_t>replication.offset + applied
@@ -119,26 +160,35 @@ cdef class PrimaryStream:
         backlog_append(replication.backlog, chunk, applied)
         service.counters.pending[STATS_NET_REPL_INPUT_BYTES] += applied
         attr_copy(client, &CLIENT_CLASS, CLIENT_LAST_SEEN_MS, service.context, &CONTEXT_CLASS, CONTEXT_NOW_MS)
+        synchronous = replication.synchronous
+        link = 0 if synchronous is None else synchronous.link
+        if is_ack_requested and not link:  # WAIT does not wait for the disk
+            self.acknowledge(offset, 0)
+        cdef bint is_stored = service.feed.aof.append(chunk, applied)
         if service.engine.tracking.changed.size or service.engine.has_ready_keys:
             service.needs_event_loop = True
             self.applier.notify_clients()
-        if is_ack_requested or service.feed.is_synchronous:
-            self.acknowledge(offset, is_ack_requested)
+        if link and is_stored:
+            self.acknowledge(offset, link)
         return applied
 
-    cdef int acknowledge(self, int64_t offset, bint is_requested) except -1:
-        """Send REPLCONF ACK like `ReplicaSide.send_ack`, if it `is_requested` or the link is a synchronous one."""
+    cdef int acknowledge(self, int64_t offset, link) except -1:
+        """Send REPLCONF ACK like `ReplicaSide.send_ack`. `link` is the name of a synchronous link, or 0."""
         cdef char[20] digits
-        synchronous = self.replication.synchronous
-        link = 0 if synchronous is None else synchronous.link
-        if not (is_requested or link):
-            return 0
-        if self.measure_stall_ms() or self.transport.is_closing() or (link and self.service.flags.is_exiting):
+        if self.measure_stall_ms() or self.has_tls_ended or self.transport.is_closing() or (
+            link and self.service.flags.is_exiting
+        ):
             self.enter_python()
             self.replica_side.send_ack()
             return 0
         cdef list args = [b"REPLCONF", b"ACK", digits[: format_int64(digits, offset)]]
+        if self.replication.recorder is not None:
+            args += b"FACK", digits[: format_int64(digits, self.replication.reply_gate.fsynced_offset)]
         if link:
             args += b"SYNC", b"%d" % link
-        self.transport.write(encode_request(args))
+        data = encode_request(args)
+        if self.tls is not None:
+            self.session.write(data)
+            data = self.tls.outgoing.read()
+        self.transport.write(data)
         return 0

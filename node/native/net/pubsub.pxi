@@ -108,7 +108,7 @@ cdef class NativePubSub:
             message.data[0] = c">" if client.protocol == 3 else c"*"
             service.needs_event_loop = True
             data = message.data[: message.size]
-            self.registry.send_encoded(client, service.add_label(data, reveals) if service.feed.is_synchronous else data)
+            self.registry.send_encoded(client, service.output_types[reveals](data) if service.feed.is_synchronous else data)
         if message.capacity > HIGH_WATER:
             free(message.data)
             message[0] = Buffer(NULL, 0, 0, False)
@@ -154,7 +154,8 @@ cdef class NativePubSub:
         """Hold back the push messages for a client while its request runs, like `PubSub.buffer_own_messages`."""
         if self.dispatcher.engine.tracking.changed.size:
             self.dispatcher.service.flush_invalidations()  # other clients' writes come before this request
-        self.buffered, self.buffering_client = self.registry.start_buffering(link.client), link.client
+        self.buffered = self.registry.buffered = []
+        self.buffering_client = self.registry.buffering_client = link.client
         return 0
 
     cdef int end_buffering(self, NativeTransport link, const Command *command) except -1:
@@ -165,8 +166,7 @@ cdef class NativePubSub:
             if command != NULL and self.dispatcher.engine.is_tracked:
                 self.dispatcher.tracking.end_request(link, command)
         finally:
-            self.registry.stop_buffering()
-            self.buffering_client = None
+            self.buffering_client = self.registry.buffering_client = None
         for data in messages:
             if not buffer_append(&link.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)):
                 raise MemoryError

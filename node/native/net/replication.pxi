@@ -7,9 +7,10 @@ cdef const char *GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 cdef class ReplicationFeed:
     """The native end of the replication stream."""
 
-    def __cinit__(self, replication):
-        self.replication, self.held_replies = replication, replication.held_replies
-        self.primary_side, self.writers = replication.primary_side, []
+    def __cinit__(self, NativeService service, node):
+        self.service, self.replication, self.held_replies = service, node.replication, node.replication.held_replies
+        self.primary_side, self.writers = node.replication.primary_side, []
+        self.aof, self.probe = DirectAof(service, node), StreamProbe(service)
 
     cdef int refresh(self) except -1:
         """Reload the replication state after Python code has run."""
@@ -24,7 +25,7 @@ cdef class ReplicationFeed:
     cdef bint is_flushed(self) except -1:
         """Return whether no reply has to wait.
 
-        That is so if nothing is propagated, or the stream has been sent and there is no AOF.
+        That is so if nothing is propagated, or the stream has been sent and stored.
         """
         return not self.propagates or (not self.has_unsent and self.primary_side.direct_links is not None)
 
@@ -34,7 +35,7 @@ cdef class ReplicationFeed:
         if replication.pending or replication.acks_requested:
             return True
         recorder = replication.recorder
-        return recorder is not None and recorder.has_unflushed_data
+        return recorder is not None and self.aof.writer.direct is None and recorder.has_unflushed_data
 
     cdef int record_writer(self, Engine *engine, NativeTransport link) except -1:
         """Record that the pending stream, up to its current end, includes writes of `link`."""
@@ -59,6 +60,7 @@ cdef class ReplicationFeed:
             return 0
         data = PyBytes_FromStringAndSize(engine.stream.data, engine.stream.size)
         engine.stream.size = 0
+        self.service.counters.entries[ENTRY_STREAM] += 1
         return self.update_write_offsets(self.replication.feed_encoded(self.database.index, data))
 
     cdef int update_write_offsets(self, int64_t start_offset) except -1:
@@ -70,50 +72,77 @@ cdef class ReplicationFeed:
         self.writers.clear()
         return 0
 
-    cdef bint send_directly(self, NativeService service) except -1:
-        """Append the pending commands to the backlog and send them to the replicas without running Python.
-
-        Return whether it did. This does the work of `Replication.feed_encoded` and `NodeServer.send_stream` at the end of
-        an iteration. It applies only if all pending writes are native, all replicas are drained, and nothing else needs
-        the stream.
-        """
-        cdef Buffer *pending = &service.engine.stream
-        cdef NativeTransport link
-        cdef int64_t start_offset
-        cdef bint transmitted = True
-        guard, replication = service.guard, self.replication
+    cdef bint can_send_directly(self, bint requests_acks) except -1:
+        """Return whether all pending writes are native, all replicas are drained, and the AOF can take the stream."""
+        cdef NativeService service = self.service
+        cdef size_t size = service.engine.stream.size
         cdef list replica_links = self.primary_side.direct_links
-        cdef bint requests_acks = replication.acks_requested
-        if replica_links is None or replication.pending or not (pending.size or requests_acks):
+        if replica_links is None or self.replication.pending or not (size or requests_acks):
             return False
-        if requests_acks and not (self.propagates and service.writes_allowed and not service.flags.is_exiting):
-            return False  # the stream may be frozen
-        if pending.size and self.database.index != replication.selected_database:
+        if requests_acks and not self.may_request_acks():
             return False
-        if guard is not None and (
-            service.read_guard_clock() >= attr_get_time_ns(guard, &GUARD_CLASS, GUARD_REPORT_WRITES_AT_NS)
-        ):
+        if size and self.database.index != self.replication.selected_database:
             return False
-        for candidate in replica_links:
-            if not isinstance(candidate, NativeTransport) or not (<NativeTransport>candidate).can_take_stream():
+        for link in replica_links:
+            if not isinstance(link, NativeTransport) or not (<NativeTransport>link).can_take_stream():
                 return False
+        return self.aof.is_ready()
+
+    cdef bint may_request_acks(self) except -1:
+        """Return whether the stream is certainly not frozen."""
+        return self.propagates and self.service.writes_allowed and not self.service.flags.is_exiting
+
+    cdef bint send_directly(self, bint is_probe=False) except -1:
+        """Pass the pending commands to the backlog, the replicas and the AOF without running Python.
+
+        Return whether that is done. This does the work of `Replication.feed_encoded` and `NodeServer.send_stream` at the
+        end of an iteration. With `is_probe`, a GETACK is sent in any case.
+        """
+        cdef NativeService service = self.service
+        cdef Buffer *pending = &service.engine.stream
+        cdef size_t write_bytes = pending.size
+        cdef int64_t now_ns = 0, now_ms = 0
+        guard, replication = service.guard, self.replication
+        cdef bint requests_acks = is_probe or replication.acks_requested
+        if not self.can_send_directly(requests_acks):
+            return False
+        if guard is not None:
+            now_ns = service.read_guard_clock()
+            if now_ns >= attr_get_time_ns(guard, &GUARD_CLASS, GUARD_REPORT_WRITES_AT_NS):
+                now_ms = service.read_monotonic_ms()
+                if not (self.probe.is_in_time(now_ms) and self.may_request_acks()):
+                    return False
+                requests_acks = requests_acks or self.probe.is_request_due(now_ms)
         if requests_acks:
             if not buffer_append(pending, GETACK, strlen(GETACK)):
                 return False
             replication.acks_requested = False
-        start_offset = replication.offset
-        replication.offset = start_offset + pending.size
-        backlog_append(replication.backlog, pending.data, pending.size)
-        self.update_write_offsets(start_offset)
-        if replica_links:
-            service.counters.pending[STATS_TOTAL_WRITES_PROCESSED] += len(replica_links)
-            service.counters.pending[STATS_NET_OUTPUT_BYTES] += pending.size * len(replica_links)
-            service.counters.pending[STATS_NET_REPL_OUTPUT_BYTES] += pending.size * len(replica_links)
-        for link in replica_links:
-            attr_add_int(link.client, &CLIENT_CLASS, CLIENT_SENT, pending.size)
-            transmitted = link.take_stream(pending.data, pending.size, transmitted)
+        cdef int64_t start_offset = replication.offset
+        cdef size_t size = pending.size
         pending.size = 0
-        if guard is not None and (not transmitted or self.held_replies.unsent_since_ns):
-            self.held_replies.set_stream_sent(sent=transmitted)
-        self.has_unsent = False
-        return True
+        replication.offset = start_offset + size
+        backlog_append(replication.backlog, pending.data, size)
+        self.update_write_offsets(start_offset)
+        if now_ms:
+            self.probe.record_sent(now_ms, start_offset + write_bytes, write_bytes > 0, requests_acks)
+        cdef bint is_transmitted = self.deliver(pending.data, size)
+        cdef bint is_stored = self.aof.append(pending.data, size)
+        # Python learns of all writes whose replies may be held, and of those that the disk has made late.
+        self.has_unsent = not is_stored or (guard is not None and (not is_transmitted or self.held_replies.unsent_since_ns))
+        if now_ms and not self.has_unsent:
+            self.has_unsent = not self.probe.is_in_time(service.read_monotonic_ms())
+        self.needs_python = self.has_unsent
+        return not self.has_unsent
+
+    cdef bint deliver(self, const char *data, size_t size) except -1:
+        """Send the newest bytes of the stream to all replicas. Return whether they have left this machine."""
+        cdef NativeCounters counters = self.service.counters
+        cdef NativeTransport link
+        cdef bint is_transmitted = True
+        for link in <list>self.primary_side.direct_links:
+            counters.pending[STATS_TOTAL_WRITES_PROCESSED] += 1
+            counters.pending[STATS_NET_OUTPUT_BYTES] += size
+            counters.pending[STATS_NET_REPL_OUTPUT_BYTES] += size
+            attr_add_int(link.client, &CLIENT_CLASS, CLIENT_SENT, size)
+            is_transmitted = link.take_stream(data, size, is_transmitted and self.service.guard is not None)
+        return is_transmitted

@@ -37,14 +37,14 @@ cdef class NativeService:
         self.served, self.readable = memoryview(served), memoryview(readable)
         self.engine.served = <const unsigned char *>PyByteArray_AS_STRING(served)
         self.engine.readable = <const unsigned char *>PyByteArray_AS_STRING(readable)
-        self.counters, self.feed = NativeCounters(node), ReplicationFeed(node.replication)
+        self.counters, self.feed = NativeCounters(node), ReplicationFeed(self, node)
         self.engine.ns_per_tick = self.counters.ns_per_tick
         self.settings = NativeSettings(node.config)
         self.engine.call.limits = &self.settings.limits
         self.dispatcher = Dispatcher(self, node)
         from hashslot.node.state.client import SlowPathFlags
-        from hashslot.node.protocol.output_labels import add_label
-        self.add_label = add_label
+        from hashslot.node.protocol.output_labels import OUTPUT_TYPES
+        self.output_types = OUTPUT_TYPES
         self.readonly_flag, self.queueing_flag = int(SlowPathFlags.READONLY), int(SlowPathFlags.QUEUEING)
         self.subscribed_flag, self.tracked_flag = int(SlowPathFlags.SUBSCRIBED), int(SlowPathFlags.TRACKED)
         self.asking_flag = int(SlowPathFlags.ASKING)
@@ -90,6 +90,11 @@ cdef class NativeService:
     @fixed_time_ms.setter
     def fixed_time_ms(self, int64_t time_ms):
         self.engine.fixed_time_ms = time_ms
+
+    @property
+    def probe(self):
+        """The `StreamProbe` of this node."""
+        return self.feed.probe
 
     def call_after_next_write(self, callback):
         """Call `callback` once, after the next native change of the data. It must not use the node."""
@@ -240,7 +245,7 @@ cdef class NativeService:
         for as long as nothing needs to be flushed to Python.
         """
         cdef Py_ssize_t earlier_count = len(self.pending_links)
-        cdef bint stream_sent = (self.engine.stream.size or self.feed.has_unsent) and self.feed.send_directly(self)
+        cdef bint stream_sent = (self.engine.stream.size or self.feed.has_unsent) and self.feed.send_directly()
         self.dispatcher.pubsub.flush_outgoing()
         if may_continue and (stream_sent or self.feed.is_flushed()) and self.can_defer_flush():
             self.sender.send_or_hold(self.take_pending_links())
@@ -274,11 +279,13 @@ cdef class NativeService:
         """Send the replication stream, then the replies.
 
         With this order, a node that stops in between has acknowledged no write that only it knows. `stream_sent` means
-        that the stream has been sent already and there is no AOF.
+        that the stream has been sent and stored already.
         """
         if not stream_sent:
             self.feed.refresh()
-        if self.feed.has_unsent:
+        if self.feed.has_unsent or self.feed.needs_python:
+            self.feed.needs_python = False
+            self.counters.entries[ENTRY_STREAM] += 1
             try:
                 self.send_stream()
             except Exception:
@@ -708,6 +715,7 @@ cdef class NativeService:
         cdef size_t start = engine.batch.requests[index].start
         cdef list requests = [request_to_list(&engine.batch.requests[index])]
         self.needs_event_loop = True
+        self.counters.entries[ENTRY_REQUEST] += 1
         index += 1
         while index < engine.batch.count and not engine.is_queueing:
             if not needs_slow_path(engine, &engine.batch.requests[index]):
@@ -727,6 +735,7 @@ cdef class NativeService:
         if link.client.closing:
             return size  # it has sent QUIT and only waits for its last replies
         self.needs_event_loop = True
+        self.counters.entries[ENTRY_REQUEST] += 1
         self.counters.pending[STATS_TOTAL_READS_PROCESSED] -= 1  # the protocol counts both again
         self.counters.pending[STATS_NET_INPUT_BYTES] -= size
         self.flush_to_python()

@@ -6,6 +6,28 @@ cdef enum:
     SHORT_READ = 1 << 10
 
 
+cdef object get_ssl_object(tls):
+    """Return the object that reads and writes the plaintext of a `TlsSession`. `ssl.SSLObject` only forwards, in Python."""
+    return getattr(tls.session, "_sslobj", tls.session)
+
+
+cdef bint read_records(incoming, session, want_read_error, Py_ssize_t read_size, list parts) except -1:
+    """Append the plaintext of the complete records in `incoming` to `parts`, like `TlsSession.decrypt`.
+
+    Return False if the peer has ended the session or has sent invalid data.
+    """
+    try:
+        while incoming.pending or session.pending():
+            if not (record := session.read(read_size)):
+                return False
+            parts.append(record)
+    except want_read_error:
+        pass
+    except OSError:  # includes ssl.SSLError
+        return False
+    return True
+
+
 cdef class TlsTransport(SocketTransport):
     """A client socket after its TLS handshake."""
 
@@ -17,7 +39,7 @@ cdef class TlsTransport(SocketTransport):
         """Use the TLS session `tls` for this socket."""
         self.tls = tls
         self.incoming, self.write_incoming = tls.incoming, tls.incoming.write
-        session = getattr(tls.session, "_sslobj", tls.session)  # `ssl.SSLObject` only forwards these two, in Python
+        session = get_ssl_object(tls)
         self.read_plaintext, self.write_plaintext = session.read, session.write
         self.read_outgoing = tls.outgoing.read
         self.want_read_error = tls.WANT_READ
@@ -61,8 +83,9 @@ cdef class TlsTransport(SocketTransport):
             self.close()
             return 0
         if len(plaintext) == read_size or self.incoming.pending:
-            plaintext += self.tls.decrypt(b"")
-            at_eof = self.tls.ended or self.tls.error is not None
+            parts = [plaintext]
+            at_eof = not read_records(self.incoming, get_ssl_object(self.tls), self.want_read_error, TLS_RECORD_MAX, parts)
+            plaintext = b"".join(parts)
         self.serve_plaintext(plaintext)
         if at_eof:
             self.close()
@@ -81,19 +104,16 @@ cdef class TlsTransport(SocketTransport):
 
     cdef int flush(self) except -1:
         cdef ssize_t size
-        cdef size_t ready
+        cdef size_t ready, start
         while not self.ended:
             if not self.unsent:
                 ready = min(self.out.size - self.sent, ENCRYPT_MAX)
                 if not ready:
                     break
-                plaintext = PyBytes_FromStringAndSize(self.out.data + self.sent, ready)
                 try:
-                    if ready > TLS_RECORD_MAX:
-                        self.queue_ciphertext(self.tls.encrypt(plaintext))
-                    else:
-                        self.write_plaintext(plaintext)
-                        self.queue_ciphertext(self.read_outgoing())
+                    for start in range(0, ready, TLS_RECORD_MAX):
+                        self.write_plaintext(self.out.data[self.sent + start : self.sent + min(ready, start + TLS_RECORD_MAX)])
+                    self.queue_ciphertext(self.read_outgoing())
                 except Exception as error:  # the session has failed on invalid input
                     return self.disconnect(error)
                 self.on_sent(ready)

@@ -67,6 +67,14 @@ cdef class TransportAdapter(NativeTransport):
             self.transport.close()
         return 0
 
+    cdef bint can_take_stream(self) noexcept:
+        return self.unbuffered and not self.closing and not self.out.size and not self.transport.get_write_buffer_size()
+
+    cdef bint take_stream(self, const char *data, size_t size, bint checks_transmission) except -1:
+        self.total_sent += size
+        self.transport.write(data[:size])
+        return checks_transmission and not self.transport.get_write_buffer_size()
+
     cdef int disconnect(self, error) except -1:
         if not self.ended:
             self.ended = self.closing = True

@@ -6,6 +6,9 @@ from c_engine cimport *
 from c_counters cimport *
 from c_requests cimport *
 
+cdef extern from "generated/constants.h":
+    enum: ENTRY_REQUEST, ENTRY_STREAM, ENTRY_AOF, ENTRY_REPLIES, ENTRY_ACKNOWLEDGEMENT, ENTRY_PRIMARY
+
 
 # bridge/settings.pxi
 @cython.final
@@ -23,6 +26,8 @@ cdef class NativeCounters:
     cdef object node, stats
     cdef object on_change  # called once, when the next change of the data is flushed; may be None
     cdef int64_t[16] pending
+    cdef int64_t *entries  # `PythonEntries.counts`
+    cdef object entries_view  # keeps them from being reallocated
     cdef int64_t start_ns
     cdef uint64_t start_ticks
     cdef double ns_per_tick  # the unit of `ticks_now`

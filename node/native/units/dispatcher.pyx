@@ -15,8 +15,8 @@ from c_engine cimport *
 from c_requests cimport *
 from c_system cimport *
 
-from .bridge cimport list_to_request, read_length, register_handler, request_to_list
-from .service cimport HIGH_WATER, NativeService, NativeTransport, database_tables
+from .bridge cimport ENTRY_ACKNOWLEDGEMENT, list_to_request, read_length, register_handler, request_to_list
+from .service cimport HIGH_WATER, NO_LIMIT, NativeService, NativeTransport, database_tables
 
 cdef object log = logging.getLogger("hashslot")
 

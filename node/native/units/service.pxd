@@ -25,15 +25,50 @@ cdef class FastPathAcl:
     cdef object pattern_owner  # keeps the bytes of the patterns alive
 
 
+# net/aof.pxi
+@cython.final
+cdef class DirectAof:
+    cdef NativeService service
+    cdef object replication, writer, gate
+
+    cdef bint is_ready(self) except -1
+    cdef bint append(self, const char *data, size_t size) except -1
+    cdef bint enter_python(self, function, tuple arguments) except -1
+
+
+# net/stream_probe.pxi
+@cython.final
+cdef class StreamProbe:
+    cdef NativeService service
+    cdef list replicas  # None unless it is watching
+    cdef object on_late, timer
+    cdef int64_t interval_ms, delay_ms, patience_ms, until_ms  # the `ProbeTerms`
+    cdef int64_t oldest_ms  # the oldest write that is not known to be acknowledged
+    cdef int64_t requested_ms  # the last GETACK
+    cdef int64_t required_offset  # the offset before that GETACK, or 0 once it is known to be acknowledged
+    cdef int64_t newer_ms  # the first write after `required_offset`
+    cdef bint has_writes  # whether there has been one since `renew`
+
+    cdef int settle(self) except -1
+    cdef bint is_in_time(self, int64_t now_ms) except -1
+    cdef bint is_request_due(self, int64_t now_ms) noexcept
+    cdef int record_sent(self, int64_t now_ms, int64_t offset, bint has_writes, bint has_request) except -1
+    cdef int update_timer(self, int64_t now_ms) except -1
+
+
 # net/replication.pxi
 @cython.final
 cdef class ReplicationFeed:
+    cdef NativeService service
+    cdef DirectAof aof
+    cdef StreamProbe probe
     cdef object replication, primary_side, held_replies
     cdef object database  # the database of the pending commands
     cdef list writers  # the links that wrote them
     cdef bint propagates  # whether writes are propagated, as of the last refresh
     cdef bint is_synchronous  # whether the shard is, as of the last refresh
     cdef bint has_unsent  # whether part of the stream is unsent, so that replies must be sent after it
+    cdef bint needs_python  # `send_directly` has passed the stream on, but `NodeServer.send_stream` must follow
 
     cdef int refresh(self) except -1
     cdef bint must_check_modules(self) except -1
@@ -43,7 +78,10 @@ cdef class ReplicationFeed:
     cdef object get_write_offset(self, Engine *engine, NativeTransport link)
     cdef int flush_to_python(self, Engine *engine) except -1
     cdef int update_write_offsets(self, int64_t start_offset) except -1
-    cdef bint send_directly(self, NativeService service) except -1
+    cdef bint can_send_directly(self, bint requests_acks) except -1
+    cdef bint may_request_acks(self) except -1
+    cdef bint send_directly(self, bint is_probe=*) except -1
+    cdef bint deliver(self, const char *data, size_t size) except -1
 
 
 # net/service.pxi
@@ -55,7 +93,7 @@ cdef class NativeService:
     cdef NativeSettings settings
     cdef Dispatcher dispatcher
     cdef object node, context, flags, expiry, observers, recent_requests, loop, guard, send_stream
-    cdef object add_label  # the function of node/protocol/output_labels.py
+    cdef object output_types  # those of node/protocol/output_labels.py
     cdef object database  # the database that `engine` points to; None if it must be selected again
     cdef object database_index  # the index of `database`, as a Python int
     cdef object served, readable, migrating  # memoryviews that keep the per-slot tables from being reallocated
@@ -144,11 +182,13 @@ cdef class NativeService:
 cdef class ReplySender:
     cdef NativeService service
     cdef object replication, queue, tracker
-    cdef object proceed_verdict, wait_verdict, disk_policy
+    cdef object proceed_verdict, wait_verdict, policy_reason
+    cdef list limits  # those of the tracker
 
     cdef int send_or_hold(self, list links) except -1
     cdef int sort_and_hold(self, list links, int64_t now_ns) except -1
     cdef int decide(self, list links, offset) except -1
+    cdef bint commit(self, int64_t offset) except -1
     cdef int send(self, NativeTransport link) except -1
     cdef int release(self, NativeTransport link, bint kept) except -1
 

@@ -57,7 +57,7 @@ def test_everysec_is_at_most_two_seconds_behind(sync_ms: int, tmp_path: Path, mo
         answered = [one for one in answered if one[1] > tail.synced]
         if answered:
             longest_ms = max(longest_ms, answered[-1][0] - answered[0][0])
-    assert 800 < longest_ms <= 2000, longest_ms
+    assert 800 <= longest_ms <= 2000, longest_ms
     assert bool(tail.delayed_fsyncs) == (sync_ms > 800)
 
 

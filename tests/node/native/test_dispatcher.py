@@ -226,6 +226,7 @@ def test_info_slowpath_counts_only_calls_that_python_completed() -> None:
     client.execute("CONFIG RESETSTAT", "SET k x", "INCR k", "INCR n", "MULTI", "DIGEST a", "GET k", "EXEC")
     lines = client.execute("INFO slowpath").decode().split()
     assert sorted(lines[3:]) == [
+        "python_entries:request=2,stream=0,aof=0,replies=0,acknowledgement=0,primary=0,bus=0,timer=0",
         "slowpath_config|resetstat:calls=1",
         "slowpath_digest:calls=1",
         "slowpath_incr:calls=1,request=1",

@@ -41,6 +41,8 @@ class SimulatedServer(server.NodeServer):
         if self._native is not None:
             self._native.owns_sockets = False
             self._native._service.time_slice_factor = 100_000  # The engine measures its slices with the CPU's counter.
+            # An fsync on the event loop takes no simulated time, so half of the processes have theirs run in a thread.
+            self.node.aof.writer.slow_fsync_ms *= Random(identity.run_id).randrange(2)
             loop.before_callback = self._set_native_clocks
 
     def _set_native_clocks(self) -> None:

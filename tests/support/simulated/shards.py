@@ -46,6 +46,14 @@ class WireClient(asyncio.Protocol):
         self.transport.write(b"".join(encode_request([arg.encode() for arg in shlex.split(each)]) for each in requests))
 
 
+def connect_wire_client(world: World, port: int) -> WireClient:
+    """Return a new client of the node on `port`."""
+    loop = NetworkLoop(world.network, IP, "client", lambda context: world.on_error(context["exception"]))
+    connecting = loop.create_task(loop.create_connection(WireClient, IP, port))
+    world.until(connecting.done)
+    return connecting.result()[1]
+
+
 class Shards(World):
     """ME, B and C own a third of the slots each, D replicates ME, and the primary E has no slots."""
 
@@ -71,10 +79,7 @@ class Shards(World):
 
     def send(self, node_id: NodeId, *requests: str) -> WireClient:
         """Connect a new client to a node, and send `requests` in one pipeline."""
-        loop = NetworkLoop(self.network, IP, "client", lambda context: self.on_error(context["exception"]))
-        connecting = loop.create_task(loop.create_connection(WireClient, IP, PORTS[node_id]))
-        self.until(connecting.done)
-        _, client = connecting.result()
+        client = connect_wire_client(self, PORTS[node_id])
         client.send(*requests)
         return client
 

@@ -7,7 +7,7 @@
     assert replica.content() == primary.content()
 
 Each world has its own time, which stands still unless that world is advanced. Files are real. Requests take the slow path on
-either engine, so that a test can observe and patch them.
+either engine, so that a test can observe and patch them. In a world with `is_native`, those of a `WireClient` do not.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class _Installation(logging.Handler):
             self._patch, self.directory = pytest.MonkeyPatch(), tempfile.mkdtemp(prefix="hashslot-world-")
             install_simulation(world.scheduler, self._patch.setattr)
             share_heap(self._patch.setattr)
-            self._patch.setattr(server, "NATIVE", False)
+            self._patch.setattr(server, "NATIVE", world.is_native)
             logging.getLogger("hashslot").addHandler(self)
         elif self.world is not world:
             world.scheduler.install()
@@ -159,6 +159,8 @@ class WorldNode(Harness):
 
 class World:
     """The time and the network of some nodes, which are known by their ports. One delivery moves at most `chunk` bytes."""
+
+    is_native = False
 
     def __init__(self, seed: float = 1, chunk: int = 1 << 16) -> None:
         self.random, self.scheduler = Random(seed), SteppedScheduler()

@@ -8,6 +8,7 @@ from hashslot.cluster import catalog, epochs, roles
 from hashslot.cluster.failover import isolated_primary
 from hashslot.cluster.ownership import claims
 from hashslot.gossip import detector
+from hashslot.node.aof import writer
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.base.files import Durability
@@ -22,6 +23,7 @@ from tests.system.generated.thresholds import migrate_as_commands
 
 def _skip_aof_fsync() -> None:
     IncrementFile.sync = lambda file: None
+    writer.HAS_PLAIN_FDATASYNC = False  # The native engine would fsync by itself.
 
 
 def _skip_fsync_of_imports() -> None:

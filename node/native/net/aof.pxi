@@ -1,0 +1,64 @@
+# Appends the replication stream to the AOF without Python, while `AofWriter.direct` (node/aof/writer.py) allows it.
+
+
+@cython.final
+cdef class DirectAof:
+    """Writes to the current incremental file, and fsyncs it on the event loop if `appendfsync` is `always`.
+
+    It calls the functions of the `os` module, so that the tests' disk faults apply to it.
+    """
+
+    def __cinit__(self, NativeService service, node):
+        self.service, self.replication, self.writer = service, node.replication, node.aof.writer
+        self.gate = node.reply_gate
+
+    cdef bint is_ready(self) except -1:
+        """Return whether the AOF is off, or `append` can take the next bytes of the stream."""
+        if self.replication.recorder is None:
+            return True
+        direct = self.writer.direct
+        if direct is None or self.service.engine.call.now_ms >= <int64_t>direct.until_ms:
+            return False
+        return direct.replication_id == self.replication.id and self.writer.appended_offset == self.replication.offset
+
+    cdef bint append(self, const char *data, size_t size) except -1:
+        """Append the newest bytes of the stream, which the replication offset already includes. `is_ready` must have held.
+
+        Return whether they are as durable as `appendfsync` requires. If not, Python has taken over.
+        """
+        cdef NativeService service = self.service
+        recorder, writer, offset = self.replication.recorder, self.writer, self.replication.offset
+        if recorder is None:
+            return True
+        direct = writer.direct
+        if direct is None:
+            return self.enter_python(recorder.record, (data[:size],))
+        cdef int64_t start_ns = service.read_guard_clock(), written_ns
+        cdef size_t written = 0
+        try:
+            written = os.write(direct.descriptor, PyMemoryView_FromMemory(<char *>data, size, PyBUF_READ))
+        except OSError as error:
+            return self.enter_python(writer.finish_direct_write, (data[:size], offset, 0, error))
+        if written < size:
+            return self.enter_python(writer.finish_direct_write, (data[:size], offset, written, None))
+        direct.file.size += size
+        writer.appended = writer.written = position = writer.written + size
+        writer.appended_offset = writer.written_offset = offset
+        written_ns = service.read_guard_clock()
+        if direct.must_sync:
+            try:
+                os.fdatasync(direct.descriptor)
+            except OSError as error:
+                return self.enter_python(writer.fail_direct_fsync, (error,))
+            writer.synced, writer.synced_offset, self.gate.fsynced_offset = position, offset, offset
+        cdef int64_t end_ns = service.read_guard_clock() if direct.must_sync else written_ns
+        if end_ns - start_ns >= <int64_t>direct.report_ms * 1000000:
+            self.enter_python(writer.on_slow_direct_append, ((written_ns - start_ns) // 1000000, (end_ns - written_ns) // 1000000))
+        return True
+
+    cdef bint enter_python(self, function, tuple arguments) except -1:
+        """Call `function`, which may change the node's state, and return False."""
+        self.service.counters.entries[ENTRY_AOF] += 1
+        self.service.needs_event_loop = True
+        function(*arguments)
+        return False

@@ -1,0 +1,69 @@
+"""Let the native engine confirm a primary's writes while its replicas acknowledge them in time. No I/O.
+
+`cluster/failover/write_confirmation.py` sets the terms, and `native/net/stream_probe.pxi` watches them. Either the state
+machine or the probe knows of the unconfirmed writes, never both. Only the state machine can withhold replies, so it gets
+the writes back when a replica is late, when a reply has to wait for anything, and when the cluster stops being idle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from hashslot.cluster.failover import write_confirmation
+from hashslot.cluster.failover.lease_state import ProbeTerms
+from hashslot.cluster.machine import ClusterMachine
+from hashslot.node.net.clock import monotonic_ms
+from hashslot.node.replication.connected_replica import ConnectedReplica
+from hashslot.node.replication.state import Replication
+
+if TYPE_CHECKING:
+    from hashslot.node.native.core import StreamProbe
+
+
+class DelegatedConfirmation:
+    """Passes the unconfirmed writes between the state machine and the probe. The caller then refreshes the lease guard."""
+
+    def __init__(
+        self, cluster: ClusterMachine, replication: Replication, probe: StreamProbe, on_late: Callable[[], None]
+    ) -> None:
+        """Set up `probe`, which calls `on_late` if it cannot have the last writes acknowledged."""
+        self._cluster, self._replication, self._probe, self._on_late = cluster, replication, probe, on_late
+
+    def start_if_possible(self) -> None:
+        """Hand the writes to the probe, if the state machine allows that. Call this after it has seen them acknowledged."""
+        if not self._cluster.confirmation.is_delegated and (found := self._find_terms()) is not None:
+            self._probe.start(*found, *write_confirmation.delegate(self._cluster), self._on_late)
+
+    def review(self) -> None:
+        """Renew the probe's terms, or take the writes back. Call this after each step that may have changed the cluster."""
+        if self._cluster.confirmation.is_delegated and not ((found := self._find_terms()) and self._probe.renew(*found)):
+            self.stop()
+
+    def stop(self) -> None:
+        """Give the unconfirmed writes back to the state machine, if the probe has them."""
+        if self._cluster.confirmation.is_delegated:
+            write_confirmation.end_delegation(self._cluster, *self._probe.stop(), monotonic_ms())
+
+    def record_writes(self) -> bool:
+        """Have the probe watch the writes that Python is about to send. Return False if they must be reported instead."""
+        if not self._probe.is_on_time():
+            self.review()
+        return self._probe.record_pending_writes()
+
+    def can_answer_writes(self) -> bool:
+        """Return whether the replies to the writes that have just been sent can leave at once, and the probe is on time."""
+        return self._replication.held_replies.tracker.offset >= self._replication.offset and self._probe.is_on_time()
+
+    def _find_terms(self) -> tuple[list[ConnectedReplica], ProbeTerms] | None:
+        """Return the replicas that the probe must watch and its terms, or None if it must not have the writes."""
+        now_ms, held = monotonic_ms(), self._replication.held_replies
+        terms = None if held else write_confirmation.find_probe_terms(self._cluster, now_ms)
+        if terms is None or terms.until_ms <= now_ms:
+            return None
+        online, replicas = self._replication.primary_side.online_replicas, []
+        for address in terms.replicas:
+            if not (matches := [replica for replica in online if write_confirmation.is_at(address, *replica.address)]):
+                return None
+            replicas += matches
+        return replicas, terms
