@@ -139,13 +139,18 @@ def test_stalled_replica_reads_the_send_queue_of_a_killed_primary_before_it_ackn
     assert replica.execute("LLEN", "q") == 50
 
 
-def test_promotion_applies_the_rest_of_the_stream_once_and_leaves_its_pipeline_intact(primary, replica):
+@pytest.mark.parametrize(
+    "requests",
+    [["SELECT 0"] * 2000 + ["INCR n"] * 20, ["MULTI", "INCR n", "SET k " + "v" * 3500, "EXEC"] * 20],
+    ids=["several-slices", "transaction-across-two-reads"],
+)
+def test_promotion_applies_the_rest_of_the_stream_once_and_leaves_its_pipeline_intact(primary, replica, requests):
     with socket.create_connection((replica.host, replica.port), 20) as client, client.makefile("rb") as replies:
         client.sendall(encode("PING"))
         replies.readline()
         replica.kill(signal.SIGSTOP)
         replica.until(lambda: ") T " in Path(f"/proc/{replica.process.pid}/stat").read_text(), "stopped")
-        primary.send(encode(*["SELECT 0"] * 2000, *["INCR n"] * 20))  # This takes several slices.
+        primary.send(encode(*requests))
         client.sendall(encode("REPLICAOF NO ONE", "GET n", "QUIT"))
         replica.kill(signal.SIGCONT)
         assert [replies.readline() for _ in range(5)] == [b"+OK\r\n", b"$2\r\n", b"20\r\n", b"+OK\r\n", b""]
