@@ -504,7 +504,7 @@ class AppendOnlyFile:
     def tick(self, now_ms: int, monotonic_ms: int) -> None:
         """Do the AOF's periodic work: fsync, retry a failed write, and start an automatic rewrite, each when it is due.
 
-        Called ten times a second.
+        Called at least once a second, and when `AofWriter.get_idle_ms` asks for it.
         """
         if not self.is_enabled:
             if self.writer.gates_replies and self.writer.error:

@@ -1,6 +1,6 @@
 """A replica's connection to its primary: connect, read and reconnect. Performs I/O: sockets.
 
-`node/replication/replica_side.py` interprets the data. On Linux and without TLS, the native engine takes over the reading
+`node/replication/replica_side.py` interprets the data. On Linux, the native engine takes over the reading
 after the sync (`native/net/primary_stream.pxi`), and passes on only the input that needs Python.
 
 While a replica is stalled (suspended, swapped out or blocked), the stream piles up in the kernel of the primary's host. That
