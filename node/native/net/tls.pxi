@@ -18,7 +18,8 @@ cdef bint read_records(incoming, session, want_read_error, Py_ssize_t read_size,
     """
     try:
         while incoming.pending or session.pending():
-            if not (record := session.read(read_size)):
+            record = session.read(read_size)
+            if not record:
                 return False
             parts.append(record)
     except want_read_error:

@@ -5,6 +5,7 @@ cdef class TransportAdapter(NativeTransport):
     """Sits between the event loop and a Connection: it is a protocol for the loop and the transport for the connection."""
 
     cdef object transport
+    cdef bint has_send_queue  # whether Python must ask the kernel if the stream has left (`is_output_sent`)
     cdef bint is_deferred  # it used up its time slice and continues in the next iteration
 
     def connection_made(self, transport):
@@ -68,7 +69,9 @@ cdef class TransportAdapter(NativeTransport):
         return 0
 
     cdef bint can_take_stream(self) noexcept:
-        return self.unbuffered and not self.closing and not self.out.size and not self.transport.get_write_buffer_size()
+        if not self.unbuffered or self.has_send_queue or self.closing or self.out.size:
+            return False
+        return not self.transport.get_write_buffer_size()
 
     cdef bint take_stream(self, const char *data, size_t size, bint checks_transmission) except -1:
         self.total_sent += size
@@ -104,6 +107,7 @@ cdef class TransportAdapter(NativeTransport):
     def set_write_buffer_limits(self, high=None, low=None):
         self.transport.set_write_buffer_limits(high, low)
         self.unbuffered = high == 0
+        self.has_send_queue = sys.platform == "linux" and self.transport.get_extra_info("socket") is not None
 
     def get_extra_info(self, name, default=None):
         return self.transport.get_extra_info(name, default)

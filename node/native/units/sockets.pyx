@@ -1,6 +1,7 @@
 """Reads and writes the sockets of clients, and the stream from a primary."""
 
 import logging
+import sys
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
