@@ -128,7 +128,10 @@ cdef class ReplicationFeed:
         cdef bint is_transmitted = self.deliver(pending.data, size)
         cdef bint is_stored = self.aof.append(pending.data, size)
         # Python learns of all writes whose replies may be held, and of those that the disk has made late.
-        self.has_unsent = not is_stored or (guard is not None and (not is_transmitted or self.held_replies.unsent_since_ns))
+        self.has_unsent = not is_stored
+        if guard is not None and (not is_transmitted or self.held_replies.unsent_since_ns):
+            self.held_replies.set_stream_sent(sent=is_transmitted)
+            self.has_unsent = True
         if now_ms and not self.has_unsent:
             self.has_unsent = not self.probe.is_in_time(service.read_monotonic_ms())
         self.needs_python = self.has_unsent

@@ -37,7 +37,10 @@ class Writer:
 
     def request(self, request, while_waiting=bool):
         self.client.send(request)
-        self.world.until(lambda: (while_waiting(), self.client.replies)[1], 60_000)
+        try:
+            self.world.until(lambda: (while_waiting(), self.client.replies)[1], 60_000)
+        finally:  # All nodes of this process share the table of commands, so a crashed one must leave no counts in it.
+            self.server.io._native._service.release_large_buffers()
         return self.client.replies.pop()
 
     def count_entries(self, *causes):

@@ -21,7 +21,7 @@ class BusNode:
         self.served = ServedNode(native=True, cluster=two_node_cluster())
         self.node, self.transports, self.declined = self.served.node, [FakeTransport(), FakeTransport()], bytearray()
         self.reader = core.NativeBus(self.served.service, lambda _: self.transports).create_reader(self.declined.extend)
-        self.link = SimpleNamespace(state=object(), last_received_ms=None)
+        self.link = SimpleNamespace(member=SimpleNamespace(flags=0), last_received_ms=None)
         self.subscriber = self.served.connect()
         self.subscriber.execute("SUBSCRIBE bar", "PSUBSCRIBE *", "SSUBSCRIBE bar")
 
@@ -62,7 +62,7 @@ def test_split_and_malformed_frames_are_left_to_python_after_the_valid_ones(shar
     assert native.read_counters() == reference.read_counters() and native.link.last_received_ms is not None
 
 
-@pytest.mark.parametrize("cause", ["split frame", "link state", "packet filter"])
+@pytest.mark.parametrize("cause", ["split frame", "member", "flags", "packet filter"])
 def test_reader_stops_delivering_when_python_must_see_the_input(sharded, cause):
     native, frames = BusNode(), encode_light_messages(MESSAGES, sharded)
     native.reader.allow(native.link)
@@ -71,8 +71,10 @@ def test_reader_stops_delivering_when_python_must_see_the_input(sharded, cause):
         assert b"one" in native.take_deliveries()
     if cause == "split frame":
         native.reader(frames[:25])
-    elif cause == "link state":
-        native.link.state = object()
+    elif cause == "member":
+        native.link.member = None
+    elif cause == "flags":
+        native.link.member.flags = 1
     else:
         native.node.debug.drop_packet_filter = 4
     native.reader(frames)

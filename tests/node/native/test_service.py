@@ -287,6 +287,7 @@ def test_replies_wait_for_the_disk(served: ServedNode, tmp_path: Path) -> None:
     node, io = served.node, served.harness.io
     for name, value in (("dir", str(tmp_path)), ("appendonly", "yes"), ("appendfsync", "always")):
         node.config.load(name, [value])
+    node.aof.writer.slow_fsync_ms = 0  # As on a slow disk, fsyncs run in a thread.
     node.aof.start()
 
     def sync() -> None:
