@@ -1,8 +1,8 @@
 """Shared by all test directories: common fixtures, parallel runs, and checks of which engine is being tested."""
 
 import gc
-import signal
 import os
+import signal
 import sys
 import tempfile
 import time

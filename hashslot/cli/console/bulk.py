@@ -13,6 +13,7 @@ from hashslot.cli.console.connection import ConsoleConnection, ServerUnavailable
 from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_line, print_note, write_output
 from hashslot.cli.console.typed_replies import ERROR, TypedReply, encode_command
+from hashslot.node.base.files import sync_file
 from hashslot.node.text.quoting import quote_bytes
 
 _INPUT_BYTES = 1 << 16
@@ -103,7 +104,7 @@ def save_rdb(session: ConsoleSession) -> int:
             size = sum(map(file.write, _receive_snapshot(connection)))
             if draft != path:
                 file.flush()
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
         if draft != path:
             os.replace(draft, path)
     except OSError as error:

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 
 from prompt_toolkit import PromptSession
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion
@@ -20,6 +21,7 @@ from hashslot.cli.console.connection import format_endpoint
 from hashslot.cli.console.lines import run_line
 from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_note
+from hashslot.node.base.files import open_descriptor
 from hashslot.node.text.quoting import split_arguments
 
 _HISTORY_LINES = 1000
@@ -65,9 +67,7 @@ class PrivateHistory(History):
 
     def _write_lines(self, lines: list[str], mode: str) -> None:
         """Write `lines` to the file, which is opened with `mode`. Raises: OSError if that fails."""
-        with open(
-            self._path, mode, encoding="utf-8", errors="replace", opener=lambda path, flags: os.open(path, flags, 0o600)
-        ) as file:
+        with open(self._path, mode, encoding="utf-8", errors="replace", opener=partial(open_descriptor, mode=0o600)) as file:
             file.writelines(f"{line}\n" for line in lines)
 
 

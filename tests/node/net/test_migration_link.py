@@ -13,6 +13,7 @@ from hashslot.node.net.handshakes import HandshakeTracker
 from hashslot.node.net.migration_link import _ExportLink
 from hashslot.node.net.server import new_event_loop
 from hashslot.node.settings.config import Config
+from tests.support.harness import Harness
 
 SNAPSHOT_BYTES = 8 << 20
 """More than the sockets hold."""
@@ -24,10 +25,11 @@ def create_link(lost):
         on_export_connected=lambda job, write, get_buffered, close, target: write(bytes(SNAPSHOT_BYTES)),
         step=lambda job, event: "Connection lost" in getattr(event, "reason", "") and lost.set(),
         get_sender=lambda job: None,
+        export_clients={},
     )
-    core = SimpleNamespace(config=Config(), io=SimpleNamespace(clock_ms=int))
+    core = SimpleNamespace(config=Config(), io=SimpleNamespace(clock_ms=int), now_ms=0)
     job = SimpleNamespace(in_progress=True, ranges=[], source="source", name="job")
-    return _ExportLink(core, migrations, job)
+    return _ExportLink(core, migrations, job, Harness().connect())
 
 
 def end_stream(target):
