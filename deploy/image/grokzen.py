@@ -12,7 +12,7 @@ from deploy.image.modes import find_option
 from deploy.image.variables import GROKZEN_VARIABLES, Variables
 
 READY_LINE = "Cluster state changed: ok"
-"""What tools wait for in that image's log, which shows the logs of all nodes."""
+"""The line that tools wait for in that image's log, which shows the logs of all nodes."""
 _FIRST_PORT = 7000
 
 

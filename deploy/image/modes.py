@@ -21,7 +21,7 @@ _BITNAMI_COMMANDS = ("/opt/bitnami/scripts/redis-cluster/run.sh", "/run.sh")
 
 
 class Mode(Enum):
-    """What a container runs."""
+    """The program that a container runs."""
 
     WHOLE_CLUSTER = "`hashslot up`, also in place of Grokzen's image"
     MEMBER = "one of HASHSLOT_MEMBERS"

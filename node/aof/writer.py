@@ -115,10 +115,8 @@ class IncrementFile:
         self._closing = True
         if self.active_jobs or self.descriptor < 0:
             return
-        descriptor, self.descriptor = (
-            self.descriptor,
-            -1,
-        )  # A failed close releases the descriptor too, so it must not be repeated.
+        # A failed close releases the descriptor too, so it must not be repeated.
+        descriptor, self.descriptor = self.descriptor, -1
         try:
             with mark_on_failure(self.path):
                 os.close(descriptor)

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.skipif(not NATIVE or sys.platform != "linux", reason="t
 
 STEPS = 170
 FIXED_ENTRIES = 40
-"""What a node may need in all, for example for the requests that read its counts."""
+"""The entries that a node may need once, for example for the requests that read its counts."""
 ENTRIES_PER_SECOND = 40
 """Ten ticks, the pings of three peers, and a round of write confirmation and an fsync with what follows from them."""
 NO_AOF = {"appendonly": "no", "sync-eligible": "no", "auto-aof-rewrite-percentage": "0"}
@@ -56,7 +56,7 @@ class ProfiledCluster(ProcessCluster):
 
 
 class Endpoint:
-    """What `MixSession` needs of a server."""
+    """A server as `MixSession` uses it."""
 
     def __init__(self, server):
         self.connect = lambda: BenchClient(server.port)

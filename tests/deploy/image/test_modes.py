@@ -1,4 +1,4 @@
-"""What a container runs for each form of command, and which variables it reports as ignored."""
+"""The program that a container runs for each form of command, and the variables that it reports as ignored."""
 
 import shlex
 

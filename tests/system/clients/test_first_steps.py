@@ -1,4 +1,4 @@
-"""What a new user does first, on real processes: the README's redis-py example, a failover and an exploration."""
+"""A new user's first steps, on real processes: the README's redis-py example, a failover and an exploration."""
 
 from __future__ import annotations
 
