@@ -19,7 +19,7 @@ _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
 SHELL = ("sh", "bash", "shell", "console")
 _MARKED_BLOCK = re.compile(r"^(?:<!-- commands?: (\S+) -->\n)?( *)```(\w*)\n(.*?)^\2```$", re.M | re.S)
 
-USER_PAGES = sorted(page for page in PAGES if re.fullmatch(r"README\.md|docs/[^/]+", page))
+USER_PAGES = sorted(page for page in PAGES if re.fullmatch(r"README\.md|docs/(?!internals/).+", page))
 
 RUN_ELSEWHERE = {
     "README.md": {"start": "tests/system/packaging/test_readme.py", "test": ".ci/run"},
