@@ -3,7 +3,7 @@
 `docs/internals/benchmarks.md`, the report, explains the output.
 
 Subcommands:
-    apps                real libraries, application mixes, value sizes, latency and idle clusters
+    apps                real libraries, application mixes, value sizes, latency and whole clusters
     page                rewrite the chart and tables of the report from the stored results of `apps`
     complexity          the cost of operations on small and very large collections
     elements            memory per element
@@ -39,7 +39,16 @@ from tests.bench.client import BenchError
 from tests.bench.comparison import MODES, BenchPlan
 from tests.bench.report import BenchReport
 from tests.bench.requests import PIPELINES, QUICK, REQUESTS, STRING_TARGETS
-from tests.bench.servers import NAMES, OURS, ServerProgram, find_real_server, prepare_hashslot, read_version
+from tests.bench.servers import (
+    BASELINE,
+    NAMES,
+    OURS,
+    ServerProgram,
+    find_real_server,
+    prepare_hashslot,
+    prepare_previous,
+    read_version,
+)
 from tests.bench.tables import REPORT, ResultTable, write_page
 from tests.support.tools import ROOT
 
@@ -165,7 +174,7 @@ def main(
     with _show_progress("checking the servers") as show_status:
         kinds = _parse_servers(OURS if baseline else servers, checkout)
         if baseline:
-            kinds.insert(0, prepare_hashslot(baseline.absolute(), "baseline"))
+            kinds.insert(0, prepare_hashslot(baseline.absolute(), BASELINE))
         results = BenchReport({kind.name: read_version(kind) for kind in kinds}, load=os.getloadavg()[0], rounds=round_count)
         if "SPEED" in wanted:
             results.alone = load.measure(kinds, requests, pipelines, round_count, share, show_status)
@@ -197,10 +206,24 @@ def main(
 @_add_format_options
 @click.option("--page", is_flag=True, help="Also store the results, and rewrite the report.")
 @_add_baseline_option
+@click.option(
+    "--previous",
+    type=click.Path(exists=True, path_type=Path),
+    help="Add a column for another version: its built checkout, or its installed `hashslot` program.",
+)
 def apps(
-    parts: str, only: str, modes: str, rounds: int, share: float, servers: str, form: str, page: bool, baseline: Path | None
+    parts: str,
+    only: str,
+    modes: str,
+    rounds: int,
+    share: float,
+    servers: str,
+    form: str,
+    page: bool,
+    baseline: Path | None,
+    previous: Path | None,
 ) -> None:
-    """Measure real libraries, application mixes, every command, value sizes, latency and idle clusters."""
+    """Measure real libraries, application mixes, every command, value sizes, latency and whole clusters."""
     selected = _parse_names(only, [*map(str.upper, applications.WORKLOADS), *sorted(applications.COMMANDS)])
     mode_names = [name.lower() for name in _parse_names(modes, [mode.upper() for mode in MODES])]
     if page and (baseline or selected or len(mode_names) < len(MODES) or len(_parse_names(servers)) <= len(NAMES)):
@@ -211,7 +234,9 @@ def apps(
         with _show_progress(part) as show_status:
             kinds = _parse_servers(OURS if baseline else servers)
             if baseline:
-                kinds.insert(0, prepare_hashslot(baseline.absolute(), "baseline"))
+                kinds.insert(0, prepare_hashslot(baseline.absolute(), BASELINE))
+            if previous:
+                kinds.append(prepare_previous(previous.absolute()))
             plan = BenchPlan(kinds, rounds, share, selected, mode_names, show_status)
             caption = caption or applications.describe_run(plan)
             results = applications.PARTS[part].measure(plan)

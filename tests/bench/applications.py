@@ -8,6 +8,7 @@ from dataclasses import asdict
 
 from hashslot.formats.charts import draw_bar_chart
 from tests.bench import (
+    cluster_latency,
     command_rows,
     command_table,
     connections,
@@ -17,6 +18,7 @@ from tests.bench import (
     libraries,
     mixes,
     search,
+    synchronous_cost,
     time_series,
     value_sizes,
     whole_cluster,
@@ -38,7 +40,9 @@ PARTS = {
     "values": value_sizes,
     "latency": latency,
     "idle": idle,
-    "cluster": whole_cluster,
+    **whole_cluster.TABLES,
+    "cluster-sync": synchronous_cost,
+    "cluster-latency": cluster_latency,
 }
 WORKLOADS = (
     *libraries.LIBRARIES,
@@ -52,6 +56,9 @@ WORKLOADS = (
     "cluster-publish",
     "connections",
     connections.NAME,
+    synchronous_cost.NAME,
+    cluster_latency.PACED,
+    cluster_latency.SATURATED,
 )
 """The names that --only accepts, besides `COMMANDS`."""
 COMMANDS = {name for text in command_rows.ROWS for name in re.findall(r"^\S+", text) + re.findall(r"^\w+\.", text)}

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from tests.bench.client import BenchError
-from tests.bench.servers import OURS, ServerProgram
+from tests.bench.servers import OURS, PREVIOUS, ServerProgram
 from tests.bench.tables import Cell, format_number, rate_against_target
 
 Item = TypeVar("Item")
@@ -39,8 +39,13 @@ class BenchPlan:
     def take_turns(self, items: Sequence[Item]) -> Iterator[Item]:
         """Yield all `items` once per round. A different one goes first in each round."""
         for number in range(self.rounds):
-            first = number % len(items)
-            yield from [*items[first:], *items[:first]]
+            yield from rotate(items, number)
+
+
+def rotate(items: Sequence[Item], round_number: int) -> list[Item]:
+    """Return `items` in the order in which they take their turns in a round."""
+    first = round_number % len(items)
+    return [*items[first:], *items[:first]]
 
 
 @dataclass
@@ -68,7 +73,9 @@ class Comparison:
 
     def list_servers(self) -> list[str]:
         metrics = [servers for metrics in self.samples.values() for servers in metrics.values()]
-        return sorted({server for servers in metrics for server in servers}, key=lambda name: (name == OURS, name))
+        return sorted(
+            {server for servers in metrics for server in servers}, key=lambda name: (name == OURS, name == PREVIOUS, name)
+        )
 
     def list_metrics(self) -> list[str]:
         return list(dict.fromkeys(metric for metrics in self.samples.values() for metric in metrics))
@@ -78,8 +85,8 @@ class Comparison:
         return {server: statistics.median(values) for server, values in self.samples[workload].get(metric, {}).items()}
 
     def get_best_other(self, workload: str, metric: str) -> float | None:
-        """Return the best median among the servers other than hashslot."""
-        others = [value for server, value in self.get_medians(workload, metric).items() if server != OURS]
+        """Return the best median among the servers other than hashslot and its previous version."""
+        others = [value for server, value in self.get_medians(workload, metric).items() if server not in (OURS, PREVIOUS)]
         return (max if metric == THROUGHPUT else min)(others, default=None)
 
     def compute_ratio(self, workload: str, metric: str) -> float | None:

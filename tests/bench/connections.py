@@ -25,7 +25,7 @@ class NewClient:
 
     visit: Callable[[int], object]
     count: int
-    target: float = 1.2
+    target: float = 1.1
     is_cluster: bool = False
     password: str = ""
     database: int = 0

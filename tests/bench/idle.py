@@ -27,14 +27,14 @@ _CONNECTIONS_WINDOW_S = 1.0
 
 
 class QuietCluster:
-    """A cluster of `size` nodes with default settings, half of which are replicas."""
+    """A cluster of `size` nodes with default settings apart from `options`, half of which are replicas."""
 
-    def __init__(self, kind: ServerProgram, size: int, stack: contextlib.ExitStack) -> None:
+    def __init__(self, kind: ServerProgram, size: int, stack: contextlib.ExitStack, options: Sequence[str] = ()) -> None:
         self.name = kind.name
-        self.nodes = [stack.enter_context(start_empty_server(kind)) for _ in range(size)]
-        self._primaries, self._replicas = self.nodes[: size // 2], self.nodes[size // 2 :]
-        self.clients: list[BenchClient] = [stack.enter_context(node.connect()) for node in self._primaries]
-        self._owners = [slot * len(self._primaries) // _SLOTS for slot in range(_SLOTS)]
+        self.nodes = [stack.enter_context(start_empty_server(kind, *options)) for _ in range(size)]
+        self.primaries, self.replicas = self.nodes[: size // 2], self.nodes[size // 2 :]
+        self.clients: list[BenchClient] = [stack.enter_context(node.connect()) for node in self.primaries]
+        self._owners = [slot * len(self.primaries) // _SLOTS for slot in range(_SLOTS)]
         for index, client in enumerate(self.clients):
             first = self._owners.index(index)
             client.execute("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
@@ -43,19 +43,19 @@ class QuietCluster:
             node.execute("CLUSTER", "MEET", "127.0.0.1", self.nodes[0].port)
 
     def attach_replicas(self) -> None:
-        for primary, replica in zip(self._primaries, self._replicas, strict=True):
+        for primary, replica in zip(self.primaries, self.replicas, strict=True):
             replica.replicate(primary)
 
     def wait_until_formed(self) -> None:
         """Wait until the replicas are in sync and every node knows every other's role."""
-        for replica in self._replicas:
+        for replica in self.replicas:
             replica.wait_until_synced()
         for node in self.nodes:
             node.wait_until("knows the whole cluster", partial(self._knows_all_nodes, node))
 
     def _knows_all_nodes(self, node: BenchServer) -> bool:
         view = node.execute("CLUSTER", "NODES")
-        is_complete = view.count(b" connected") == len(self.nodes) and view.count(b"slave ") == len(self._replicas)
+        is_complete = view.count(b" connected") == len(self.nodes) and view.count(b"slave ") == len(self.replicas)
         return is_complete and b"fail" not in view and node.is_serving()
 
     def write(self, number: int) -> None:

@@ -52,6 +52,13 @@ class LoadResult:
     p99_us: float
 
 
+def find_redis_benchmark() -> str:
+    program = shutil.which("redis-benchmark")
+    if program is None:
+        raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
+    return program
+
+
 def run(
     server: BenchServer, request: BenchRequest, pipeline: int, share: float, more: Sequence[str] = ()
 ) -> tuple[float, float]:
@@ -70,9 +77,7 @@ def run_benchmark(
 
     Raises: BenchError on an error reply.
     """
-    program = shutil.which("redis-benchmark")
-    if program is None:
-        raise BenchError("redis-benchmark is missing: apt-get install redis-tools")
+    program = find_redis_benchmark()
     default_count = next((count for longest, count in _REQUESTS.items() if pipeline <= longest), _REQUESTS[100])
     # redis-benchmark sends whole pipelines, so any other count would be exceeded.
     count = max(1, int(default_count * share) // request.weight // pipeline) * pipeline

@@ -28,6 +28,11 @@ from tests.support.tools import ROOT
 
 START_TIMEOUT_S = 60
 OURS = "hashslot"
+PREVIOUS = "previous hashslot"
+"""Another version, which is shown beside the real servers but does not count as one of them."""
+BASELINE = "baseline"
+"""Another version, which takes the place of the real servers."""
+HASHSLOT_NAMES = (OURS, PREVIOUS, BASELINE)
 _NOBODY = 65534
 NAMES = {"redis": "redis-server", "redis8": "redis-server 8", "valkey": "valkey-server"}
 
@@ -87,6 +92,11 @@ def prepare_hashslot(repository: Path = ROOT, name: str = OURS) -> ServerProgram
     for package in ("gossip", "cluster", "node", "hashslot"):
         compileall.compile_dir(repository / package, quiet=2)
     return ServerProgram(name, (sys.executable, "-m", "hashslot", "node"), repository)
+
+
+def prepare_previous(path: Path) -> ServerProgram:
+    """Return the program for a node of another version, from its built checkout or its installed `hashslot` program."""
+    return prepare_hashslot(path, PREVIOUS) if path.is_dir() else ServerProgram(PREVIOUS, (str(path), "node"))
 
 
 def describe_machine() -> str:
@@ -247,11 +257,11 @@ def _terminate(process: subprocess.Popen[bytes]) -> None:
 
 
 @contextlib.contextmanager
-def start_empty_server(kind: ServerProgram, *, cluster: bool = True) -> Iterator[BenchServer]:
-    """Start a server without persistence on a free port, in a temporary directory."""
+def start_empty_server(kind: ServerProgram, *settings: str, cluster: bool = True) -> Iterator[BenchServer]:
+    """Start a server on a free port, in a temporary directory. It has no persistence unless `settings` turn that on."""
     with tempfile.TemporaryDirectory(prefix="hashslot-bench-") as directory:
         options = ["--cluster-enabled", "yes" if cluster else "no", "--save", "", "--appendonly", "no"]
-        options += ["--repl-diskless-sync-delay", "0"]
+        options += ["--repl-diskless-sync-delay", "0", *settings]
         with start_and_load(Path(directory), kind, *options) as running:
             yield running
 

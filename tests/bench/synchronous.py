@@ -4,8 +4,7 @@ python -m tests.bench.synchronous                       about a minute
 python -m tests.bench.synchronous --appendonly yes      with the AOF on all nodes
 python -m tests.bench.synchronous --page                also writes the table to docs/internals/benchmarks.md
 
-Fifty clients write to one primary of a cluster of three, each with one replica. redis-benchmark cannot send WAIT after a
-pipeline, so this module generates the load for all three servers. The exit status is 1 if a target is missed.
+Fifty clients write to one primary of a cluster of three, each with one replica. The exit status is 1 if a target is missed.
 """
 
 from __future__ import annotations
@@ -13,25 +12,21 @@ from __future__ import annotations
 import argparse
 import contextlib
 import itertools
-import selectors
-import socket
 import sys
 import tempfile
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.bench.client import BenchError, encode
+from tests.bench.client import BenchError
 from tests.bench.load import CLIENTS
-from tests.bench.requests import KEYS
 from tests.bench.tables import REPORT, ResultTable, format_number, write_page
+from tests.bench.write_load import REPLY_TIMEOUT_S, build_pipelines, generate_load
 from tests.support.faults.trial import MODES
 from tests.support.processes.cluster import NODES, ProcessCluster, tag_of
 
 DEPTHS = (1, 16)
 SHARE_OF_DEFAULT_MIN = 0.5
 _NODE_TIMEOUT_MS = 15_000
-_REPLY_TIMEOUT_S = 30
 _PAGE_COMMAND = "python -m tests.bench.synchronous --page"
 
 
@@ -44,53 +39,10 @@ class WriteRate:
     replica_us: float
 
 
-def build_pipelines(depth: int, *, with_wait: bool) -> tuple[list[bytes], bytes]:
-    """Return pipelines of `depth` SETs that cover all keys, and the reply that each must get."""
-    tag = tag_of(0)
-    sets = [encode("SET", b"{%b}:%012d" % (tag, number), "xxx") for number in range(KEYS)]
-    wait, waited = (encode("WAIT", 1, 0), b":1\r\n") if with_wait else (b"", b"")
-    return [b"".join(sets[start : start + depth]) + wait for start in range(0, KEYS, depth)], b"+OK\r\n" * depth + waited
-
-
-def generate_load(address: tuple[str, int], pipelines: list[bytes], reply: bytes, seconds: float) -> tuple[int, float]:
-    """Keep one of the `pipelines` in flight per client for `seconds`. Return how many were answered, and in what time.
-
-    Raises: BenchError unless each is answered with `reply`.
-    """
-    with contextlib.ExitStack() as stack:
-        selector, requests = stack.enter_context(selectors.DefaultSelector()), itertools.cycle(pipelines)
-        connections = [stack.enter_context(socket.create_connection(address)) for _ in range(CLIENTS)]
-        received = dict.fromkeys(connections, b"")
-        answered, began_s = 0, time.perf_counter()
-        for connection in connections:
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            selector.register(connection, selectors.EVENT_READ, connection)
-            connection.sendall(next(requests))
-        while received:
-            if not (ready := selector.select(_REPLY_TIMEOUT_S)):
-                raise BenchError(f"no reply in {_REPLY_TIMEOUT_S} s")
-            is_over = time.perf_counter() > began_s + seconds
-            for key, _ in ready:
-                chunk = key.data.recv(4096)
-                data = received[key.data] + chunk
-                if data != reply:
-                    if not chunk or not reply.startswith(data):
-                        raise BenchError(f"unexpected reply or disconnect after {data!r}")
-                    received[key.data] = data
-                    continue
-                answered += 1
-                if is_over:
-                    del received[key.data]
-                else:
-                    received[key.data] = b""
-                    key.data.sendall(next(requests))
-        return answered, time.perf_counter() - began_s
-
-
 def _read_cpu_s(nodes: ProcessCluster) -> list[float]:
     """Return the CPU time of the first shard's primary and replica, once the replica has caught up."""
     primary, replica = nodes.nodes_of(0)
-    with nodes.client(primary, _REPLY_TIMEOUT_S) as client:
+    with nodes.client(primary, REPLY_TIMEOUT_S) as client:
         if not client.set(tag_of(0), "last") or client.wait(1, 0) != 1:
             raise BenchError("the replica is not replicating")
     return [

@@ -1,206 +1,145 @@
-"""The CPU time of all nodes of a cluster together, for workloads from idle to a reshard."""
+"""The CPU time of all nodes of a cluster together: which workloads run on which cluster, and their targets."""
 
 from __future__ import annotations
 
-import contextlib
 import statistics
-import subprocess
-import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
-import psutil
-import redis
-
-from hashslot.cluster.slots import key_slot
-from tests.bench.client import BenchClient, encode
-from tests.bench.comparison import BenchPlan, Comparison, require
-from tests.bench.idle import QuietCluster
-from tests.bench.servers import NAMES, BenchServer, ServerProgram
-from tests.bench.tables import ResultTable
+from tests.bench import cluster_applications as applications
+from tests.bench import cluster_workloads as basic
+from tests.bench.comparison import BenchPlan, Comparison, rotate
+from tests.bench.tables import ResultTable, rate_against_target
+from tests.bench.workload_cluster import COMPOSE_OPTIONS, WorkloadCluster, list_cluster_servers, start_clusters
 
 CPU, ELAPSED = "CPU time", "elapsed"
-_SETTLE_S = 8.0
-_MIX = (
-    "GET page:{}", "SET page:{} 0123456789 EX 600", "GET page:{}", "HINCRBY cart:{} items 1",
-    "HGETALL cart:{}", "ZADD scores:{} 1 ann", "GET page:{}", "INCR visits:{}",
-)  # fmt: skip
-_MONITORING = ("INFO ALL", "CLUSTER INFO", "CLUSTER NODES", "CLUSTER SHARDS", "SLOWLOG GET 1", "CLIENT LIST", "PING")
-
-
-class Workloads:
-    """A cluster in which each primary has one replica, with the workloads as methods."""
-
-    def __init__(self, plan: BenchPlan, kind: ServerProgram, size: int, stack: contextlib.ExitStack) -> None:
-        self._plan, self.cluster = plan, QuietCluster(kind, size, stack)
-        self.cluster.attach_replicas()
-        self._clients = {node.port: stack.enter_context(node.connect()) for node in self.cluster.nodes}
-        self._owners: dict[int, BenchClient] = {}
-        self.cluster.wait_until_formed()
-        time.sleep(_SETTLE_S * plan.share)
-
-    def read_cpu_s(self) -> float:
-        """Return the CPU time of all nodes, with that of the children that Redis and Valkey fork for a migration."""
-        times = [psutil.Process(node.process.pid).cpu_times() for node in self.cluster.nodes]
-        return self.cluster.read_cpu_s() + sum(each.children_user + each.children_system for each in times)
-
-    def read_slots(self) -> None:
-        for first, last, primary, *_ in self.cluster.clients[0].execute("CLUSTER", "SLOTS"):
-            self._owners |= dict.fromkeys(range(first, last + 1), self._clients[primary[1]])
-
-    def _find_owner(self, key: str) -> BenchClient:
-        return self._owners[key_slot(key.encode())]
-
-    def _pace(self, per_s: int, duration_s: int) -> Iterator[int]:
-        began = time.monotonic()
-        for number in range(self._plan.scale(per_s * duration_s)):
-            time.sleep(max(0, began + number / per_s - time.monotonic()))
-            yield number
-
-    def idle(self) -> None:
-        time.sleep(8 * self._plan.share)
-
-    def write_at(self, per_s: int) -> None:
-        for number in self._pace(per_s, 6):
-            self._find_owner(f"page:{number}").execute("SET", f"page:{number}", number)
-
-    def send_mix(self) -> None:
-        for number in self._pace(2000, 5):
-            args = _MIX[number % len(_MIX)].format(number * 7 % 1000).split()
-            self._find_owner(args[1]).execute(*args)
-
-    def _write_and_wait(self, key: str, requests: list[bytes]) -> None:
-        replies = self._find_owner(key).execute_batch([*requests, encode("WAIT", 1, 20_000)])
-        require(replies[-1] == 1, f"a replica of {self.cluster.name} did not acknowledge")
-
-    def set_and_wait(self) -> None:
-        for number in range(self._plan.scale(3000)):
-            self._write_and_wait(f"page:{number}", [encode("SET", f"page:{number}", number)])
-
-    def publish(self) -> None:
-        with contextlib.ExitStack() as stack:
-            subscribers = [stack.enter_context(node.connect()) for node in self.cluster.nodes[:3]]
-            for subscriber in subscribers:
-                subscriber.execute("SUBSCRIBE", "news")
-            for number in range(self._plan.scale(3000)):
-                self.cluster.clients[0].execute("PUBLISH", "news", number)
-                require(all(each.read_replies(1)[0][2] == b"%d" % number for each in subscribers), "a message is missing")
-
-    def connect_clients(self) -> None:
-        for _ in range(self._plan.scale(60)):
-            with redis.RedisCluster("127.0.0.1", self.cluster.nodes[0].port, protocol=2) as client:
-                for number in range(10):
-                    client.get(f"page:{number}")
-
-    def get_redirects(self) -> None:
-        client = self._owners[0]
-        requests = [encode("GET", f"page:{n}") for n in range(400) if self._find_owner(f"page:{n}") is not client][:100]
-        for _ in range(self._plan.scale(1000)):
-            replies = client.execute_batch(requests, allow_errors=True)
-            require(all(str(reply).startswith("MOVED") for reply in replies), "a request was not redirected")
-
-    def monitor(self) -> None:
-        for client in [*self._clients.values()] * self._plan.scale(100):
-            for request in _MONITORING:
-                client.execute(*request.split())
-
-    def load(self) -> None:
-        keys: dict[BenchClient, list[str]] = {}
-        for number in range(self._plan.scale(300_000)):
-            keys.setdefault(self._find_owner(f"user:{number}"), []).append(f"user:{number}")
-        for client, own in keys.items():
-            client.execute_all((encode("SET", key, "v" * 100) for key in own), 100)
-            self._write_and_wait(own[0], [])
-
-    def _run_tool(self, *command: object) -> None:
-        done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=600, check=False)
-        require(done.returncode == 0, f"{command[0]} failed on {self.cluster.name}: {done.stdout[-500:]}{done.stderr}")
-
-    def reshard_with_redis_cli(self) -> None:
-        source, target = (client.execute("CLUSTER", "MYID").decode() for client in self.cluster.clients[:2])
-        options = "--cluster-from", source, "--cluster-to", target, "--cluster-slots", self._plan.scale(300), "--cluster-yes"
-        self._run_tool("redis-cli", "--cluster", "reshard", f"127.0.0.1:{self.cluster.nodes[0].port}", *options)
-
-    def reshard_with_hashslot(self) -> None:
-        source, target = (f"127.0.0.1:{node.port}" for node in self.cluster.nodes[1:3])
-        options = "--from", source, "--to", target, "--slots", self._plan.scale(3000), "--yes"
-        self._run_tool(sys.executable, "-m", "hashslot", "cluster", "reshard", source, *options)
-
-    def send_large_transactions(self) -> None:
-        pushes = [encode("LPUSH", "big", *["v" * 18] * 1000)] * 200
-        for _ in range(self._plan.scale(5)):
-            self._write_and_wait("big", [encode("MULTI"), *pushes, encode("DEL", "big"), encode("EXEC")])
-
-    def fail_over(self) -> None:
-        for replica in self.cluster.nodes[-3:]:
-            replica.execute("CLUSTER", "FAILOVER")
-            replica.wait_until("promoted", partial(_is_primary, replica))
-            time.sleep(2 * self._plan.share)
-
-
-def _is_primary(node: BenchServer) -> bool:
-    return bool(node.execute("ROLE")[0] == b"master")
-
-
-WORKLOADS: dict[str, tuple[Callable[[Workloads], None], float]] = {
-    "idle": (Workloads.idle, 2),
-    "10-writes": (partial(Workloads.write_at, per_s=10), 2),
-    "100-writes": (partial(Workloads.write_at, per_s=100), 2),
-    "mixed": (Workloads.send_mix, 0.9),
-    "set-and-wait": (Workloads.set_and_wait, 0.9),
-    "messages": (Workloads.publish, 2),
-    "new-clients": (Workloads.connect_clients, 2),
-    "redirects": (Workloads.get_redirects, 0.9),
-    "monitoring": (Workloads.monitor, 2),
-    "bulk-load": (Workloads.load, 2),
-    "redis-cli-reshard": (Workloads.reshard_with_redis_cli, 2),
-    "hashslot-reshard": (Workloads.reshard_with_hashslot, 2),
-    "large-transactions": (Workloads.send_large_transactions, 0.9),
-    "failovers": (Workloads.fail_over, 2),
-}
-"""Each with the target for its ratio. They run in this order: the reshards move the bulk load's keys."""
+_WORST_ROW_TARGET = 2.0
 _LARGE_TARGET = 1.5
-ROWS: dict[int, dict[str, str]] = {
-    6: {name: name for name in WORKLOADS},
-    24: {f"{name}-24": name for name in ("idle", "100-writes", "bulk-load", "redis-cli-reshard")},
-    60: {"100-writes-60": "100-writes"},
-}
-"""For each number of nodes, the names of its rows with their workloads."""
-ROW_NAMES = [row for rows in ROWS.values() for row in rows]
+_PAUSE_S = 1.0
+
+Workload = Callable[[WorkloadCluster], None]
+Rows = Mapping[str, tuple[Workload, float]]
+"""By the name of a row, its workload and the target for its ratio."""
 
 
-def measure(plan: BenchPlan) -> Comparison:
-    """Run the selected workloads on a new cluster for each size, server and round."""
-    results, kinds = Comparison(), [kind for kind in plan.kinds if kind.name != NAMES["redis"]]
-    for size, rows in ROWS.items():
-        names = plan.select(list(rows))
-        for kind in plan.take_turns(kinds) if names and kinds else ():
-            with contextlib.ExitStack() as stack:
-                plan.show_status(f"forming a cluster of {size} nodes of {kind.name}")
-                workloads = Workloads(plan, kind, size, stack)
-                for name in names:
-                    plan.show_status(f"{name}, {kind.name}")
-                    workloads.read_slots()
-                    cpu_s, began = workloads.read_cpu_s(), time.monotonic()
-                    WORKLOADS[rows[name]][0](workloads)
-                    results.add(name, ELAPSED, kind.name, time.monotonic() - began)
-                    results.add(name, CPU, kind.name, (workloads.read_cpu_s() - cpu_s) * 1000)
-                    time.sleep(1)
-    return results
+@dataclass(frozen=True)
+class ClusterTable:
+    """A part of the benchmark whose `rows` run in order on one cluster per server.
 
+    Each round has new clusters, because loads, reshards and failovers change what a repetition would cost.
 
-def build_tables(results: Comparison) -> list[ResultTable]:
-    servers, tables = results.list_servers(), []
-    for size, rows in ROWS.items():
-        table = ResultTable(f"CPU time of {size} nodes together, ms", ["", *servers, "ratio", "ratio of elapsed time"])
-        names = [name for name in rows if name in results.samples]
-        for name in names:
-            target = WORKLOADS[name][1] if name in WORKLOADS else _LARGE_TARGET
-            ratios = results.format_ratio(name, CPU, target), results.format_ratio(name, ELAPSED)
+    Attributes:
+        options: Settings for all nodes of all servers.
+        mean_target: The target for the geometric mean of the ratios.
+        runs_alone: Only one server's cluster exists at a time, because even an idle one takes much of a core.
+    """
+
+    title: str
+    rows: Rows
+    size: int = 6
+    options: Sequence[str] = ()
+    mean_target: float | None = None
+    runs_alone: bool = False
+
+    def measure(self, plan: BenchPlan) -> Comparison:
+        results, names = Comparison(), plan.select(list(self.rows))
+        programs = [(kind, self.options) for kind in list_cluster_servers(plan)]
+        for number in range(plan.rounds if names and programs else 0):
+            ordered = rotate(programs, number)
+            for group in [[program] for program in ordered] if self.runs_alone else [ordered]:
+                with start_clusters(plan, group, self.size) as clusters:
+                    for name in names:
+                        plan.show_status(f"round {number + 1}: {name}")
+                        _measure_row(name, self.rows[name][0], clusters, results)
+                        time.sleep(_PAUSE_S * plan.share)
+        return results
+
+    def build_tables(self, results: Comparison) -> list[ResultTable]:
+        servers = results.list_servers()
+        table = ResultTable(f"{self.title}, ms", ["", *servers, "ratio", "ratio of elapsed time"])
+        for name in results.samples:
+            ratios = results.format_ratio(name, CPU, self.rows[name][1]), results.format_ratio(name, ELAPSED)
             table.rows.append([name, *results.format_medians(name, CPU), *ratios])
-        if len(known := [ratio for name in names if (ratio := results.compute_ratio(name, CPU))]) > 1:
-            table.rows.append(["geometric mean", *[""] * len(servers), f"{statistics.geometric_mean(known):.2f}", ""])
-        if names:
-            tables.append(table)
-    return tables
+        if len(known := [ratio for name in results.samples if (ratio := results.compute_ratio(name, CPU))]) > 1:
+            mean = statistics.geometric_mean(known)
+            cell = rate_against_target(mean, self.mean_target) if self.mean_target else f"{mean:.2f}"
+            table.rows.append(["geometric mean", *[""] * len(servers), cell, ""])
+        return [table]
+
+
+def _measure_row(name: str, workload: Workload, clusters: Sequence[WorkloadCluster], results: Comparison) -> None:
+    """Run `workload` on each cluster in turn. Idle clusters share one interval, since they all run anyway."""
+    for measured in [clusters] if workload is basic.idle else [[cluster] for cluster in clusters]:
+        measured[0].read_slots()
+        before, began = [cluster.read_cpu_s() for cluster in measured], time.monotonic()
+        workload(measured[0])
+        elapsed_s = time.monotonic() - began
+        for cluster, cpu_s in zip(measured, before, strict=True):
+            results.add(name, CPU, cluster.name, (cluster.read_cpu_s() - cpu_s) * 1000)
+            results.add(name, ELAPSED, cluster.name, elapsed_s)
+
+
+_BASIC: Rows = {
+    "idle": (basic.idle, _WORST_ROW_TARGET),
+    "10-writes": (partial(basic.write_steadily, per_s=10, duration_s=8), _WORST_ROW_TARGET),
+    "100-writes": (partial(basic.write_steadily, per_s=100, duration_s=6), _WORST_ROW_TARGET),
+    "mixed": (basic.send_mix, 0.9),
+    "set-and-wait": (basic.set_and_wait, 0.9),
+    "messages": (basic.publish, _WORST_ROW_TARGET),
+    "new-clients": (basic.connect_clients, 1.1),
+    "redirects": (basic.get_redirects, 0.9),
+    "monitoring": (basic.monitor, 1.5),
+    "bulk-load": (basic.load, _WORST_ROW_TARGET),
+    "redis-cli-reshard": (basic.reshard_with_redis_cli, _WORST_ROW_TARGET),
+    "hashslot-reshard": (basic.reshard_with_hashslot, _WORST_ROW_TARGET),
+    "large-transactions": (basic.send_large_transactions, 0.9),
+    "failovers": (basic.fail_over, _WORST_ROW_TARGET),
+}
+"""The order matters: the reshards move the bulk load's keys, and the other workloads assume the first primaries."""
+_APPLICATIONS: Mapping[str, Workload] = {
+    "transactions": applications.touch_sessions,
+    "scripts": applications.count_with_script,
+    "blocked-workers": applications.feed_blocked_worker,
+    "short-ttls": applications.set_short_ttls,
+    "replica-reads": applications.read_from_replica,
+    "shard-messages": applications.publish_to_shard,
+    "batches-and-wait": applications.append_batches_and_wait,
+    "large-values": applications.set_large_values,
+    "slot-maps": applications.refresh_slot_maps,
+    "redis-cli-rebalance": applications.rebalance_with_redis_cli,
+}
+
+
+def _repeat_rows(names: Sequence[str], suffix: str, target: float) -> Rows:
+    """Return the basic rows `names` with a `suffix` and another `target`."""
+    return {f"{name}-{suffix}": (_BASIC[name][0], target) for name in names}
+
+
+TABLES = {
+    "cluster-aof": ClusterTable(
+        "CPU time of 6 nodes together with the AOF",
+        {
+            **_repeat_rows(("idle", "100-writes", "mixed", "set-and-wait"), "aof", 1.0),
+            **_repeat_rows(("bulk-load",), "aof", _WORST_ROW_TARGET),
+        },
+        options=COMPOSE_OPTIONS,
+    ),
+    "cluster": ClusterTable("CPU time of 6 nodes together", _BASIC, mean_target=0.9),
+    "cluster-apps": ClusterTable(
+        "CPU time of 6 nodes together for applications",
+        {name: (workload, _WORST_ROW_TARGET) for name, workload in _APPLICATIONS.items()},
+        mean_target=0.95,
+    ),
+    "cluster-24": ClusterTable(
+        "CPU time of 24 nodes together",
+        _repeat_rows(("idle", "100-writes", "bulk-load", "redis-cli-reshard"), "24", _LARGE_TARGET),
+        size=24,
+    ),
+    "cluster-60": ClusterTable(
+        "CPU time of 60 nodes together", _repeat_rows(("100-writes",), "60", _LARGE_TARGET), size=60, runs_alone=True
+    ),
+}
+"""By the name for --parts."""
+ROW_NAMES = [name for table in TABLES.values() for name in table.rows]

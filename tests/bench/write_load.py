@@ -1,0 +1,73 @@
+"""Clients that each keep one pipeline of SETs in flight, optionally with a WAIT, which redis-benchmark cannot send."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import selectors
+import socket
+import time
+from functools import cache
+
+from tests.bench.client import BenchError, encode
+from tests.bench.load import CLIENTS
+from tests.bench.requests import KEYS
+from tests.support.processes.cluster import tag_of
+
+KEY_TAG = tag_of(0).decode()
+"""The hash tag of all keys."""
+REPLY_TIMEOUT_S = 30
+
+
+@cache
+def build_pipelines(depth: int, *, with_wait: bool) -> tuple[list[bytes], bytes]:
+    """Return pipelines of `depth` SETs that cover all keys, and the reply that each must get."""
+    sets = [encode("SET", f"{{{KEY_TAG}}}:{number:012d}", "xxx") for number in range(KEYS)]
+    wait, waited = (encode("WAIT", 1, 0), b":1\r\n") if with_wait else (b"", b"")
+    return [b"".join(sets[start : start + depth]) + wait for start in range(0, KEYS, depth)], b"+OK\r\n" * depth + waited
+
+
+def generate_load(
+    address: tuple[str, int],
+    pipelines: list[bytes],
+    reply: bytes,
+    seconds: float = math.inf,
+    *,
+    clients: int = CLIENTS,
+    count: float = math.inf,
+) -> tuple[int, float]:
+    """Keep one of the `pipelines` in flight per client, for `seconds` or until `count` have been sent.
+
+    Returns: How many were answered, and in what time.
+
+    Raises: BenchError unless each is answered with `reply`.
+    """
+    with contextlib.ExitStack() as stack:
+        selector, requests = stack.enter_context(selectors.DefaultSelector()), itertools.cycle(pipelines)
+        connections = [stack.enter_context(socket.create_connection(address)) for _ in range(clients)]
+        received = dict.fromkeys(connections, b"")
+        answered, began_s = 0, time.perf_counter()
+        for connection in connections:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            selector.register(connection, selectors.EVENT_READ, connection)
+            connection.sendall(next(requests))
+        while received:
+            if not (ready := selector.select(REPLY_TIMEOUT_S)):
+                raise BenchError(f"no reply in {REPLY_TIMEOUT_S} s")
+            is_over = time.perf_counter() > began_s + seconds
+            for key, _ in ready:
+                chunk = key.data.recv(4096)
+                data = received[key.data] + chunk
+                if data != reply:
+                    if not chunk or not reply.startswith(data):
+                        raise BenchError(f"unexpected reply or disconnect after {data!r}")
+                    received[key.data] = data
+                    continue
+                answered += 1
+                if is_over or answered + len(received) > count:
+                    del received[key.data]
+                else:
+                    received[key.data] = b""
+                    key.data.sendall(next(requests))
+        return answered, time.perf_counter() - began_s
