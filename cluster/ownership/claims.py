@@ -157,6 +157,8 @@ def apply_claim(
     outdated = ALL_SLOTS if _is_new_epoch(claimant, epoch) else 0  # What this node knows of them predates the epoch.
     if is_complete:  # SETSLOT NODE or an UPDATE may have named it first.
         handovers.record_override(core, held & claimed & current & (outdated | slotmap.unclaimed), claimant)
+        if claimant is core.myself.primary and slotmap.unclaimed & held & claimed & current:
+            slotmap.version += 1  # A replica remembers the loss only of slots that it has seen its primary claim.
         slotmap.unclaimed = slotmap.unclaimed & ~(held & current) | (held & ~claimed & (outdated | current))
     won, inherited, slotmap.hinted = claimed & current & ~held, 0, slotmap.hinted & ~(held & claimed)
     for node in slotmap.owners():

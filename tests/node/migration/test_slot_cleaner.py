@@ -47,6 +47,29 @@ def test_promoted_replica_deletes_the_rest_of_a_migrated_slot(world: Shards, suc
     assert [count_keys(world, node_id) for node_id in (ME, D, B)] == [0, 0, KEYS]
 
 
+def test_promoted_replica_deletes_the_rest_of_a_slot_that_its_primary_claimed_after_the_record(monkeypatch) -> None:
+    """The source's announcement arrives first, and the primary's claim then changes no owner."""
+    slot = key_slot(b"c")
+    world = Shards()
+    world.advance(3000)
+    primary, replica = (world.nodes[node_id].node for node_id in (ME, D))
+    primary.cluster.slotmap.news.announced_ms = primary.io.monotonic_ms()
+    primary.cluster.slotmap.news.announced_epoch = primary.cluster.myself.config_epoch
+    monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 0)
+    world.query(B, "CLUSTER", "SETSLOT", slot, "NODE", ME)
+    world.until(lambda: replica.cluster.slotmap.owner_of(slot) == ME)
+    assert replica.cluster.slotmap.unclaimed >> slot & 1
+    world.advance(20)
+    world.query(ME, "SET", "c", 1)
+    world.query(ME, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", B)
+    world.advance(500)
+    assert replica.cluster.slotmap.owner_of(slot) == B and replica.databases[0].slots[slot]
+    monkeypatch.undo()
+    take_over(world, D)
+    world.advance(100)
+    assert world.query(D, "DBSIZE") == 0 and world.query(B, "GET", "c") == b"1"
+
+
 def test_promoted_replica_keeps_the_keys_of_a_slot_that_is_returning_key_by_key(world: Shards) -> None:
     world.query(ME, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", B)
     world.nodes[ME].run("ASKING")
