@@ -171,7 +171,7 @@ def bits_to_ranges(bits: int) -> list[SlotRange]:
         start = (bits ^ ((1 << end) - 1)).bit_length()
         highest.append((start, end - 1))
         bits &= (1 << start) - 1
-    return _scan_ranges(bits) + highest[::-1]
+    return _scan_ranges(bits) + highest[::-1] if bits else highest[::-1]
 
 
 def _scan_ranges(bits: int) -> list[SlotRange]:

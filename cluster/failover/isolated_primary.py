@@ -41,7 +41,7 @@ def should_replace(core: ClusterCore, primary: Member, now_ms: int) -> bool:
 def _is_isolated(primary: Member) -> bool:
     """Return whether `primary` says that no majority answers its pings."""
     header = primary.verified_header
-    return header is not None and bool(header.message_flags & MessageFlag.NO_MAJORITY) and primary.is_hashslot
+    return header is not None and MessageFlag.NO_MAJORITY in header.message_flags and primary.is_hashslot
 
 
 def _reaches_majority(core: ClusterCore, now_ms: int) -> bool:

@@ -33,4 +33,4 @@ def _has_restarted(primary: Member) -> bool:
     header, status = primary.verified_header, primary.sync
     if status is not None and status.stage in (SyncStage.PENDING, SyncStage.FENCED):
         return True
-    return header is not None and bool(header.message_flags & MessageFlag.RECOVERING)
+    return header is not None and MessageFlag.RECOVERING in header.message_flags

@@ -8,7 +8,6 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-import tempfile
 from contextlib import suppress
 from enum import Enum
 from pathlib import Path
@@ -100,13 +99,17 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, durability: 
 
     Raises: OSError if the file cannot be written.
     """
-    handle, name = tempfile.mkstemp(prefix=path.name + ".", suffix=".tmp", dir=path.parent)
+    name = f"{path}.{os.urandom(6).hex()}.tmp"
+    descriptor = open_descriptor(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
-        with os.fdopen(handle, "wb") as file:
-            file.write(data)
-            file.flush()
+        try:
+            unwritten = memoryview(data)
+            while unwritten:
+                unwritten = unwritten[os.write(descriptor, unwritten) :]
             if durability is not Durability.NONE:  # Otherwise the rename can reach the disk before the data.
-                sync_file(file.fileno())
+                sync_file(descriptor)
+        finally:
+            os.close(descriptor)
         _set_permissions(name, mode)
         os.replace(name, path)
     except BaseException:

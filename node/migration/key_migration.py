@@ -25,7 +25,7 @@ from hashslot.node.keyspace.database import Database
 from hashslot.node.persistence.encodings import min_rdb_version
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
-from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump_chunks, fallback_rdb_version
+from hashslot.node.persistence.payload import BAD_DATA, WRONG_FOOTER, dump, dump_chunks, fallback_rdb_version
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, Command, Flag
@@ -198,11 +198,15 @@ class MigrateBatch:
         if type(value) is Hash and value.expiries is not None and version < RDB_VERSION_FIELD_EXPIRY:
             version = self.request.options.version  # Never drop the fields' expiry times.
         options = self.request.options
-        for chunk in dump_chunks(value, options if options.version == version else replace(options, version=version)):
-            if not chunk or len(payload) > 1:
-                yield b""
-            if chunk:
-                payload.append(chunk)
+        options = options if options.version == version else replace(options, version=version)
+        if type(value) is int or (type(value) is bytes and len(value) <= _SHORT_PAYLOAD_BYTES):
+            payload.append(dump(value, options))
+        else:
+            for chunk in dump_chunks(value, options):
+                if not chunk or len(payload) > 1:
+                    yield b""
+                if chunk:
+                    payload.append(chunk)
         ttl_ms = 0 if expire_at_ms is None else max(1, expire_at_ms - core.now_ms)
         name = b"RESTORE-ASKING" if core.clustered else b"RESTORE"
         size = sum(map(len, payload))
@@ -228,7 +232,7 @@ class MigrateBatch:
                 self._skip_requests.append(request)
             if sent.refusal:
                 self.version = sent.version  # Use the same version for later payloads.
-        return self.is_complete
+        return not self._awaiting_reply and self.is_complete
 
     def _on_error_reply(self, sent: _SentPayload | _OtherCommand | None, text: str) -> None:
         """Record the target's error `text` in reply to the request `sent`, so that MIGRATE fails with the first such error.
@@ -339,11 +343,11 @@ class KeyMigrator:
 
     def encode_skip_request(self, slot: int, key: bytes) -> bytes:
         """Return what `SearchState.encode_skip_request` does if `slot` is migrating to a hashslot node, and else b""."""
-        cluster = self.core.cluster
-        if cluster is None or slot not in cluster.slotmap.migrating:
+        cluster, request = self.core.cluster, self._search.encode_skip_request(key)
+        if not request or cluster is None or slot not in cluster.slotmap.migrating:
             return b""
         target = cluster.members.get(cluster.slotmap.migrating[slot])
-        return b"" if target is None or is_foreign(target) else self._search.encode_skip_request(key)
+        return b"" if target is None or is_foreign(target) else request
 
     def is_in_transit(self, key: bytes) -> bool:
         """Return whether a MIGRATE is still sending `key`, which therefore must not change."""

@@ -40,7 +40,7 @@ from hashslot.node.state.core import NodeCore
 
 HANDOVER_OPTION = b"HANDOVER"
 _NO_TARGET = b"-"
-_REPLICA = int(SlowPathFlags.REPLICA)
+_REPLICA, _LOADING = int(SlowPathFlags.REPLICA), int(SlowPathFlags.LOADING)
 _KEYS_PER_SLICE = 512
 _KEYS_PER_COMMAND = 128
 _FROZEN_RETRY_MS = 10
@@ -114,12 +114,13 @@ class SlotCleaner:
         A primary that may have been replaced waits before it saves the slots of a claim. If it has been, its successor
         may have handed them over.
         """
-        if self._core.flags.mask & SlowPathFlags.LOADING:
+        if self._core.flags.mask & _LOADING:
             self._claimed_while_loading.update(slots)  # Loading ends with a cleanup of its own.
             return
         database, custody = self._core.databases[0], self.custody
+        if not (slots := [slot for slot in slots if database.slots[slot] and slot not in self]):
+            return
         custody.update()
-        slots = [slot for slot in slots if database.slots[slot] and slot not in self]
         unsaved = custody.select_slots_to_save(slots)
         database.hidden.update(unsaved)
         self._unsaved.update(unsaved)
@@ -235,7 +236,7 @@ class SlotCleaner:
             slots, self._left_to_primary = sorted(self._left_to_primary), set()
             others = {each.id for each in cluster.members.values() if cluster.get_shard_name(each) != cluster.shard_name}
             peers = [each for each in cluster.members.values() if each.id not in others and each is not cluster.myself]
-            is_loading = self._core.flags.mask & SlowPathFlags.LOADING  # Loading ends with a cleanup of its own.
+            is_loading = self._core.flags.mask & _LOADING  # Loading ends with a cleanup of its own.
             if not is_loading and all(peer.is_hashslot for peer in peers):
                 foreign = [slot for slot in slots if cluster.slotmap.owner_of(slot) in others]
                 self.discard_slots(foreign, DiscardCause.PROMOTION)
@@ -265,7 +266,7 @@ class SlotCleaner:
     def forget_settled_slots(self) -> None:
         """Forget the lost slots that this replica's primary has emptied, is importing, or owns again."""
         core = self._core
-        if not self._left_to_primary or core.cluster is None or core.flags.mask & SlowPathFlags.LOADING:
+        if not self._left_to_primary or core.cluster is None or core.flags.mask & _LOADING:
             return
         database = core.databases[0]
         foreign = self._left_to_primary.difference(database.hidden, core.cluster.slotmap.importing)
@@ -298,7 +299,7 @@ class SlotCleaner:
         custody, core = self._custody, self._core
         if custody is None or not custody.has_orphaned_data:
             return
-        if self._is_saving_orphaned_data or core.flags.mask & SlowPathFlags.LOADING:
+        if self._is_saving_orphaned_data or core.flags.mask & _LOADING:
             return
 
         def on_saved() -> None:
