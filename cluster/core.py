@@ -209,6 +209,11 @@ class ClusterCore:
             member.flags |= MIGRATE_TO  # In a cluster with replicas, a new primary may receive one by replica migration.
         is_unchanged = member is not None and not bits & ~self.slotmap.bits(member.id)
         self.set_slot_owners(bits, member)
+        self.close_moved_slots(bits, member)
+        self.outbox.mark_changed(durable=not is_unchanged)
+
+    def close_moved_slots(self, bits: int, member: Member | None) -> None:
+        """The part of `assign_slots` that ends the migration or import of the slots `bits`. It requests no save."""
         # A slot stops migrating when it leaves this shard and stops importing when it arrives. A replica mirrors its
         # primary's open slots. It keeps them in a failover, because it may be elected before the successor repeats them.
         is_own_shard = member is not None and member in (self.myself, self.shard_primary(self.myself))
@@ -220,7 +225,6 @@ class ClusterCore:
             del open_slots[slot]
         if closed and self.myself.is_primary and (is_own_shard or member is None or member.shard_id != self.myself.shard_id):
             self.outbox.put(SlotsClosed(closed))
-        self.outbox.mark_changed(durable=not is_unchanged)
 
     @property
     def shard_name(self) -> str:

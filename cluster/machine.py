@@ -257,6 +257,8 @@ class ClusterMachine(ClusterCore):
             self.history.set_origin(DataOrigin.LIVE)
         self.refresh_slot_tables()
         self.step_count += 1
+        if self.outbox.needs_fsync:
+            self.slotmap.news.unsaved_since_ms = 0
         if self.outbox.needs_persist or idle.is_waiting(self):
             self.idle_until_ms = 0
             self.gossip.disturb(now_ms)
@@ -518,9 +520,15 @@ class ClusterMachine(ClusterCore):
             return None
         return sync_epochs.build_status(self, with_records=sync_epochs.needs_records(self, receiver))
 
-    def build_handover_status(self, receiver: Member | None, known_digest: int | None) -> HandoverStatus:
+    def get_handover_digest(self) -> int:
+        """Return the checksum of this node's handover numbers."""
+        return self.handovers.digest
+
+    def build_handover_status(
+        self, receiver: Member | None, known_digest: int | None, *, is_notice: bool = False
+    ) -> HandoverStatus:
         """Return this node's handover status for `receiver`, with all records unless `known_digest` is None or current."""
-        return handovers.build_status(self, receiver, known_digest)
+        return handovers.build_status(self, receiver, known_digest, is_notice=is_notice)
 
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
         """Answer the request in the trusted sync `status` of `sender`, and count its answer to this node's request."""

@@ -17,7 +17,7 @@ from hashslot.cluster.failover import manual_failover
 from hashslot.cluster.failover.manual_failover import FailoverMode
 from hashslot.cluster.ownership import handovers, setslot
 from hashslot.cluster.ownership.numbers import Handovers, records_to_bits
-from hashslot.cluster.ownership.setslot import SetSlotRequest
+from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction
 from hashslot.cluster.resharding.migration import CANNOT_CLAIM_ERROR
 from hashslot.cluster.resharding.migration_events import OwnershipStatus
 from hashslot.cluster.resharding.migration_job import MigrationJob
@@ -251,8 +251,14 @@ class ClusterOperations:
 
         Raises: ClusterError if the request is refused.
         """
-        setslot.apply_setslot(self._core, request, has_keys_in_slot, now_ms)
-        return self._core.outbox.defer(self._finish_step(now_ms)) if batched else self._finish_step(now_ms)
+        core = self._core
+        setslot.apply_setslot(core, request, has_keys_in_slot, now_ms)
+        keeps_owner = request.action is not SlotAction.NODE or core.handovers.wanted >> request.slot & 1
+        if batched and keeps_owner and not core.outbox.effects:
+            core.refresh_slot_tables()  # A mark or a request changes only routes, so it shares the next step.
+            core.step_count += 1
+            return []
+        return core.outbox.defer(self._finish_step(now_ms)) if batched else self._finish_step(now_ms)
 
     def finish_step(self, now_ms: int) -> list[Effect]:
         """Return the effects that a batch of `set_slot` calls has deferred."""

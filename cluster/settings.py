@@ -46,6 +46,8 @@ class MachineSettings(Struct, frozen=True):
     repl_ping_replica_period_s: int = 10
     migration_barrier: int = 1
     manual_failover_timeout_ms: int = 5000
+    has_aof: bool = True
+    """`appendonly`: a restart brings back the latest changes of keys."""
     sync_eligible: bool = False
     target_sync_replicas: int = -1
     min_sync_replicas: int = 0

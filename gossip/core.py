@@ -173,12 +173,20 @@ class GossipCore:
     # Sending -------------------------------------------------------------------------------------------------------
 
     def send_ping(
-        self, link: BusLink, kind: MessageType, now_ms: int, *, with_gossip: bool = True, even_if_muted: bool = False
+        self,
+        link: BusLink,
+        kind: MessageType,
+        now_ms: int,
+        *,
+        with_gossip: bool = True,
+        even_if_muted: bool = False,
+        is_notice: bool = False,
     ) -> None:
         """Send a PING, PONG or MEET (`kind`) on `link`, with a gossip section unless `with_gossip` is false.
 
         While this node is `muted` (silent on purpose, so that a replica replaces it), nothing is sent unless
         `even_if_muted` is true. A PONG suppressed on an inbound link is sent later, by `unmute`.
+        For `is_notice`, see `HandoverStatus.is_notice`.
         """
         if self.muted and not even_if_muted:
             link.pongs_owed += link.is_inbound and kind is MessageType.PONG
@@ -195,7 +203,8 @@ class GossipCore:
             extensions = replace(build_own_extensions(self.members, receiver, now_ms), sync=status)
         if link.peer_digest is not None:
             # The receiver trusts only a link that it has opened, so no records are sent on the others.
-            handovers = self.cluster.build_handover_status(receiver, link.peer_digest if link.is_inbound else None)
+            known_digest = link.peer_digest if link.is_inbound else None
+            handovers = self.cluster.build_handover_status(receiver, known_digest, is_notice=is_notice)
             if handovers is not NO_HANDOVERS:
                 extensions = replace(extensions, handovers=handovers)
         gossip: tuple[GossipEntry, ...] = ()
@@ -224,9 +233,12 @@ class GossipCore:
             self.send_ping(member.inbound_link, MessageType.PING, now_ms, with_gossip=False)
 
     def notify(self, member: Member, now_ms: int) -> None:
-        """Send this node's state to `member` by the quickest way: `push_state` if possible, and otherwise a PONG."""
+        """Send this node's state to `member` by the quickest way, without asking for an answer.
+
+        That is a notice on the link that `push_state` uses if possible, and otherwise a PONG.
+        """
         if member.is_hashslot and member.inbound_link is not None:
-            self.push_state(member, now_ms)
+            self.send_ping(member.inbound_link, MessageType.PING, now_ms, with_gossip=False, is_notice=True)
         elif member.link is not None and not member.in_handshake:
             self.send_ping(member.link, MessageType.PONG, now_ms)
 

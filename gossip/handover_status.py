@@ -48,18 +48,21 @@ class HandoverStatus(Struct, frozen=True):
     """Slots of the receiver that the sender asks for (number 0), or whose import with that number it wants to cancel."""
     offers: tuple[Record, ...] = ()
     """The sender's pending handovers that any voter may commit."""
+    is_notice: bool = False
+    """The PING only brings this news. The receiver answers it only if their digests then still differ."""
 
 
 NO_HANDOVERS = HandoverStatus()
 """The status of a node whose ping has the NUMBERED flag, but not this extension."""
 
 _Packed = dict[str, bytes]
-_Encoded = tuple[Annotated[int, Meta(ge=0)], _Packed, _Packed, _Packed, _Packed]
+_DECODER = msgpack.Decoder(tuple[Annotated[int, Meta(ge=0)], _Packed, _Packed, _Packed, _Packed, bool])
 
 
 def encode_handover_status(status: HandoverStatus) -> bytes:
     """Encode `status` as MessagePack after its length, because an extension is padded. A record takes eight bytes."""
-    packed = msgpack.encode((status.digest, *map(_pack, (status.records, status.pending, status.requests, status.offers))))
+    parts = (status.records, status.pending, status.requests, status.offers)
+    packed = msgpack.encode((status.digest, *[_pack(part) if part else {} for part in parts], status.is_notice))
     return len(packed).to_bytes(_LENGTH_BYTES, "big") + packed
 
 
@@ -78,8 +81,9 @@ def decode_handover_status(data: bytes) -> HandoverStatus:
     """
     end = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
     try:
-        digest, *parts = msgpack.decode(data[_LENGTH_BYTES:end], type=_Encoded)
-        return HandoverStatus(digest, *map(_unpack, parts))
+        digest, *parts, is_notice = _DECODER.decode(data[_LENGTH_BYTES:end])
+        records, pending, requests, offers = [_unpack(part) if part else () for part in parts]
+        return HandoverStatus(digest, records, pending, requests, offers, is_notice)
     except (DecodeError, UnicodeError, RecursionError, struct.error, ValueError) as error:
         raise CodecError(f"an invalid handover status: {error}") from None
 

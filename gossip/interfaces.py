@@ -22,7 +22,10 @@ class ClusterLayer(Protocol):
     def on_verified_sync_status(self, sender: Member, header: BusHeader, status: SyncStatus, now_ms: int) -> None:
         """Act on the sync `status` in a trusted ping from `sender`. Called before `on_verified_ping`."""
 
-    def build_handover_status(self, receiver: Member | None, known_digest: int | None) -> HandoverStatus:
+    def get_handover_digest(self) -> int:
+        """Return the checksum of this node's handover numbers."""
+
+    def build_handover_status(self, receiver: Member | None, known_digest: int | None, *, is_notice: bool) -> HandoverStatus:
         """Return this node's handover status for `receiver`, with all records unless `known_digest` is None or current."""
 
     def voter_count(self) -> int:

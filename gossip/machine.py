@@ -280,11 +280,11 @@ class Gossip(GossipCore):
         """Handle a PING, PONG or MEET on a link that this node opened, whose sender is therefore trusted.
 
         Answers it unless it is a PONG, completes any handshake, and then applies the sender's role, slots, address and
-        gossip.
+        gossip. A notice is answered only if it leaves the two nodes with different handover numbers.
         """
-        header = message.header
-        kind = message.type
-        if kind is not MessageType.PONG:
+        header, kind, status = message.header, message.type, message.extensions.handovers
+        is_notice = status.is_notice and kind is MessageType.PING and sender is not None
+        if kind is not MessageType.PONG and not is_notice:
             self.send_ping(link, MessageType.PONG, now_ms)
         if link.member is not None and link.member.flags & HANDSHAKE:
             sender = handshake.complete_handshake(self, link, sender, header, now_ms)
@@ -299,7 +299,9 @@ class Gossip(GossipCore):
             self.cluster.on_verified_sync_status(sender, header, message.extensions.sync, now_ms)
         if header.primary is None:  # Its shard decides whether its claim is a failover, and handover records may name it.
             gossip_section.update_shard_id(self, sender, message.extensions.shard_id)
-        self.cluster.on_verified_ping(sender, header, message.extensions.handovers, now_ms)
+        self.cluster.on_verified_ping(sender, header, status, now_ms)
+        if is_notice and status.digest != self.cluster.get_handover_digest():
+            self.send_ping(link, MessageType.PONG, now_ms)
         sender.has_gossiped |= bool(message.gossip)
         gossip_section.process_gossip(self, sender, message.gossip, now_ms)
         gossip_section.process_extensions(self, sender, message, now_ms)

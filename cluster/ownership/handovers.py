@@ -59,13 +59,19 @@ def may_hand_over(core: ClusterCore, bits: int, number: int) -> bool:
     return is_free and is_raised and core.is_confirmed and not core.is_failing_over
 
 
-def begin_handover(core: ClusterCore, bits: int, number: int, shard: str, now_ms: int) -> None:
-    """Stop accepting writes to the slots `bits`, and send this primary's replicas their handover to `shard`."""
+def begin_handover(core: ClusterCore, bits: int, number: int, shard: str, now_ms: int, *, may_forget: bool = False) -> None:
+    """Stop accepting writes to the slots `bits`, and send this primary's replicas their handover to `shard`.
+
+    If this node `may_forget` the handover in a crash, it saves it only later, usually with the record.
+    """
     assert may_hand_over(core, bits, number), "only the confirmed owner of a slot raises its number"
     core.handovers.pending.update(dict.fromkeys(make_records(bits, number, shard), now_ms))
     core.slotmap.news.receivers.update(replica.id for replica in core.myself.replicas)
     core.slotmap.version += 1
-    core.outbox.mark_changed(update_state=False, durable=False)  # No other shard acts on it yet.
+    if may_forget:
+        pacing.save_later(core, now_ms)
+    else:
+        core.outbox.mark_changed(update_state=False, durable=False)  # No other shard acts on it yet.
 
 
 def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record], current: int, now_ms: int) -> None:
@@ -87,7 +93,9 @@ def _serve_requests(core: ClusterCore, sender: Member, requests: Sequence[Record
             core.assign_slots(bits & ~slotmap.bits(core.myself.id), core.myself)  # After DELSLOTS, no other node could.
             number = bits and table.choose_number(bits, is_grant=False)
         if bits and may_hand_over(core, bits, number):
-            begin_handover(core, bits, number, receiver, now_ms)
+            # The saved mark keeps sending new keys to the sender, which asks until it has the slots.
+            may_forget = not asked and not bits & ~slotmap.migrating_to(sender.id)
+            begin_handover(core, bits, number, receiver, now_ms, may_forget=may_forget)
 
 
 def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
@@ -107,7 +115,9 @@ def commit_if_ready(core: ClusterCore, now_ms: int) -> None:
         ready += due
     elif due:
         state.offers = tuple(due)
-        slotmap.news.receivers.update(() if offered.issuperset(due) else set(slotmap.owners()) - {core.myself.id})
+        if not offered.issuperset(due):
+            slotmap.news.receivers.update(set(slotmap.owners()) - {core.myself.id})
+            core.outbox.mark_changed(update_state=False)
     if not ready:
         return
     _apply_records(core, _select_news(core, _mask_departed(core, ready), slotmap.bits(core.myself.id)), now_ms)
@@ -165,18 +175,23 @@ def _may_skip(core: ClusterCore, replicas: list[Member], since_ms: int, now_ms: 
 # All nodes ------------------------------------------------------------------------------------------------------------
 
 
-def build_status(core: ClusterCore, receiver: Member | None, known_digest: int | None) -> HandoverStatus:
+def build_status(
+    core: ClusterCore, receiver: Member | None, known_digest: int | None, *, is_notice: bool = False
+) -> HandoverStatus:
     """Return this node's status for `receiver`. It has all records, unless `known_digest` is None or equals this node's."""
     state, myself = core.handovers, core.myself
     if not (state.digest or state.pending or state.wanted or state.cancelling):
         return NO_HANDOVERS
+    if is_notice and receiver is not None and (receiver.handovers or NO_HANDOVERS).digest == state.digest:
+        known_digest = None  # If the receiver has restarted with older numbers since, it answers.
     records = () if known_digest in (None, state.digest) else _mask_departed(core, state.table.records)
     if not (state.pending or state.wanted or state.cancelling):
-        return HandoverStatus(state.digest, records)
+        return HandoverStatus(state.digest, records, is_notice=is_notice)
     is_in_shard = receiver is None or receiver.primary is myself or receiver is myself.primary
-    pending, offers = tuple(sorted(state.pending)), _mask_departed(core, sorted(state.pending.keys() & state.offers))
-    requests = () if receiver is None else _list_requests(core, receiver)
-    return HandoverStatus(state.digest, records, pending * is_in_shard, requests, offers * myself.is_primary)
+    pending, offers = tuple(sorted(state.pending)), state.offers
+    offers = offers and _mask_departed(core, sorted(state.pending.keys() & offers))
+    requests = () if receiver is None or not (state.wanted or state.cancelling) else _list_requests(core, receiver)
+    return HandoverStatus(state.digest, records, pending * is_in_shard, requests, offers * myself.is_primary, is_notice)
 
 
 def _mask_departed(core: ClusterCore, records: Iterable[Record]) -> tuple[Record, ...]:
@@ -244,10 +259,15 @@ def on_status(core: ClusterCore, sender: Member, status: HandoverStatus, current
         kept = [each for each in state.pending if each.bits & ~current and not each.bits & stated]
         pending = {each: state.pending.get(each, now_ms) for each in (*kept, *status.pending)}
         if pending != state.pending:
-            is_new = bool(pending.keys() - state.pending.keys())
+            is_new, ended = bool(pending.keys() - state.pending.keys()), state.pending.keys() - pending.keys()
             state.pending = pending
-            core.outbox.mark_changed(update_state=False, durable=is_new)
-            core.slotmap.news.receivers.update([sender.id] * is_new)
+            if is_new:
+                core.outbox.mark_changed(update_state=False)
+                core.slotmap.news.receivers.add(sender.id)
+            elif not state.table.list_news(ended):  # All of them have been committed.
+                pacing.save_later(core, now_ms)
+            else:
+                core.outbox.mark_changed(update_state=False, durable=False)
     elif (status.requests or status.offers) and core.myself.is_primary:
         # A voter that has voted for a successor of the sender, or knows of one, accepts nothing.
         owned = core.slotmap.bits(sender.id) & current * (core.myself.is_voter and not sender.lease_blocked_until_ms)
@@ -267,12 +287,15 @@ def _apply_records(core: ClusterCore, records: list[Record], now_ms: int) -> Non
         state.store(record)
         bits_by_shard[record.shard] = bits_by_shard.get(record.shard, 0) | record.bits
     bits_by_shard.pop(NO_SHARD, None)
+    has_grant = any(record.number % 2 for record in records)
     # Gains come first, so that no shard is taken to have lost its last slot.
     for shard, bits in sorted(bits_by_shard.items(), key=lambda item: item[0] != core.shard_name):
         owner = core.find_shard_primary(shard)
         gained = bits & ~slotmap.bits(myself.id) if owner is myself else 0
         if owner is not None and pacing.is_foreign_move(core, bits, owner):
             pacing.record_foreign_move(core, bits, owner, now_ms)
+        elif owner is not None and not has_grant and pacing.is_expected_move(core, bits, owner):
+            pacing.record_expected_move(core, bits, owner, now_ms)
         else:
             transfers.transfer_slots(core, bits, owner)
         if owner is not None and owner is not myself:  # This node may have missed an override, or a change of shard.

@@ -49,7 +49,7 @@ class Procedure(Enum):
     HANDOVER = "This node owns the slot, and hands it over."
     REQUEST = "This node is importing the slot, and asks its owner to hand it over."
     OVERRIDE = "This node takes the slot under a new config epoch, without asking. Its replicas follow that claim."
-    IGNORED = "This replica has learned more on the cluster bus than its stream has reached."
+    IGNORED = "This node has already learned that, or more, on the cluster bus."
 
 
 def require_confirmed(core: ClusterCore) -> None:
@@ -94,7 +94,7 @@ def _choose_for_new_owner(core: ClusterCore, request: SetSlotRequest, has_keys_i
     slot, myself, owner = request.slot, core.myself, core.slot_owner(request.slot)
     member, own_primary = _find_primary(core, request, "ERR Unknown node {}"), core.shard_primary(myself)
     if own_primary is not owner and own_primary is not member:
-        return Procedure.HINT
+        return Procedure.IGNORED if member is owner and not is_hint_propagated(core) else Procedure.HINT
     if request.from_primary:
         is_outdated = member is not own_primary and handovers.is_numbered_move(core, member)
         return Procedure.IGNORED if is_outdated else Procedure.REPLICATED
@@ -146,6 +146,11 @@ def _find_primary(core: ClusterCore, request: SetSlotRequest, error: str) -> Mem
     return member
 
 
+def is_hint_propagated(core: ClusterCore) -> bool:
+    """Return whether replicas need a `Procedure.HINT` in their stream. Among nodes with numbers, the record follows soon."""
+    return any(member.lacks_numbers for member in core.members.values())
+
+
 def find_target_to_close_first(core: ClusterCore, request: SetSlotRequest) -> NodeId | None:
     """Return the live target of a migration that `request` would end or redirect on a synchronous source.
 
@@ -163,6 +168,7 @@ def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: 
 
     Unlike in Redis, migrating and importing marks are fsynced. After a power loss, a source without its mark would
     serve the keys that have moved as missing, and a target without its mark would not serve them at all.
+    `pacing.may_save_mark_later` has the exceptions.
 
     Raises: ClusterError if the request is refused.
     """
@@ -178,13 +184,20 @@ def apply_setslot(core: ClusterCore, request: SetSlotRequest, has_keys_in_slot: 
                 Level.WARNING, f"Slot {slot} is closed, but has imported keys that no client can reach. {advice}"
             )
         slotmap.close_slot(slot)
-        core.outbox.mark_changed(durable=False)
+        if request.from_primary and not core.sync.is_in_use:  # The primary repeats its marks when a replica returns.
+            pacing.save_later(core, now_ms)
+        else:
+            core.outbox.mark_changed(durable=False)
         return
     member = _find_primary(core, request, "")
     if request.action is not SlotAction.NODE:
         slotmap.close_slot(slot)
-        (slotmap.migrating if request.action is SlotAction.MIGRATING else slotmap.importing)[slot] = member.id
-        core.outbox.mark_changed()
+        is_migrating = request.action is SlotAction.MIGRATING
+        (slotmap.migrating if is_migrating else slotmap.importing)[slot] = member.id
+        if pacing.may_save_mark_later(core, is_migrating=is_migrating):
+            pacing.save_later(core, now_ms)
+        else:
+            core.outbox.mark_changed()
     elif procedure is Procedure.REQUEST:
         core.handovers.wanted |= bit
         handovers.send_requests(core)

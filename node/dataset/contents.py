@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from msgspec import Struct
 
 from hashslot.cluster.catalog import Catalog
+from hashslot.cluster.events import Persist
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.keyspace.database import Database
 from hashslot.node.memory.key_access import KeyAccessTracker
@@ -50,8 +51,13 @@ class Dataset(Struct, frozen=True, eq=False):
         )  # fmt: skip
 
     def create_file_snapshot(self, aux: AuxFields, version: int) -> IncrementalSnapshot:
-        """Start and return a snapshot in the RDB `version`, unless hash fields have expiry times, which need a newer one."""
-        config = self.core.config
+        """Start and return a snapshot in the RDB `version`, unless hash fields have expiry times, which need a newer one.
+
+        Raises: OSError if nodes.conf lacks changes, such as the marks that go with these keys, and cannot be written.
+        """
+        config, cluster = self.core.config, self.core.cluster
+        if cluster is not None and cluster.slotmap.news.unsaved_since_ms:
+            self.core.io.apply_effects([Persist()])
         if any(database.next_field_expiry_ms is not None for database in self.core.databases):
             version = RDB_VERSION_FIELD_EXPIRY
         limits = EncodingLimits(config.hash_max_listpack_entries, config.hash_max_listpack_value)

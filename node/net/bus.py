@@ -94,6 +94,7 @@ def build_cluster_settings(config: Config) -> MachineSettings:
         repl_ping_replica_period_s=config.repl_ping_replica_period,
         migration_barrier=config.cluster_migration_barrier,
         manual_failover_timeout_ms=config.cluster_manual_failover_timeout,
+        has_aof=config.appendonly,
         sync_eligible=config.sync_eligible,
         target_sync_replicas=config.target_sync_replicas,
         min_sync_replicas=config.min_sync_replicas,
@@ -284,7 +285,9 @@ class ClusterBus:
         self.tick()
 
     def close(self) -> None:
-        """Close all links and listeners."""
+        """Close all links and listeners, and save the changes of nodes.conf that have been postponed."""
+        if self._cluster.slotmap.news.unsaved_since_ms:
+            self._persist_if_possible()
         self._resolver.close()
         for listener in self._listeners:
             listener.close()
@@ -727,6 +730,7 @@ _WATCHED_SETTINGS = (
     "repl-ping-replica-period",
     "cluster-migration-barrier",
     "cluster-manual-failover-timeout",
+    "appendonly",
     "sync-eligible",
     "target-sync-replicas",
     "min-sync-replicas",

@@ -43,13 +43,13 @@ def encode_ping(status: HandoverStatus) -> bytes:
     return encode(ping(header(B, 2), extensions=Extensions(handovers=status)))
 
 
-@pytest.mark.parametrize("status", [STATUS, HandoverStatus(7), NO_HANDOVERS])
+@pytest.mark.parametrize("status", [STATUS, HandoverStatus(7), HandoverStatus(7, is_notice=True), NO_HANDOVERS])
 def test_status_round_trips_with_padding(status):
     assert decode_handover_status(encode_handover_status(status) + bytes(7)) == status
 
 
 def test_format_is_stable():
-    expected = frame([7, {B: run(0, 5, 1) + run(9, 9, 4), C: run(6, 6)}, {}, {C: run(1, 1, 0)}, {B: run(3, 3)}])
+    expected = frame([7, {B: run(0, 5, 1) + run(9, 9, 4), C: run(6, 6)}, {}, {C: run(1, 1, 0)}, {B: run(3, 3)}, False])
     records = (Record(0, 5, 1, B), Record(6, 6, 2, C), Record(9, 9, 4, B))
     status = HandoverStatus(7, records, (), (Record(1, 1, 0, C),), (Record(3, 3, 2, B),))
     assert encode_handover_status(status) == expected
@@ -85,13 +85,15 @@ def test_largest_table_fits_a_ping_with_8_bytes_for_each_record_and_45_for_each_
     ],
 )
 def test_malformed_records_are_refused(field, packed, reason):
-    value = [1, {}, {}, {}, {}]
+    value = [1, {}, {}, {}, {}, False]
     value[field] = packed
     with pytest.raises(CodecError, match=reason):
         decode_handover_status(frame(value))
 
 
-@pytest.mark.parametrize("value", [[-1, *[{}] * 4], [1.5, *[{}] * 4], [1, *[{}] * 3], [1, *[{}] * 5], {}, None])
+@pytest.mark.parametrize(
+    "value", [[-1, *[{}] * 4, False], [1.5, *[{}] * 4, False], [1, *[{}] * 4], [1, *[{}] * 5], {}, None]
+)
 def test_status_of_another_shape_is_refused(value):
     with pytest.raises(CodecError):
         decode_handover_status(frame(value))

@@ -91,7 +91,9 @@ def _run(ctx: Context, request: SetSlotRequest, command: Args, timeout_ms: int) 
     between other shards waits neither for them nor for nodes.conf.
     """
     node, procedure = ctx.node, _choose_procedure(ctx, request)
-    is_wanted = procedure is Procedure.REPLICATED or (procedure is Procedure.HINT and not node.replication.is_stream_frozen)
+    is_wanted = procedure is Procedure.REPLICATED
+    if procedure is Procedure.HINT:
+        is_wanted = rules.is_hint_propagated(require_cluster(ctx)) and not node.replication.is_stream_frozen
     is_propagated = is_wanted and not request.from_primary and node.migrations.may_propagate_setslot()
     if is_propagated:
         node.propagator.propagate_within_shard(node.databases[0], command)

@@ -89,6 +89,17 @@ def test_only_replicas_hear_of_a_handover_until_it_is_committed():
         assert [(status.records, status.pending) for status in list_statuses(effects, link)][-1] == ((GIVEN,), ())
 
 
+@pytest.mark.parametrize(("is_behind", "answers"), [(False, 0), (True, 1)])
+def test_notice_is_answered_only_if_its_sender_has_other_numbers(is_behind, answers):
+    fake = FakeCluster()
+    if is_behind:
+        fake[C].learn(Record(OTHERS, OTHERS, 2, B)).answer()
+    message = fake[B].learn(LEAVING).build_ping(MessageType.PING)
+    extensions = replace(message.extensions, handovers=replace(message.extensions.handovers, is_notice=True))
+    sent = [effect.message for effect in effects_of_type(fake[B].send(replace(message, extensions=extensions)), SendMessage)]
+    assert fake.owner(THEIRS) == C and [each.type for each in sent if isinstance(each, Ping)] == [MessageType.PONG] * answers
+
+
 def test_source_waits_for_each_replica_to_repeat_the_very_record():
     fake = FakeCluster(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), primary(C, 3), replica(D, ME), replica(E, ME))
     begin(fake)

@@ -1,9 +1,10 @@
-"""A key-by-key reshard shares its announcements, and the saves of the shards that it does not involve."""
+"""A key-by-key reshard shares its announcements, and the saves that no invariant needs at once."""
 
 import pytest
+from msgspec.structs import replace
 
 from hashslot.cluster.events import Persist, SendMessage
-from hashslot.cluster.ownership.pacing import PERIOD_MS
+from hashslot.cluster.ownership.pacing import PERIOD_MS, SAVE_PERIOD_MS
 from hashslot.cluster.ownership.setslot import SlotAction
 from tests.support.checked_world import CheckedWorld
 from tests.support.fakes.machines import ME, NOW, THIRD, B, D, FakeCluster, effects_of_type
@@ -12,11 +13,13 @@ from tests.support.fakes.setslot import run_setslot, set_slot_importing, set_slo
 SLOTS = range(20)
 
 
-def reshard(seed):
+def reshard(seed, *, has_aof=True):
     """Move slots as redis-cli does. Return the world, the three primaries, and the effects on each."""
     world = CheckedWorld(seed)
     world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 10_000)
+    for node in world.nodes:
+        node.apply_effects(node.cluster.reconfigure(replace(node.cluster.settings, has_aof=has_aof), node.now_ms))
     world.run(10_000)
     source, target, other = (next(n for n in world.nodes if n.cluster.served_slots[slot]) for slot in (0, 8000, 16_000))
     effects = {node: [] for node in world.nodes}
@@ -35,17 +38,31 @@ def has_saved_move(node, target):
     return all(int.from_bytes(saved.slots, "little") >> slot & 1 for slot in SLOTS)
 
 
-def test_only_the_source_and_the_target_save_each_slot_and_all_others_follow_soon():
+def count_per_slot(effects, kind):
+    return len(effects_of_type(effects, kind)) // len(SLOTS)
+
+
+@pytest.mark.parametrize(("has_aof", "saves"), [(True, [2, 1, 0]), (False, [2, 0, 0])])
+def test_primaries_save_only_marks_and_the_commit_for_each_slot_and_all_nodes_follow_soon(has_aof, saves):
+    world, primaries, effects = reshard(1, has_aof=has_aof)
+    assert [effects[node].count(Persist(True)) // len(SLOTS) for node in primaries] == saves
+    assert not any(effects[node].count(Persist(False)) for node in primaries)
+    world.run(2 * PERIOD_MS + SAVE_PERIOD_MS)
+    assert all(has_saved_move(node, primaries[1]) for node in world.nodes)
+
+
+def test_handover_takes_four_messages():
     world, (source, target, other), effects = reshard(1)
-    assert [effects[node].count(Persist(True)) for node in (source, target)] == [2 * len(SLOTS)] * 2, "a mark and a record"
-    assert effects[other].count(Persist(True)) <= 1 and len(effects_of_type(effects[other], SendMessage)) < len(SLOTS)
-    world.run(2 * PERIOD_MS)
-    assert all(has_saved_move(node, target) for node in world.nodes)
+    (replica,) = [
+        node for node in world.nodes if node.cluster.myself.primary and node.cluster.myself.primary.id == source.id
+    ]
+    assert [count_per_slot(effects[node], SendMessage) for node in (target, source, replica, other)] == [1, 2, 1, 0]
 
 
 @pytest.mark.parametrize("victims", [[0], [1], [2], [0, 1, 2]], ids=str)
-def test_crash_before_the_announcement_and_the_save_undoes_no_move(victims):
-    world, primaries, _ = reshard(2)
+@pytest.mark.parametrize("has_aof", [True, False])
+def test_crash_before_the_announcement_and_the_save_undoes_no_move(victims, has_aof):
+    world, primaries, _ = reshard(2, has_aof=has_aof)
     for index in victims:
         primaries[index].kill()
         primaries[index].start(primaries[index].synced)

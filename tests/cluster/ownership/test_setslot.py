@@ -70,7 +70,8 @@ def test_owner_hands_an_empty_slot_over_without_a_new_epoch(is_migrating):
     assert fake.owner(MINE) == ME and setslot.get_awaited_bits(fake.cluster) == 1 << MINE
     fake[D].pending = (Record(MINE, MINE, 2, B),)
     effects = fake[D].answer()
-    assert effects[0] == Persist() and SlotsLost((MINE,)) in effects and (SlotsClosed((MINE,)) in effects) == is_migrating
+    assert effects[0] == Persist() and SlotsLost((MINE,)) in effects
+    assert (SlotsClosed((MINE,)) in effects) == is_migrating
     assert fake.owner(MINE) == B and not fake.cluster.slotmap.migrating and fake.cluster.current_epoch == 3
     assert not setslot.get_awaited_bits(fake.cluster) and end_wait(fake, MINE, B) == ""
 
@@ -140,7 +141,7 @@ def test_importing_node_asks_the_owner_and_takes_the_slot_only_with_its_record()
     assert fake.owner(THEIRS) == B and setslot.get_awaited_bits(fake.cluster) == 1 << THEIRS
     assert (list_requests(fake, B), list_requests(fake, C)) == ((Record(THEIRS, THEIRS, 0, ME),), ())
     effects = fake[B].learn(Record(THEIRS, THEIRS, 2, ME)).answer()
-    assert effects[0] == Persist() and SlotsClosed((THEIRS,)) in effects
+    assert SlotsClosed((THEIRS,)) in effects
     assert fake.cluster.served_slots[THEIRS] and fake.cluster.myself.config_epoch == 1
     assert not setslot.get_awaited_bits(fake.cluster) and end_wait(fake, THEIRS, ME) == ""
 

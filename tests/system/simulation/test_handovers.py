@@ -98,11 +98,25 @@ def test_target_remembers_its_number_after_a_restart():
     shard.world.run(500)
     shard.isolate(other)
     move_key_by_key(source, target)
+    target.apply_effects(target.cluster.operations.save_config(target.now_ms))
     shard.world.network.heal()
     shard.isolate(target, other)
     restart(target)
     shard.world.run(1000)
     assert target.cluster.slot_owner(SLOT) is target.cluster.myself
+    assert_settles_on(shard, target, *shard.list_replicas()[1])
+
+
+@both_modes
+def test_target_that_restarts_before_it_has_saved_the_record_keeps_its_keys_and_gets_the_slot_again(is_synchronous):
+    shard = Shard(sync_eligible=is_synchronous)
+    source, target = shard.primary, shard.voters[0]
+    raise_epoch(source)
+    shard.world.run(500)
+    move_key_by_key(source, target)
+    assert SLOT in target.saved.importing and not target.saved.handovers
+    restart(target)
+    source.kill()
     assert_settles_on(shard, target, *shard.list_replicas()[1])
 
 
